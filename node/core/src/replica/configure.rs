@@ -146,9 +146,11 @@ impl Replica {
                     Machine::Map(_) => map::change::Entry::Configure(configure).encode(),
                     Machine::Partition(_) => self.entry(now, Command::Configure(configure)).encode(),
                 };
-                let proposed = self.propose(entry);
-                self.voters_asked = None;
-                self.last_configure_index = proposed.map_or(self.last_configure_index, |position| position.index);
+                // After a rejection the voters are not asked again: each question is new work for the round, which would never end.
+                if let Some(position) = self.propose(entry) {
+                    self.voters_asked = None;
+                    self.last_configure_index = position.index;
+                }
             }
             Some(Next::HandOver) => self.hand_over_before_going(now),
             None => {}
