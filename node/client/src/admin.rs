@@ -1,8 +1,8 @@
 //! Changes of a store's members, and what the store makes of them: the operator's calls.
 //!
 //! They go to the admin port of any member, which forwards them to the leader of the map; when one does not answer, the
-//! next is asked. Every change but [`Admin::remove`] states what is wanted, so that sending it twice changes nothing more;
-//! it is repeated, within the deadline, also when its first attempt may have happened.
+//! next is asked. Every change except [`Admin::remove`] and [`Admin::recover`] states what is wanted, so that sending it twice
+//! changes nothing more; it is repeated, within the deadline, also when its first attempt may have happened.
 //!
 //! What it never does: send a change anew after somebody else's came in between, or report one of unknown fate as failed.
 
@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::SEGMENT;
 use crate::node::MemberSpec;
+use crate::recovery::{Confirmation, Preview, Recovered};
 use crate::transport::{Answer, Message, Transport};
 use crate::verdict::{Doubt, Safety, Trouble, Verdict, judge, settles};
 use crate::{Error, Result, Ring, wire};
@@ -323,6 +324,22 @@ impl Admin {
     /// The ring as it was after the change that made this epoch.
     pub async fn ring_at(&self, epoch: u64) -> Result<Ring> {
         self.ask(format!("/admin/v1/history?epoch={epoch}")).await
+    }
+
+    /// Lists the lost members and the copies that are left. Needs no quorum, and changes nothing.
+    pub async fn preview_recovery(&self) -> Result<Preview> {
+        self.ask("/admin/v1/recovery".to_owned()).await
+    }
+
+    /// Gives up the lost members, and continues the store with the copies that are left. Acknowledged writes can be lost.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Conflict`] if the store needs no recovery, or if other members are lost now. After [`Error::OutcomeUnknown`], members
+    /// may be paused: start again with [`Admin::preview_recovery`].
+    pub async fn recover(&self, confirmation: &Confirmation) -> Result<Recovered> {
+        let body = serde_json::to_vec(confirmation).expect("plain fields");
+        read(&self.run(self.message(Method::POST, "/admin/v1/recovery".to_owned(), body)?, Safety::Once).await?)
     }
 
     async fn change(&self, method: Method, member: &str, rest: &str, safety: Safety) -> Result<u64> {

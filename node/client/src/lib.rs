@@ -55,6 +55,7 @@ mod missing_leader;
 pub mod node;
 mod options;
 mod reach;
+pub mod recovery;
 mod ring;
 mod scan;
 mod several;

@@ -1,7 +1,7 @@
 //! All decisions of the Annulus data plane: ring, map, partitions, replicas, lanes, transactions.
 //!
 //! ```text
-//!  codec ◀─ group ◀─┬─ map ───────┬◀─ request, message ◀─ replica ◀─ lane        a ◀─ b: b imports a
+//!  codec ◀─ group ◀─┬─ map ───────┬◀─ request, message, recovery ◀─ replica ◀─ lane        a ◀─ b: b imports a
 //!                   └─ partition ─┘
 //!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions)
 //! ```
@@ -21,6 +21,7 @@ pub mod lane;
 pub mod map;
 pub mod message;
 pub mod partition;
+pub mod recovery;
 pub mod replica;
 pub mod request;
 pub mod ring;

@@ -10,7 +10,12 @@ use crate::group::{
     write_position, write_tombstone,
 };
 use crate::message::{read_entry, read_records, write_entry, write_records};
-use crate::replica::{GroupWrite, Installed, Staged};
+use crate::recovery::Plan;
+use crate::replica::{GroupWrite, Installed, Rebased, Staged};
+
+const INSTALLED: u8 = 1;
+/// Only from format level 4.
+const REBASED: u8 = 2;
 
 /// Writes the writes of a round.
 pub fn write_groups(writer: &mut Writer, groups: &[GroupWrite]) {
@@ -22,11 +27,22 @@ pub fn write_groups(writer: &mut Writer, groups: &[GroupWrite]) {
             writer.bool(staged.first);
             write_records(writer, &staged.records);
         });
-        writer.option(write.installed.as_ref(), |writer, installed| {
-            writer.u32(installed.generation);
-            write_position(writer, installed.position);
-            write_configuration(writer, &installed.configuration);
-        });
+        match (&write.installed, &write.rebased) {
+            (None, None) => writer.u8(0),
+            (Some(installed), None) => {
+                writer.u8(INSTALLED);
+                writer.u32(installed.generation);
+                write_position(writer, installed.position);
+                write_configuration(writer, &installed.configuration);
+            }
+            (None, Some(rebased)) => {
+                writer.u8(REBASED);
+                write_position(writer, rebased.position);
+                write_configuration(writer, &rebased.configuration);
+                writer.option(rebased.plan.as_ref(), |writer, plan| plan.write(writer));
+            }
+            (Some(_), Some(_)) => unreachable!("a paused replica installs no snapshot"),
+        }
         writer.option(write.log_start, write_position);
         writer.option(write.hard_state.as_ref(), |writer, hard| {
             writer.u64(hard.term);
@@ -49,26 +65,31 @@ pub fn read_groups(payload: Bytes, version: u8) -> Result<Vec<GroupWrite>> {
 }
 
 fn read_group(reader: &mut Reader, version: u8) -> Result<GroupWrite> {
-    Ok(GroupWrite {
-        group: GroupId(reader.u32()?),
-        dropped: if version == 1 { None } else { reader.option(read_tombstone)? },
-        staged: reader.list(|reader| {
-            Ok(Staged { generation: reader.u32()?, first: reader.bool()?, records: read_records(reader)? })
-        })?,
-        installed: reader.option(|reader| {
-            Ok(Installed {
-                generation: reader.u32()?,
-                position: read_position(reader)?,
-                configuration: match version {
-                    1 => read_configuration_without_epoch(reader)?,
-                    _ => read_configuration(reader)?,
-                },
-            })
-        })?,
-        log_start: reader.option(read_position)?,
-        hard_state: reader.option(|reader| {
-            Ok(HardState { term: reader.u64()?, vote: reader.u64()?, commit: reader.u64()?, ..HardState::default() })
-        })?,
-        entries: reader.list(read_entry)?,
-    })
+    let mut write = GroupWrite::new(GroupId(reader.u32()?));
+    write.dropped = if version == 1 { None } else { reader.option(read_tombstone)? };
+    write.staged = reader.list(|reader| {
+        Ok(Staged { generation: reader.u32()?, first: reader.bool()?, records: read_records(reader)? })
+    })?;
+    match reader.u8()? {
+        0 => {}
+        INSTALLED => {
+            let (generation, position) = (reader.u32()?, read_position(reader)?);
+            let configuration = match version {
+                1 => read_configuration_without_epoch(reader)?,
+                _ => read_configuration(reader)?,
+            };
+            write.installed = Some(Installed { generation, position, configuration });
+        }
+        REBASED => {
+            let (position, configuration) = (read_position(reader)?, read_configuration(reader)?);
+            write.rebased = Some(Box::new(Rebased { position, configuration, plan: reader.option(Plan::read)? }));
+        }
+        _ => return Err(reader.out_of_range()),
+    }
+    write.log_start = reader.option(read_position)?;
+    write.hard_state = reader.option(|reader| {
+        Ok(HardState { term: reader.u64()?, vote: reader.u64()?, commit: reader.u64()?, ..HardState::default() })
+    })?;
+    write.entries = reader.list(read_entry)?;
+    Ok(write)
 }

@@ -63,7 +63,7 @@ fn an_unsupported_format_level_is_reported_with_the_remedy() {
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 9, and this release supports levels up to 3; start this member with the release that \
+        "the store has format level 9, and this release supports levels up to 4; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -84,7 +84,7 @@ fn the_frame_with_the_supported_format_level_keeps_its_form() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 3, 0],
+        [3, 7, 4, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
@@ -159,4 +159,18 @@ fn members_of_format_level_0_receive_an_unknown_outcome_without_its_cause() {
     };
     assert_eq!(payload(0)[..], [6], "the only form that releases of level 0 know");
     assert_eq!(payload(1)[..], [18, 4]);
+}
+
+/// Of format level 4.
+#[test]
+fn a_rebased_group_in_the_wal_is_read() {
+    let bytes = Bytes::from_static(include_bytes!("fixtures/wal-rebased"));
+    let groups = annulus_core::wal::read_groups(bytes.clone(), 2).expect("a record of version 2");
+    let rebased = groups[0].rebased.as_ref().expect("it is rebased");
+    assert_eq!(rebased.position, LogPosition { index: (1 << 32) + 9, term: (1 << 32) + 2 });
+    assert_eq!(rebased.configuration.state.voters, [3]);
+    assert_eq!(rebased.plan.as_ref().map(|plan| (plan.at_ms, &*plan.message)), Some((77, "the store was recovered")));
+    let mut writer = Writer::default();
+    annulus_core::wal::write_groups(&mut writer, &groups);
+    assert_eq!(writer.finish(), bytes);
 }

@@ -110,6 +110,10 @@ kinds! {
     MemberHoldsReplicas "member-holds-replicas" 409 "The member holds replicas";
     /// The members to remove may have the newest data of partitions without a quorum.
     QuorumAtRisk "quorum-at-risk" 409 "Partitions could lose data";
+    /// The store needs no recovery, or other members are lost than the request names.
+    RecoveryRejected "recovery-rejected" 409 "The recovery was not started";
+    /// Members stay paused until the recovery is repeated.
+    RecoveryInterrupted "recovery-interrupted" 500 "The recovery was interrupted";
     /// A new member does not match the request, or does not identify itself.
     MemberMismatch "member-mismatch" 409 "A member does not match the request";
     /// The condition does not hold.

@@ -238,6 +238,16 @@ routes! {
         name: "admin_evict", path: "/admin/v1/leaders/evict", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("POST", Right::Admin), operation("DELETE", Right::Admin)] },
     }
+    /// Recovery after the loss of a majority.
+    AdminRecovery {
+        name: "admin_recovery", path: "/admin/v1/recovery", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Admin), operation("POST", Right::Admin)] },
+    }
+    /// One member's part in a recovery.
+    AdminRecoveryStep {
+        name: "admin_recovery_step", path: "/admin/v1/recovery/step", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("POST", Right::Admin)] },
+    }
     /// The locks that a sidecar renews.
     Kept {
         name: "kept", path: "/sidecar/locks", ports: &[Port::SidecarStatus], relay: Relay::None,

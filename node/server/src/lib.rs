@@ -16,6 +16,7 @@ pub mod logging;
 pub mod metrics;
 pub mod node;
 pub mod peers;
+mod recovery;
 pub mod router;
 pub mod runtime;
 pub mod transactions;

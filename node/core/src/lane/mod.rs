@@ -12,6 +12,7 @@
 //! the order that the types of `output` leave it. Lanes share nothing.
 
 mod output;
+mod recovery;
 mod waiting_chunks;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -88,8 +89,19 @@ pub enum Pressure {
     RefuseEntries,
 }
 
+/// The inputs that a lane accepts: see `recovery`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Serving,
+    /// All except requests.
+    Quiescing,
+    /// None that could change a log.
+    Paused,
+}
+
 /// Some of a member's groups, driven as one.
 pub struct Lane<S> {
+    mode: Mode,
     settings: Settings,
     state: S,
     /// By group number; groups of other lanes and members are `None`.
@@ -148,6 +160,7 @@ impl<S: State> Lane<S> {
             replica.get_or_insert_with(|| Recovering::new(write.group, None)).replay(write, &mut state)?;
         }
         let mut lane = Self {
+            mode: Mode::Serving,
             settings,
             state,
             replicas: Vec::new(),
@@ -187,6 +200,16 @@ impl<S: State> Lane<S> {
         Ok(())
     }
 
+    /// Adds a replica that exists on the disk only after this write.
+    fn add_written(&mut self, recovered: Recovering, write: GroupWrite, life: Life, now: Instant) -> Result<(), Error> {
+        let (group, round) = (write.group, self.number + 1);
+        self.round.writes.push(write);
+        self.round.readies.push((group, None));
+        self.add(recovered, life, now)?;
+        self.replica_mut(group).expect("just added").begins_in(round);
+        Ok(())
+    }
+
     /// Makes the replicas that the first map of a store gives this member, of those groups that `mine` says are this
     /// lane's. Those that are there already, or were and are not any more, are left alone, so that this can be repeated.
     /// Then take the output.
@@ -200,11 +223,7 @@ impl<S: State> Lane<S> {
             let write = first_write(group, voters, map);
             let mut recovering = Recovering::new(group, None);
             recovering.replay(write.clone(), &mut self.state)?;
-            self.round.writes.push(write);
-            self.round.readies.push((group, None));
-            self.add(recovering, Life::New, now)?;
-            let round = self.number + 1;
-            self.replica_mut(group).expect("just added").begins_in(round);
+            self.add_written(recovering, write, Life::New, now)?;
             if leader == self.settings.member {
                 self.replica_mut(group).expect("just added").be_eager(now);
             }
@@ -316,6 +335,11 @@ impl<S: State> Lane<S> {
     /// lane is not to be used again: what it holds of the round is incomplete.
     pub fn step(&mut self, now: Instant, input: Input) -> Result<(), Error> {
         match input {
+            Input::Request(request) if self.mode != Mode::Serving => {
+                self.round.replies.push((request.id, Reply::Refused(Refusal::NotLeader { leader: None })));
+                Ok(())
+            }
+            Input::Peer { .. } | Input::Tick if self.mode == Mode::Paused => Ok(()),
             Input::Request(request) => self.request(now, request),
             Input::Peer { from, message } => self.peer(now, from, message),
             Input::Tick => self.tick(now),
@@ -448,7 +472,9 @@ impl<S: State> Lane<S> {
         loop {
             while let Some(group) = self.dirty.pop() {
                 self.is_dirty[group.0 as usize] = false;
-                if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut) {
+                if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut)
+                    && self.mode != Mode::Paused
+                {
                     replica.drain(now, number, &mut self.state, &mut self.round)?;
                 }
             }
@@ -666,9 +692,12 @@ fn first_write(group: GroupId, voters: &[MemberId], map: &Map) -> GroupWrite {
     };
     let mut write = GroupWrite::new(group);
     write.staged = vec![Staged { generation: 1, first: true, records }];
-    let voters = voters.iter().map(|voter| voter.get()).collect();
-    let state = raft::eraftpb::ConfState { voters, ..Default::default() };
-    let configuration = Configuration { state, epoch: map.epoch };
+    let configuration = configuration_of(voters, map);
     write.installed = Some(Installed { generation: 1, position: FIRST_POSITION, configuration });
     write
+}
+
+fn configuration_of(voters: &[MemberId], map: &Map) -> Configuration {
+    let voters = voters.iter().map(|voter| voter.get()).collect();
+    Configuration { state: raft::eraftpb::ConfState { voters, ..Default::default() }, epoch: map.epoch }
 }

@@ -14,6 +14,7 @@
 //! | 1 | version 3 of the map, version 2 of the map group's entries, the cause of an unknown outcome in replies |
 //! | 2 | the replication factor in changes of the map; addresses that members advertise in frames; remaining times of keys, and writes that keep them; the clock of a partition in heartbeats; places of clients that have lost their connection; the age of repeated writes |
 //! | 3 | second rules of partitions ([`Rules`](crate::partition::Rules)): released locks are remembered, and old fences are removed when there are many; new remaining times without the value; increments; the age of transactions in listings |
+//! | 4 | rebased groups in the WAL, and epochs that count [recoveries](crate::recovery) |
 
 pub use super::codec::SUPPORTED;
 

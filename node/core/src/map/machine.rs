@@ -74,6 +74,15 @@ impl Machine {
         Ok(Some(changed))
     }
 
+    /// Replaces the map with that of a recovery.
+    pub fn replace(&mut self, state: &mut dyn State, map: &Arc<Map>, at_ms: u64, message: &str) -> Result<(), Error> {
+        let change = Change { at_ms, reason: Reason::Members(message.to_owned()), ..bootstrap_change(map) };
+        self.history.note(state, self.table, &change, map)?;
+        state.put(self.table, Bytes::from_static(RECORD_KEY), map.encode());
+        self.map = Some(Arc::clone(map));
+        Ok(())
+    }
+
     /// The last changes, the newest first.
     pub fn events(&self, state: &dyn State) -> Result<Vec<Event>, Error> {
         Ok(self.history.events(state, self.table)?)

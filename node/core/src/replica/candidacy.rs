@@ -17,6 +17,8 @@ pub struct Election {
     pub(super) no_vote_until: Instant,
     /// Latest accepted heartbeat of the current leader: its term, and the time when it was sent by the leader's clock.
     pub(super) accepted: (u64, u64),
+    /// Time of the last heartbeat of a leader, or of the last response to one of this replica.
+    pub(super) last_contact: Option<Instant>,
     /// Term and role as last seen; a change draws a new timeout.
     pub(super) seen: (u64, StateRole),
     pub(super) draws: u64,
@@ -51,6 +53,7 @@ impl Election {
         Self {
             no_vote_until: now + silent,
             accepted: (0, 0),
+            last_contact: None,
             seen: (0, StateRole::Follower),
             draws: 0,
             timeout_ticks: FIRST_CANDIDACY_TICK,

@@ -212,10 +212,12 @@ impl Replica {
         match kind {
             MessageType::MsgHeartbeat if raft.term == term && raft.leader_id == from.get() => {
                 self.election.no_vote_until = now + self.settings.election_timeout;
+                self.election.last_contact = Some(now);
                 let earlier = if self.election.accepted.0 == term { self.election.accepted.1 } else { 0 };
                 self.election.accepted = (term, stamp.max(earlier));
             }
             MessageType::MsgHeartbeatResponse if raft.term == term && raft.state == StateRole::Leader && stamp > 0 => {
+                self.election.last_contact = Some(now);
                 self.lease.promise(from, Instant(stamp), now);
                 if reluctant {
                     self.election.reluctant.insert(from);

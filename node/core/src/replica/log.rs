@@ -163,7 +163,12 @@ impl Log {
     pub fn base(&self, write: &mut GroupWrite) {
         write.log_start = Some(self.applied);
         write.hard_state = Some(self.hard_state.clone());
-        write.entries = self.entries.iter().filter(|entry| entry.index > self.applied.index).cloned().collect();
+        write.entries = self.unapplied().cloned().collect();
+    }
+
+    /// Entries that are not in the state yet.
+    pub fn unapplied(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.index > self.applied.index)
     }
 
     /// Whether this position is in the log, or is its start.

@@ -29,6 +29,7 @@ mod machine;
 mod map_changes;
 mod map_leader;
 mod pace;
+mod pause;
 mod pending;
 mod persist;
 mod proposed_holds;
@@ -73,7 +74,7 @@ pub use pace::{HIGHEST_RATE, Pace, UNPACED};
 pub use recover::{GroupRecord, Recovering};
 pub use round::{LeaderChange, Round};
 pub use settings::{Life, Settings};
-pub use write::{GroupWrite, Installed, Staged};
+pub use write::{GroupWrite, Installed, Rebased, Staged};
 
 pub use crate::group::{Configuration, Configure, Step, Tombstone};
 

@@ -15,7 +15,8 @@ use crate::group::{
 };
 use crate::replica::error::Error;
 use crate::replica::log::{Gap, Log};
-use crate::replica::write::GroupWrite;
+use crate::replica::machine::Machine;
+use crate::replica::write::{GroupWrite, Rebased};
 use crate::state::{State, TableId};
 
 /// Version 1 had no epoch beside the configuration, and no tombstone.
@@ -78,7 +79,7 @@ impl GroupRecord {
 pub struct Recovering {
     pub(super) group: GroupId,
     pub(super) generation: u32,
-    log: Log,
+    pub(super) log: Log,
     /// The replica was dropped, and nothing was written for it since.
     buried: bool,
     /// An earlier replica was dropped, and no snapshot has told this one of its group yet.
@@ -131,6 +132,9 @@ impl Recovering {
             return Ok(());
         }
         self.buried = false;
+        if let Some(rebased) = write.rebased {
+            return self.rebase(*rebased, state);
+        }
         for staged in write.staged.into_iter().filter(|staged| staged.generation > self.generation) {
             let table = TableId { group, generation: staged.generation };
             if staged.first {
@@ -163,6 +167,49 @@ impl Recovering {
         self.log.append(write.entries).map_err(|gap| Error::Hole { group, gap })
     }
 
+    /// Applies all entries, also those that are not known to be committed: a lost leader may have acknowledged them.
+    fn rebase(
+        &mut self,
+        Rebased { position, configuration, plan }: Rebased,
+        state: &mut dyn State,
+    ) -> Result<(), Error> {
+        self.log.set_hard_state(HardState { term: position.term, commit: position.index, ..HardState::default() });
+        if self.log.applied().index >= position.index {
+            // The checkpoint is from after the recovery.
+            self.log.restart(position);
+            return Ok(());
+        }
+        self.check_continuous()?;
+        let table = TableId { group: self.group, generation: self.generation };
+        let mut machine = Machine::load(state, table)?;
+        for entry in self.log.unapplied().filter(|entry| !entry.data.is_empty()) {
+            machine.apply(state, entry.index, entry.data.clone())?;
+        }
+        match (&mut machine, plan) {
+            (Machine::Partition(partition), _) => partition.clear_lock_queues(state)?,
+            (Machine::Map(machine), Some(plan)) => machine.replace(state, &plan.map, plan.at_ms, &plan.message)?,
+            (Machine::Map(_), None) => {
+                let source = codec::Error::OutOfRange { what: "plan of a recovery" };
+                return Err(Error::Damaged { group: self.group, source });
+            }
+        }
+        // A snapshot that was being received will not be completed.
+        state.clear(TableId { generation: self.generation + 1, ..table });
+        self.reborn = false;
+        self.log.install(position, configuration);
+        Ok(())
+    }
+
+    /// Checks that the log continues where the state ends.
+    fn check_continuous(&self) -> Result<(), Error> {
+        let (applied, start, last) = (self.log.applied(), self.log.start(), self.log.last());
+        if start.index > applied.index || last.index < applied.index {
+            let gap = Gap { last: applied.index.min(last.index), next: start.index.max(applied.index) + 1 };
+            return Err(Error::Hole { group: self.group, gap });
+        }
+        Ok(())
+    }
+
     /// The log, when the whole WAL was read.
     pub(super) fn finish(mut self) -> Result<Log, Error> {
         let is_blank = self.log.conf_state().voters.is_empty() && self.log.applied().index == 0;
@@ -170,11 +217,8 @@ impl Recovering {
             let source = codec::Error::OutOfRange { what: "group configuration" };
             return Err(Error::Damaged { group: self.group, source });
         }
-        let (applied, start, last) = (self.log.applied(), self.log.start(), self.log.last());
-        if start.index > applied.index || last.index < applied.index {
-            let gap = Gap { last: applied.index.min(last.index), next: start.index.max(applied.index) + 1 };
-            return Err(Error::Hole { group: self.group, gap });
-        }
+        self.check_continuous()?;
+        let (applied, last) = (self.log.applied(), self.log.last());
         // The commit index is written only along with other things; whatever was applied was committed.
         let hard_state = self.log.hard_state();
         let commit = hard_state.commit.clamp(applied.index, last.index);

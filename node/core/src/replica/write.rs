@@ -5,6 +5,7 @@ use bytes::Bytes;
 use raft::eraftpb::{Entry, HardState};
 
 use crate::group::{Configuration, LogPosition, Tombstone};
+use crate::recovery::Plan;
 
 /// What one round writes for one group. Applied in the order of the fields.
 #[derive(Debug, Clone, PartialEq)]
@@ -17,6 +18,8 @@ pub struct GroupWrite {
     pub staged: Vec<Staged>,
     /// A received snapshot takes the place of the group's state and log.
     pub installed: Option<Installed>,
+    /// A recovery continues the group from this copy. Nothing else is written along with it.
+    pub rebased: Option<Box<Rebased>>,
     /// The log begins anew after this point, with nothing in it (a base record, see `docs/storage.md`).
     pub log_start: Option<LogPosition>,
     /// Term, vote and commit index.
@@ -33,6 +36,7 @@ impl GroupWrite {
             dropped: None,
             staged: Vec::new(),
             installed: None,
+            rebased: None,
             log_start: None,
             hard_state: None,
             entries: Vec::new(),
@@ -60,4 +64,15 @@ pub struct Installed {
     pub position: LogPosition,
     /// Who votes and who learns, as of that entry.
     pub configuration: Configuration,
+}
+
+/// The whole log is applied, and an empty one starts at a higher position.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Rebased {
+    /// Start of the new log.
+    pub position: LogPosition,
+    /// The new voters.
+    pub configuration: Configuration,
+    /// Only for the map group, which stores the plan's map.
+    pub plan: Option<Plan>,
 }

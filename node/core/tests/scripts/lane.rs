@@ -41,6 +41,8 @@
 //! checkpoint N [begin|finish|drop]   all of it, or one step
 //! pressure N none|writes|entries     disk-full N yes|no       unreachable N M
 //! prefer N                           the map now says that N should lead all partitions
+//! survey                             what the members that are up have of each group
+//! recover [reaches=1,2]              a recovery without the members that are down; its plan reaches only these
 //! status                             each replica
 //! quiet                loud          only replies and leaders are told; or messages and writes, too
 //! ```
@@ -55,7 +57,7 @@ use annulus_core::partition::{Consistency, lock};
 
 use crate::arguments::{Arguments, Result, duration};
 use crate::world::{Letter, World};
-use crate::{map, script, trace};
+use crate::{map, recovery, script, trace};
 
 #[derive(Default)]
 pub struct Player {
@@ -74,6 +76,14 @@ impl script::Player for Player {
         let output = match command {
             "status" => status(world),
             "network" => network(world),
+            "survey" => recovery::describe(world),
+            "recover" => {
+                let reaches = arguments.option("reaches").map(crate::arguments::members).transpose()?;
+                let (plan, surveys) = recovery::pause(world);
+                let reaches = reaches.unwrap_or_else(|| surveys.into_keys().collect());
+                reaches.into_iter().for_each(|member| recovery::finish(world, member, &plan));
+                vec![plan.message]
+            }
             "groups" => groups(world),
             "map" => {
                 let number: u64 = arguments.number("a member")?;
@@ -98,7 +108,7 @@ pub fn three_members() -> World {
 }
 
 /// Every member holds every partition; they lead in turn.
-fn members(arguments: &mut Arguments) -> Result<World> {
+pub fn members(arguments: &mut Arguments) -> Result<World> {
     let count: u64 = arguments.number("a number of members")?;
     let partitions: u64 = arguments.option("partitions").unwrap_or("1").parse().map_err(|_| "not a number")?;
     let timeout = arguments.option("timeout").map_or(Ok(Duration::from_secs(1)), duration)?;
@@ -137,7 +147,7 @@ fn members(arguments: &mut Arguments) -> Result<World> {
     Ok(World::new(map, with_map, timeout, log_budget))
 }
 
-fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<()> {
+pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<()> {
     match command {
         "put" | "delete" | "get" | "scan" | "lock" | "read-lock" | "txn" | "txns" | "get-many" | "read-map"
         | "put-map" | "change" | "plan" | "history" | "map-at" => {

@@ -19,6 +19,8 @@ mod lane;
 mod map;
 mod partition;
 mod random;
+mod random_recovery;
+mod recovery;
 mod script;
 mod trace;
 mod world;

@@ -271,7 +271,7 @@ fn key() -> Key {
 }
 
 #[allow(clippy::disallowed_methods, reason = "a test asks how long it is to run; the core does not")]
-fn cases() -> Config {
+pub fn cases() -> Config {
     let cases = std::env::var("ANNULUS_SCHEDULES").ok().and_then(|cases| cases.parse().ok());
     Config { failure_persistence: None, ..Config::with_cases(cases.unwrap_or(64)) }
 }

@@ -317,6 +317,9 @@ pub fn write(write: &GroupWrite) -> String {
     if let Some(installed) = &write.installed {
         parts.push(format!("install generation {} at {}", installed.generation, position(installed.position)));
     }
+    if let Some(rebased) = &write.rebased {
+        parts.push(format!("rebase to {}", position(rebased.position)));
+    }
     if let Some(start) = write.log_start {
         parts.push(format!("log after {}", position(start)));
     }

@@ -9,6 +9,7 @@ use annulus_core::id::{GroupId, MemberId, RequestId};
 use annulus_core::lane::{Input, Lane, LogBudget, Operation, Output, Reply, Request, UNPACED};
 use annulus_core::map::Map;
 use annulus_core::message::PeerMessage;
+use annulus_core::recovery::Phase;
 use annulus_core::replica::{Replica, Settings};
 use annulus_core::state::MemoryState;
 use annulus_core::time::Instant;
@@ -28,6 +29,7 @@ pub struct Member {
     pub disk: Disk,
     /// The newest map that it has, durably; whoever restarts begins with it.
     pub map: Option<Arc<Map>>,
+    pub phase: Phase,
     pub settings: Settings,
 }
 
@@ -57,7 +59,8 @@ pub struct World {
     pub quiet: bool,
     /// Answers since they were last taken, by request.
     pub replies: Vec<(u64, Reply)>,
-    requests: u64,
+    /// Number of the last request.
+    pub requests: u64,
     trace: Vec<String>,
 }
 
@@ -90,7 +93,7 @@ impl World {
         // Far apart, so that comparing clocks of two members would show.
         let passed = self.members.values().next().map_or(0, |first| first.now.0 - 1_000_000_000);
         let now = Instant(member.get() * 1_000_000_000 + passed);
-        let member = Member { now, lane: None, disk: Disk::default(), map: None, settings };
+        let member = Member { now, lane: None, disk: Disk::default(), map: None, phase: Phase::Normal, settings };
         let number = member.settings.member.get();
         self.members.insert(number, member);
         self.restart(number);
@@ -179,6 +182,13 @@ impl World {
         let Some(lane) = &mut member.lane else { return };
         if member.map.as_ref().is_some_and(|known| known.epoch >= map.epoch) {
             return;
+        }
+        if let Some(known) = &member.map {
+            member.phase = member.phase.after_map(member.settings.member, known, &map);
+        }
+        if member.phase != Phase::Normal {
+            lane.pause();
+            return self.end_round(number);
         }
         member.map = Some(Arc::clone(&map));
         let mine = |group: GroupId| with_map || group.partition().is_some();
@@ -327,6 +337,7 @@ impl World {
         let mine = |group: GroupId| with_map || group.partition().is_some();
         match &member.map {
             None => {}
+            Some(_) if member.phase != Phase::Normal => lane.pause(),
             Some(first) if first.epoch == 1 => lane.bootstrap(first, mine, now).expect("a first map can be used"),
             Some(map) => lane.adopt(map, mine, now).expect("a map can be used"),
         }

@@ -494,6 +494,7 @@ pub fn group_write() -> impl Strategy<Value = GroupWrite> {
     );
     parts.prop_map(|((group, dropped), staged, installed, log_start, hard_state, entries)| GroupWrite {
         dropped,
+        rebased: None,
         staged,
         installed,
         log_start,

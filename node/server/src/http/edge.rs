@@ -24,7 +24,7 @@ use super::headers::{CLUSTER, Headers};
 use super::limits::{Resources, SERVER};
 use super::{
     EPOCH_HEADER, LEADER_HEADER, Port, admin, delete_prefix, evict, history, kv, lock, lock_view, members, openapi,
-    plan, probes, query, renewals, ring, scan, touch, txn, txn_view,
+    plan, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view,
 };
 use crate::metrics::Metrics;
 use crate::router::Router;
@@ -222,6 +222,9 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminReplicationFactor => members::put_replication_factor(self, parts, headers, body).await,
             Route::AdminHistory => history::answer(self, parts.uri.query()).await,
             Route::AdminEvict => evict::answer(self, parts).await,
+            Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
+            Route::AdminRecovery => recovery::get(self, parts).await,
+            Route::AdminRecoveryStep => recovery::step(self, parts, body).await,
             Route::AdminPlan => plan::answer(self, parts.uri.query()).await,
             Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
                 let [] = query::parameters(parts.uri.query(), [])?;

@@ -11,6 +11,7 @@ use annulus_core::id::MemberId;
 use annulus_core::lane::Changed;
 use annulus_core::map::command::{check_desired, check_factor};
 use annulus_core::map::{Command, Desired, Error, MAX_REPLICATION_FACTOR, Map, MemberState, RESIZE_LEVEL};
+use annulus_core::recovery::number_of;
 use annulus_http::response::json;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
@@ -211,6 +212,15 @@ fn compare(map: &Map, desired: &Desired, said: &Identified, is_known: bool) -> R
         let reason = format!("it belongs to cluster {theirs}, and this is cluster {}", map.cluster);
         let problem = mismatch(desired, &reason).with("field", "cluster");
         return Err(problem.with("ours", map.cluster.to_string()).with("theirs", theirs.to_string()));
+    }
+    if !is_known && said.cluster.is_some() && number_of(said.epoch) < number_of(map.epoch) {
+        let detail = format!(
+            "{} has data from before a recovery; restart it with an empty volume; nothing was changed",
+            desired.name
+        );
+        return Err(Problem::new(Kind::MemberMismatch, detail)
+            .with("member", desired.id.to_string())
+            .with("field", "epoch"));
     }
     let mut fields = vec![("id", desired.id.to_string(), said.id.to_string())];
     if is_known {

@@ -31,6 +31,7 @@ mod page;
 mod plan;
 mod probes;
 mod query;
+mod recovery;
 mod renewals;
 mod ring;
 mod scan;

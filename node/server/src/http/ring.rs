@@ -2,14 +2,15 @@
 
 use annulus_core::id::{MemberId, PartitionId};
 use annulus_core::map::{Map, MemberState};
+use annulus_core::recovery::Rejection;
 use annulus_http::response::content;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 
 use super::Response;
 use super::edge::Edge;
-use super::problem::Problem;
-use crate::router::{Leadership, Router};
+use super::problem::{Kind, Problem};
+use crate::router::{Leadership, NodeStatus, Router};
 
 #[derive(Serialize)]
 struct Ring<'a> {
@@ -102,7 +103,10 @@ pub(super) fn state_name(state: MemberState) -> &'static str {
 /// Answers with the ring as this member knows it.
 pub(super) fn answer<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
     let map = edge.map()?;
-    let disk = edge.router.status().disk;
+    let NodeStatus { disk, is_given_up, .. } = edge.router.status();
+    if is_given_up {
+        return Err(Problem::temporary(Kind::NoLeader, Rejection::GivenUp.to_string()));
+    }
     let own = Own {
         max_value_bytes: Some(edge.resources.limits.max_value_bytes),
         disk: disk.map(|disk| Disk { free_bytes: disk.free_bytes, total_bytes: disk.total_bytes }),

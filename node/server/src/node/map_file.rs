@@ -1,18 +1,19 @@
-//! The member's copy of the newest map, beside its identity: where it finds the others after a restart.
+//! The member's copy of the newest map, beside its identity: where it finds the others after a restart. A second file says whether
+//! the member may follow that map, or is paused for a recovery.
 //!
 //! ```text
-//! file := magic[8] "ANNUMAP\0", crc32:u32 of the map, map
+//! file := magic[8], crc32:u32 of the content, content
 //! ```
 
-use annulus_core::codec;
+use annulus_core::codec::{self, Reader, Writer};
 use annulus_core::map::Map;
+use annulus_core::recovery::Phase;
 use bytes::Bytes;
 
 use crate::storage::Disk;
 
-const FILE: &str = "map";
-const UNFINISHED: &str = "map.new";
-const MAGIC: &[u8; 8] = b"ANNUMAP\0";
+const MAP: File = File { name: "map", magic: b"ANNUMAP\0" };
+const RECOVERY: File = File { name: "recovery", magic: b"ANNUREC\0" };
 const HEADER_BYTES: usize = 12;
 
 /// Why the copy of the map can't be used.
@@ -48,39 +49,88 @@ pub enum Error {
 
 /// Reads the copy; `None` when there is none.
 pub fn read(disk: &dyn Disk) -> Result<Option<Map>, Error> {
-    let io = |operation| move |source| Error::Io { operation, file: disk.path(FILE), source };
-    if !disk.exists(FILE).map_err(io("look for"))? {
-        return Ok(None);
-    }
-    let file = disk.open(FILE).map_err(io("open"))?;
-    let length = usize::try_from(file.len().map_err(io("measure"))?).unwrap_or(usize::MAX).min(64 << 20);
-    let mut bytes = vec![0; length];
-    file.read_at(0, &mut bytes).map_err(io("read"))?;
-    let damaged = |source| Error::Damaged { file: disk.path(FILE), source };
-    let bytes = Bytes::from(bytes);
-    if bytes.len() < HEADER_BYTES || bytes[..8] != MAGIC[..] {
-        return Err(damaged(codec::Error::OutOfRange { what: "the beginning of the map file" }));
-    }
-    let map = bytes.slice(HEADER_BYTES..);
-    if crc32fast::hash(&map).to_le_bytes() != bytes[8..HEADER_BYTES] {
-        return Err(damaged(codec::Error::Checksum));
-    }
-    Map::decode(map).map(Some).map_err(|source| {
-        if source.is_newer() { Error::NewerFormat { file: disk.path(FILE), source } } else { damaged(source) }
-    })
+    MAP.read(disk, Map::decode)
 }
 
-/// Puts a map in the copy's place, durably; a crash leaves the old one or the new one.
+/// Puts a map in the copy's place, durably.
 pub fn write(disk: &dyn Disk, map: &Map) -> Result<(), Error> {
-    let io = |operation| move |source| Error::Io { operation, file: disk.path(FILE), source };
-    let map = map.encode();
-    let file = disk.create(UNFINISHED).map_err(io("create the next"))?;
-    let mut bytes = MAGIC.to_vec();
-    bytes.extend(crc32fast::hash(&map).to_le_bytes());
-    bytes.extend(&map);
-    file.set_len(0).map_err(io("empty the next"))?;
-    file.write_at(0, &bytes).map_err(io("write the next"))?;
-    file.sync_data().map_err(io("sync the next"))?;
-    disk.rename(UNFINISHED, FILE).map_err(io("replace"))?;
-    disk.sync_directory("").map_err(io("sync the directory of"))
+    MAP.write(disk, &map.encode())
+}
+
+/// Reads the member's part in a recovery.
+pub fn read_phase(disk: &dyn Disk) -> Result<Phase, Error> {
+    Ok(RECOVERY.read(disk, |bytes| Phase::read(&mut Reader::new(bytes, "phase of a recovery")))?.unwrap_or_default())
+}
+
+/// Stores the member's part in a recovery, durably.
+pub fn write_phase(disk: &dyn Disk, phase: Phase) -> Result<(), Error> {
+    let mut writer = Writer::default();
+    phase.write(&mut writer);
+    RECOVERY.write(disk, &writer.finish())
+}
+
+struct File {
+    name: &'static str,
+    magic: &'static [u8; 8],
+}
+
+impl File {
+    fn read<T>(&self, disk: &dyn Disk, decode: impl FnOnce(Bytes) -> codec::Result<T>) -> Result<Option<T>, Error> {
+        let io = |operation| move |source| Error::Io { operation, file: disk.path(self.name), source };
+        if !disk.exists(self.name).map_err(io("look for"))? {
+            return Ok(None);
+        }
+        let file = disk.open(self.name).map_err(io("open"))?;
+        let length = usize::try_from(file.len().map_err(io("measure"))?).unwrap_or(usize::MAX).min(64 << 20);
+        let mut bytes = vec![0; length];
+        file.read_at(0, &mut bytes).map_err(io("read"))?;
+        let damaged = |source| Error::Damaged { file: disk.path(self.name), source };
+        let bytes = Bytes::from(bytes);
+        if bytes.len() < HEADER_BYTES || bytes[..8] != self.magic[..] {
+            return Err(damaged(codec::Error::OutOfRange { what: "the beginning of the file" }));
+        }
+        let content = bytes.slice(HEADER_BYTES..);
+        if crc32fast::hash(&content).to_le_bytes() != bytes[8..HEADER_BYTES] {
+            return Err(damaged(codec::Error::Checksum));
+        }
+        decode(content).map(Some).map_err(|source| {
+            if source.is_newer() { Error::NewerFormat { file: disk.path(self.name), source } } else { damaged(source) }
+        })
+    }
+
+    /// A crash leaves the old content or the new one.
+    fn write(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), Error> {
+        let io = |operation| move |source| Error::Io { operation, file: disk.path(self.name), source };
+        let unfinished = format!("{}.new", self.name);
+        let file = disk.create(&unfinished).map_err(io("create the next"))?;
+        let mut bytes = self.magic.to_vec();
+        bytes.extend(crc32fast::hash(content).to_le_bytes());
+        bytes.extend(content);
+        file.set_len(0).map_err(io("empty the next"))?;
+        file.write_at(0, &bytes).map_err(io("write the next"))?;
+        file.sync_data().map_err(io("sync the next"))?;
+        disk.rename(&unfinished, self.name).map_err(io("replace"))?;
+        disk.sync_directory("").map_err(io("sync the directory of"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::Directory;
+
+    #[test]
+    fn the_phase_has_its_documented_form() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = Directory::open(folder.path()).unwrap();
+        assert_eq!(read_phase(&disk).unwrap(), Phase::Normal);
+        for phase in [Phase::GivenUp, Phase::Normal, Phase::Paused(7)] {
+            write_phase(&disk, phase).unwrap();
+            assert_eq!(read_phase(&disk).unwrap(), phase);
+        }
+        assert_eq!(
+            std::fs::read(folder.path().join("recovery")).unwrap(),
+            b"ANNUREC\0\xc4\x9c\x35\x21\x02\x07\x00\x00\x00"
+        );
+    }
 }

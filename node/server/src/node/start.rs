@@ -265,6 +265,7 @@ async fn serve(
         member = %identity.member, name = identity.name, zone = config.zone, lanes = identity.lanes, "starting"
     );
     let shared = share(&identity, volume.map.as_ref());
+    shared.set_phase(map_file::read_phase(&*volume.disk)?);
     let (stopping, stop_seen) = watch::channel(false);
     let (waiters, replies, io) = start_io().await?;
     let (links, clock) = (Links::default(), Clock::default());

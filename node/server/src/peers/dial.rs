@@ -13,6 +13,7 @@ use std::time::Duration;
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BYTES};
 use annulus_core::id::MemberId;
 use annulus_core::map::{Map, MemberState};
+use annulus_core::recovery::Phase;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -63,6 +64,9 @@ pub async fn dial(peers: Peers, member: MemberId) {
     // Why the member does not respond, as logged last.
     let mut logged = String::new();
     for attempt in 0_u32.. {
+        if peers.shared.phase() == Phase::GivenUp {
+            break;
+        }
         let Some(in_map) = address(&peers, member) else {
             if peers.shared.map().is_some_and(|map| map.member(member).is_none()) {
                 break;

@@ -76,6 +76,7 @@ mod tests {
             name: member.name.clone(),
             zone: String::new(),
             cluster,
+            epoch: 0,
             peer_address: None,
         };
         assert_eq!(judge(&map, &member, &said(None)), Ok(()));

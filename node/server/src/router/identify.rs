@@ -1,20 +1,15 @@
 //! Asks a node that is to become a member who it is: one `GET /admin/v1/status`, with every size and time bounded, since
 //! whatever listens at that address may be anything.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use annulus_core::id::{ClusterId, MemberId};
 use bytes::Bytes;
-use http::header::{CONNECTION, HOST};
-use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{Method, StatusCode};
 use serde::Deserialize;
 
 use super::Identified;
-use annulus_net::names;
+use super::admin_call::Call;
 
 /// How long it has for the whole answer.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,44 +24,18 @@ struct Status {
     name: String,
     zone: String,
     cluster: Option<String>,
+    #[serde(default)]
+    epoch: u64,
     peer_address: Option<String>,
 }
 
 /// Who the node at this `host:port` says it is, or what stood in the way.
 pub(crate) async fn ask(admin_address: &str, timeout: Duration) -> Result<Identified, String> {
-    let answer = tokio::time::timeout(timeout, get_status(admin_address, timeout)).await;
-    let body = answer.map_err(|_| format!("it did not answer within {}ms", timeout.as_millis()))??;
-    read(&body)
-}
-
-async fn get_status(admin_address: &str, timeout: Duration) -> Result<Bytes, String> {
-    let request = Request::get(PATH).header(HOST, admin_address).header(CONNECTION, "close");
-    let request = request.body(Empty::<Bytes>::new()).map_err(|_| "its admin address is not `host:port`".to_owned())?;
-    let stream =
-        names::connect(admin_address, timeout).await.map_err(|error| format!("it can't be reached: {error}"))?;
-    let broken = |error: &dyn std::error::Error| format!("it can't be talked to: {}", told(error));
-    let (mut sender, connection) = http1::Builder::new()
-        .max_buf_size(MAX_ANSWER_BYTES)
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| broken(&error))?;
-    let exchange = async {
-        let response = sender.send_request(request).await.map_err(|error| broken(&error))?;
-        if response.status() != StatusCode::OK {
-            return Err(format!("it answers `GET {PATH}` with {}", response.status()));
-        }
-        let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await;
-        body.map(|body| body.to_bytes()).map_err(|error| broken(&*error))
-    };
-    // The connection is driven here and not by a task of its own, so that it ends with this request. How it ended, the
-    // exchange is told.
-    let mut connection = pin!(async {
-        let _ = connection.await;
-        std::future::pending::<()>().await;
-    });
-    tokio::select! {
-        body = exchange => body,
-        () = &mut connection => unreachable!("it stays pending after its end"),
+    let call =
+        Call { method: Method::GET, path: PATH, body: Bytes::new(), timeout, max_response_bytes: MAX_ANSWER_BYTES };
+    match call.send(admin_address).await? {
+        (StatusCode::OK, body) => read(&body),
+        (status, _) => Err(format!("it answers `GET {PATH}` with {status}")),
     }
 }
 
@@ -76,12 +45,14 @@ fn read(body: &[u8]) -> Result<Identified, String> {
     let id: MemberId = status.id.parse().map_err(|error| format!("its status names no member: {error}"))?;
     let cluster: Option<Result<ClusterId, _>> = status.cluster.map(|cluster| cluster.parse());
     let cluster = cluster.transpose().map_err(|error| format!("its status names no cluster: {error}"))?;
-    Ok(Identified { id, name: status.name, zone: status.zone, cluster, peer_address: status.peer_address })
-}
-
-fn told(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    Ok(Identified {
+        id,
+        name: status.name,
+        zone: status.zone,
+        cluster,
+        epoch: status.epoch,
+        peer_address: status.peer_address,
+    })
 }
 
 #[cfg(test)]
@@ -126,6 +97,7 @@ mod tests {
             name: "node-4".to_owned(),
             zone: "b".to_owned(),
             cluster: None,
+            epoch: 0,
             peer_address: None,
         };
         assert_eq!(asked(ok(fresh)), Ok(expected.clone()));

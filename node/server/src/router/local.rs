@@ -10,9 +10,10 @@ use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::partition::{Consistency, Outcome, lock};
+use annulus_core::recovery::{self, Phase, Survey};
 use tokio::time::{Instant, sleep};
 
-use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, begun, identify};
+use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, begun, identify, recovery_call};
 use crate::node::Membership;
 use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, WaitsFor};
 
@@ -144,6 +145,9 @@ impl NodeRouter {
             let Some(target) = target else { return Reply::Refused(Refusal::NoReplica) };
             let reply = self.attempt(target, group, operation.clone(), deadline).await;
             let known = match reply {
+                Reply::Refused(_) if self.parts.shared.phase() == Phase::GivenUp => {
+                    return unknown.map_or(Reply::Refused(Refusal::NoReplica), Reply::OutcomeUnknown);
+                }
                 Reply::Refused(Refusal::NotLeader { leader }) => self.learn(group, target, leader),
                 Reply::Refused(Refusal::NoReplica) => self.learn(group, target, None),
                 Reply::OutcomeUnknown(cause) if operation.is_repeatable() => {
@@ -237,6 +241,17 @@ impl Router for NodeRouter {
 
     fn end_eviction(&self) {
         self.parts.membership.end_eviction();
+    }
+
+    async fn recovery_step(&self, at: Option<&str>, request: recovery::Request) -> Result<Survey, String> {
+        match at {
+            Some(admin_address) => recovery_call::send(admin_address, &request).await,
+            None => self.parts.membership.recovery_step(request).await,
+        }
+    }
+
+    fn is_linked(&self, member: MemberId) -> bool {
+        self.parts.links.is_up(member)
     }
 }
 

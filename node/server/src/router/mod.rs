@@ -3,10 +3,12 @@
 //! The edge turns bytes into an [`Operation`] for one group and hands it to a [`Router`], which knows where the group's
 //! leader is. The edge passes on who leads; it decides nothing by it.
 
+mod admin_call;
 mod begun;
 pub(crate) mod identify;
 mod leaders;
 mod local;
+mod recovery_call;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use std::time::Duration;
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
+use annulus_core::recovery::{self, Survey};
 
 pub use leaders::{Leadership, ReportedLeaders};
 pub use local::{NodeParts, NodeRouter};
@@ -52,6 +55,16 @@ pub trait Router: 'static {
 
     /// Ends an eviction before its time; nothing when there is none.
     fn end_eviction(&self);
+
+    /// Sends a step of a recovery to the member at this admin address, or takes it here if there is no address.
+    fn recovery_step(
+        &self,
+        at: Option<&str>,
+        request: recovery::Request,
+    ) -> impl Future<Output = Result<Survey, String>>;
+
+    /// Whether the link to another member is up.
+    fn is_linked(&self, member: MemberId) -> bool;
 }
 
 /// Who a node says it is.
@@ -65,6 +78,8 @@ pub struct Identified {
     pub zone: String,
     /// The store that it belongs to; `None` when it belongs to none yet.
     pub cluster: Option<ClusterId>,
+    /// Epoch of its map; 0 if it has none.
+    pub epoch: u64,
     /// Where other members reach it; `None`: it does not tell.
     pub peer_address: Option<String>,
 }
@@ -92,6 +107,8 @@ pub struct NodeStatus {
     pub epoch: u64,
     /// Why it is not ready: one sentence for each reason, none when it is.
     pub not_ready: Vec<String>,
+    /// Whether its store was recovered without it.
+    pub is_given_up: bool,
     /// How many lanes it has.
     pub lanes: usize,
     /// How many groups it holds a voting replica of.

@@ -105,6 +105,8 @@ fn weight(input: &LaneInput) -> usize {
         | LaneInput::Unreachable(_)
         | LaneInput::Bootstrap(..)
         | LaneInput::Adopt(_)
+        | LaneInput::Recovery(..)
+        | LaneInput::Survey(_)
         | LaneInput::Evict(_) => HEAVY,
     }
 }

@@ -10,6 +10,7 @@ use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{DiskState, Durable, Lane, Operation};
 use annulus_core::map::Map;
 use annulus_core::message::PeerMessage;
+use annulus_core::recovery::{GroupCopy, Phase, Plan};
 use annulus_core::replica::{self, Settings};
 use annulus_core::time::Instant;
 use crossbeam_channel::bounded;
@@ -64,6 +65,23 @@ pub enum LaneInput {
     Adopt(Arc<Map>),
     /// Hand all leaderships over and take none, or not any more.
     Evict(bool),
+    /// A step of a recovery. The lane responds when all its writes are durable.
+    Recovery(RecoveryStep, oneshot::Sender<()>),
+    /// Describe the copies of this lane.
+    Survey(oneshot::Sender<BTreeMap<GroupId, GroupCopy>>),
+}
+
+/// A lane's part in a recovery.
+#[derive(Debug, Clone)]
+pub enum RecoveryStep {
+    /// See [`Lane::quiesce`].
+    Quiesce,
+    /// See [`Lane::pause`].
+    Pause,
+    /// See [`Lane::rebase`].
+    Rebase(Arc<Plan>),
+    /// See [`Lane::resume`].
+    Resume,
 }
 
 /// Who waits for an answer.
@@ -129,9 +147,10 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let OpenedLane { state, wal: files, checkpointer, replay, .. } = setup.opened;
     let mut lane = Lane::recover(setup.settings.clone(), state, replay, now)?;
     lane.limit_moves(setup.move_bytes_per_second);
-    if let Some(map) = &setup.map {
-        let (shared, number) = (&setup.shared, setup.lane as usize);
-        lane.adopt(map, |group| shared.lane_of(group) == number, now)?;
+    if setup.shared.phase() != Phase::Normal {
+        lane.pause();
+    } else if let Some(map) = &setup.map {
+        lane.adopt(map, |group| setup.shared.lane_of(group) == setup.lane as usize, now)?;
     }
     let space = checkpointer.space();
     if setup.lane == 0 {
@@ -147,7 +166,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         waiting: Slab::new(),
         cancellable: HashMap::new(),
         written: 0,
-        bootstraps: VecDeque::new(),
+        sync_waiters: VecDeque::new(),
         next_tick: now + setup.settings.tick(),
         tick: setup.settings.tick(),
         overlay_since: now,
@@ -181,10 +200,9 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let wal_thread =
         WalThread { lane: number, wal: files, identity, commands, checkpoints, events: events_of_wal, postponed };
     let checkpoint_thread = CheckpointThread { lane: number, checkpointer, frozen, wal, events };
-    let name = |what: &str| format!("{what}-{number}");
-    start(name("wal"), move || wal_thread.run());
-    start(name("checkpoint"), move || checkpoint_thread.run());
-    start(name("lane"), move || Driver::run(&weak));
+    start(format!("wal-{number}"), move || wal_thread.run());
+    start(format!("checkpoint-{number}"), move || checkpoint_thread.run());
+    start(format!("lane-{number}"), move || Driver::run(&weak));
     Ok(LaneHandle::new(driver))
 }
 

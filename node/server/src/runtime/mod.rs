@@ -30,7 +30,7 @@ pub use clock::Clock;
 pub use driver::{LaneHandle, OnFailure};
 pub use inbox::InboxFull;
 pub use io_lanes::IoLanes;
-pub use lane::{LaneFailure, LaneInput, LaneSetup, ReplyTo, spawn};
+pub use lane::{LaneFailure, LaneInput, LaneSetup, RecoveryStep, ReplyTo, spawn};
 pub use links::{LinkQueue, LinkState, Links};
 pub use replies::{ReplyBatch, ReplyQueue, Waiters, WaitsFor, thread_of};
 pub use shared::{LaneGauges, Shared};

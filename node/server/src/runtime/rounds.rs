@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::driver::LaneHandle;
 use super::inbox::Inbox;
-use super::lane::{LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, ReplyTo};
+use super::lane::{LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, RecoveryStep, ReplyTo};
 use super::replies::thread_of;
 use super::wal::WalCommand;
 use super::{Clock, LaneGauges, Links, ReplyBatch, ReplyQueue, Shared};
@@ -54,8 +54,8 @@ pub(super) struct Rounds {
     pub(super) cancellable: HashMap<ReplyTo, RequestId>,
     /// The last round that has written something.
     pub(super) written: u64,
-    /// Bootstraps that wait for a round to be durable.
-    pub(super) bootstraps: VecDeque<(u64, oneshot::Sender<()>)>,
+    /// Bootstraps and steps of a recovery that wait for a round to be durable.
+    pub(super) sync_waiters: VecDeque<(u64, oneshot::Sender<()>)>,
     pub(super) next_tick: Instant,
     pub(super) tick: Duration,
     /// Since when the active overlay holds something.
@@ -111,9 +111,9 @@ impl Rounds {
         for event in events {
             self.event(now, event)?;
         }
-        let mut bootstraps = Vec::new();
+        let mut sync_waiters = Vec::new();
         for input in inputs {
-            self.input(now, input, &mut bootstraps)?;
+            self.input(now, input, &mut sync_waiters)?;
         }
         let ticked = now >= self.next_tick;
         if ticked {
@@ -138,12 +138,12 @@ impl Rounds {
             }
             self.send_frames();
         }
-        for done in bootstraps {
+        for done in sync_waiters {
             if self.lane.rounds_in_flight() == 0 {
                 // Everything was there already, and is durable.
                 let _ = done.send(());
             } else {
-                self.bootstraps.push_back((self.written, done));
+                self.sync_waiters.push_back((self.written, done));
             }
         }
         self.look_for_checkpoint(now);
@@ -191,7 +191,7 @@ impl Rounds {
             LaneEvent::Persisted(proofs) => {
                 self.gauges().syncs.fetch_add(1, Ordering::Relaxed);
                 for proof in proofs {
-                    while let Some((_, done)) = self.bootstraps.pop_front_if(|(round, _)| *round <= proof.round()) {
+                    while let Some((_, done)) = self.sync_waiters.pop_front_if(|(round, _)| *round <= proof.round()) {
                         let _ = done.send(());
                     }
                     self.lane.step(now, Input::Persisted(proof))?;
@@ -219,7 +219,7 @@ impl Rounds {
         &mut self,
         now: Instant,
         input: LaneInput,
-        bootstraps: &mut Vec<oneshot::Sender<()>>,
+        sync_waiters: &mut Vec<oneshot::Sender<()>>,
     ) -> Result<(), LaneFailure> {
         match input {
             LaneInput::Request {
@@ -251,7 +251,7 @@ impl Rounds {
                 let shared = Arc::clone(&self.shared);
                 let number = self.number as usize;
                 self.lane.bootstrap(&map, |group| shared.lane_of(group) == number, now)?;
-                bootstraps.push(done);
+                sync_waiters.push(done);
             }
             LaneInput::Adopt(map) => {
                 let shared = Arc::clone(&self.shared);
@@ -259,6 +259,17 @@ impl Rounds {
                 self.lane.adopt(&map, |group| shared.lane_of(group) == number, now)?;
             }
             LaneInput::Evict(evicted) => self.lane.evict(evicted),
+            LaneInput::Recovery(step, done) => {
+                let mine = |group| self.shared.lane_of(group) == self.number as usize;
+                match step {
+                    RecoveryStep::Quiesce => self.lane.quiesce(),
+                    RecoveryStep::Pause => self.lane.pause(),
+                    RecoveryStep::Rebase(plan) => self.lane.rebase(&plan, mine, now)?,
+                    RecoveryStep::Resume => self.lane.resume(now),
+                }
+                sync_waiters.push(done);
+            }
+            LaneInput::Survey(reply) => drop(reply.send(self.lane.survey(now))),
         }
         Ok(())
     }

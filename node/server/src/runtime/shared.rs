@@ -7,6 +7,7 @@ use std::time::Duration;
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::LeaderChange;
 use annulus_core::map::{MAX_PARTITIONS, Map};
+use annulus_core::recovery::Phase;
 use tokio::sync::watch;
 
 use crate::router::ReportedLeaders;
@@ -21,6 +22,7 @@ pub struct Shared {
     /// How many lanes it has. Group `g` is in lane `g % lanes`.
     pub lanes: usize,
     map: watch::Sender<Option<Arc<Map>>>,
+    phase: Mutex<Phase>,
     /// By group: the leader's member id, 0 for none known. Lanes say it of the groups that they have; of the others it
     /// is learnt from the answers of members that were asked.
     leaders: Box<[AtomicU64]>,
@@ -74,6 +76,7 @@ impl Shared {
             life,
             lanes,
             map: watch::Sender::new(None),
+            phase: Mutex::default(),
             leaders: (0..=MAX_PARTITIONS).map(|_| AtomicU64::new(0)).collect(),
             reported_leaders: Mutex::new(ReportedLeaders::new(Duration::ZERO)),
             gauges: (0..lanes).map(|_| LaneGauges::default()).collect(),
@@ -104,6 +107,16 @@ impl Shared {
     /// Tells of each map that is taken over.
     pub fn map_changes(&self) -> watch::Receiver<Option<Arc<Map>>> {
         self.map.subscribe()
+    }
+
+    /// This member's part in a recovery.
+    pub fn phase(&self) -> Phase {
+        *self.phase.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets this member's part in a recovery.
+    pub fn set_phase(&self, phase: Phase) {
+        *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
     }
 
     /// The lane that a group is in.

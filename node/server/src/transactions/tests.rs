@@ -10,6 +10,7 @@ use annulus_core::partition::txn::{
     Action, Command, Done, FinishResult, FinishStep, Finished, Id, Outcome as Said, Prepare, Prepared,
 };
 use annulus_core::partition::{Item, Many};
+use annulus_core::recovery;
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
@@ -143,6 +144,14 @@ impl Router for Fake {
 
     async fn evict(&self, _: Duration) -> usize {
         panic!("nobody evicts")
+    }
+
+    async fn recovery_step(&self, _: Option<&str>, _: recovery::Request) -> Result<recovery::Survey, String> {
+        Err("this member has no lanes".to_owned())
+    }
+
+    fn is_linked(&self, _: MemberId) -> bool {
+        false
     }
 
     fn end_eviction(&self) {}

@@ -15,7 +15,7 @@ use crate::partition::lock::codec::{read_lock, write_lock};
 use crate::partition::lock::command::{Acquire, Applied, Command, Outcome, View, WaitEnd, WaitingPlace, is_ttl};
 use crate::partition::lock::queue::{Lock, Place};
 use crate::partition::machine::{Error, MAX_PAGE_BYTES, Partition};
-use crate::partition::record::{LOCK, LOCK_EXPIRY, expiry_key, lock_key};
+use crate::partition::record::{LOCK, LOCK_EXPIRY, META, expiry_key, lock_key};
 use crate::state::State;
 
 /// Locks that [`Partition::waiting_places`] reads at once.
@@ -91,6 +91,30 @@ impl Partition {
         }
         self.put_lock(state, key, lock, before);
         Ok(())
+    }
+
+    /// Empties the queues of all locks. After a recovery, the tokens in them could be lower than those that a lost member has issued.
+    pub fn clear_lock_queues(&mut self, state: &mut dyn State) -> Result<(), Error> {
+        if self.meta.waiting == 0 {
+            return Ok(());
+        }
+        for key in self.lock_keys(state)? {
+            if let Some(mut lock) = self.read_lock(state, &key)?.filter(|lock| lock.waiting() > 0) {
+                let before = std::mem::take(&mut lock.waiting).len();
+                self.put_lock(state, key, lock, Some(before));
+            }
+        }
+        state.put(self.table, Bytes::from_static(&[META]), self.meta.encode());
+        Ok(())
+    }
+
+    fn lock_keys(&self, state: &dyn State) -> Result<Vec<Bytes>, Error> {
+        let mut keys = Vec::new();
+        state.range(self.table, &[LOCK], Some(&[LOCK + 1]), &mut |key, _| {
+            keys.push(Bytes::copy_from_slice(key));
+            ControlFlow::Continue(())
+        })?;
+        Ok(keys)
     }
 
     /// Writes a lock, or takes it away if nobody is at it. `before`: how many waited, if there was a record.
@@ -199,11 +223,7 @@ impl Partition {
 
     /// Panics when the locks contradict themselves, or what is remembered of them.
     pub(in crate::partition) fn check_locks(&self, state: &dyn State) -> Result<(), Error> {
-        let mut keys = Vec::new();
-        state.range(self.table, &[LOCK], Some(&[LOCK + 1]), &mut |key, _| {
-            keys.push(Bytes::copy_from_slice(key));
-            ControlFlow::Continue(())
-        })?;
+        let keys = self.lock_keys(state)?;
         let mut waiting = 0;
         for key in &keys {
             let lock = self.read_lock(state, key)?.expect("it was just there");

@@ -48,11 +48,12 @@ fn a_member_that_asks_another_who_it_is_reads_it_from_that_ones_status() {
             name: "node-1".to_owned(),
             zone: "a".to_owned(),
             cluster: Some(CLUSTER),
+            epoch: 5,
             peer_address: Some("10.0.0.1:7270".to_owned()),
         };
         assert_eq!(ask().await, Ok(expected.clone()));
         *server.fake.map.borrow_mut() = None;
-        assert_eq!(ask().await, Ok(Identified { cluster: None, ..expected }));
+        assert_eq!(ask().await, Ok(Identified { cluster: None, epoch: 0, ..expected }));
     });
 }
 

@@ -23,6 +23,7 @@ fn node(number: u64) -> Identified {
         name: format!("node-{number}"),
         zone: "a".to_owned(),
         cluster: None,
+        epoch: 0,
         peer_address: None,
     }
 }

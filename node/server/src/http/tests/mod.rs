@@ -34,6 +34,7 @@ use annulus_core::map::{Assignment, Map, Member, MemberState, Move};
 use annulus_core::partition::{
     Change, Condition, EndedKey, Item, Outcome, Page, PreparedKey, Scan, TxnQuery, TxnReport, Write,
 };
+use annulus_core::recovery;
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -230,6 +231,7 @@ impl Router for Fake {
             peer_address: "10.0.0.1:7270".to_owned(),
             admin_address: "10.0.0.1:7170".to_owned(),
             cluster: self.map().map(|map| map.cluster),
+            is_given_up: false,
             epoch: self.map().map_or(0, |map| map.epoch),
             not_ready: self.not_ready.borrow().clone(),
             lanes: 2,
@@ -267,6 +269,14 @@ impl Router for Fake {
     async fn evict(&self, lasts: Duration) -> usize {
         self.evicted.set(Some(lasts));
         3
+    }
+
+    async fn recovery_step(&self, _: Option<&str>, _: recovery::Request) -> Result<recovery::Survey, String> {
+        Err("this member has no lanes".to_owned())
+    }
+
+    fn is_linked(&self, _: MemberId) -> bool {
+        false
     }
 
     fn end_eviction(&self) {

@@ -12,6 +12,8 @@
 //! map again, but no other first one, because its replicas may have been made from it. No lane acts on a map that is not
 //! in the file: a member that came back with an older one would drop what it has got since.
 
+mod recovery;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -20,6 +22,7 @@ use std::time::Duration;
 use annulus_core::frame::{Advertised, FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::map::Map;
+use annulus_core::recovery::Phase;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -51,7 +54,8 @@ struct Inner {
     shared: Arc<Shared>,
     links: Links,
     lanes: Vec<LaneHandle>,
-    joining: Mutex<()>,
+    /// Held while the map or the phase of a recovery changes.
+    changing: Mutex<()>,
     /// Tells the node that there is a map now.
     joined: watch::Sender<bool>,
     stopping: AtomicBool,
@@ -138,7 +142,7 @@ impl Membership {
             shared,
             links,
             lanes,
-            joining: Mutex::new(()),
+            changing: Mutex::new(()),
             joined,
             stopping: AtomicBool::new(false),
             eviction: AtomicU64::new(0),
@@ -168,7 +172,7 @@ impl Membership {
                     tracing::warn!(ours = %known.cluster, theirs = %map.cluster, "a map of another cluster is passed over");
                 }
                 Some(known) if known.epoch >= map.epoch => {}
-                Some(known) => self.follow(&known, map).await,
+                Some(_) => self.follow(map).await,
                 None => {
                     let epoch = map.epoch;
                     if let Err(error) = self.join(map).await {
@@ -180,9 +184,14 @@ impl Membership {
     }
 
     /// Follows a newer map.
-    async fn follow(&self, known: &Map, map: Arc<Map>) {
+    async fn follow(&self, map: Arc<Map>) {
         let inner = &*self.inner;
-        self.spread(known, &map);
+        let _one_at_a_time = inner.changing.lock().await;
+        let Some(known) = inner.shared.map().filter(|known| known.epoch < map.epoch) else { return };
+        if !self.may_follow(&known, &map).await {
+            return;
+        }
+        self.spread(&known, &map);
         if let Err(error) = self.write(&map).await {
             tracing::error!(
                 error,
@@ -239,7 +248,7 @@ impl Membership {
             return self.begin((*map).clone()).await;
         }
         let inner = &*self.inner;
-        let _one_at_a_time = inner.joining.lock().await;
+        let _one_at_a_time = inner.changing.lock().await;
         let failed = |error: &dyn std::error::Error| BootstrapError::Unreachable { reason: told(error) };
         self.check_first(&map)?;
         map_file::write(&*inner.disk, &map).map_err(|error| failed(&error))?;
@@ -281,7 +290,7 @@ impl Membership {
 
     async fn begin(&self, map: Map) -> Result<(), BootstrapError> {
         let inner = &*self.inner;
-        let _one_at_a_time = inner.joining.lock().await;
+        let _one_at_a_time = inner.changing.lock().await;
         if let Some(ours) = inner.shared.map() {
             // A store that has changed since was made from a map that nobody has any more.
             let is_the_same = if ours.epoch == 1 { *ours == map } else { ours.cluster == map.cluster };
@@ -388,8 +397,9 @@ impl Membership {
             shared.gauges.iter().map(|gauges| of(gauges).load(Ordering::Relaxed)).sum::<usize>()
         };
         let (replicas, settled) = (sum(|gauges| &gauges.replicas), sum(|gauges| &gauges.settled));
-        let mut not_ready: Vec<String> =
-            why_not_ready(map.as_deref(), shared.member, replicas, settled, links).into_iter().collect();
+        let reason = recovery::why_not_ready(shared.phase())
+            .or_else(|| why_not_ready(map.as_deref(), shared.member, replicas, settled, links));
+        let mut not_ready: Vec<String> = reason.into_iter().collect();
         if inner.stopping.load(Ordering::Relaxed) {
             not_ready.push("this member is stopping".to_owned());
         }
@@ -406,6 +416,7 @@ impl Membership {
             cluster: map.as_ref().map(|map| map.cluster),
             epoch: map.as_ref().map_or(0, |map| map.epoch),
             not_ready,
+            is_given_up: shared.phase() == Phase::GivenUp,
             lanes: shared.lanes,
             replicas,
             moves_in: sum(|gauges| &gauges.moves_in),
@@ -434,7 +445,7 @@ fn why_not_ready(
         let peers = links.states();
         let up = peers.iter().filter(|(_, up)| *up).count();
         return Some(format!(
-            "{missing} of {replicas} replicas have no leader or are behind it; links to {up} of {} other members are up",
+            "{missing} of {replicas} replicas have no leader or are behind it (the member list counts as one); links to {up} of {} other members are up",
             peers.len()
         ));
     }
@@ -444,7 +455,7 @@ fn why_not_ready(
         return Some(format!("{} of {votes} replicas of this member are still being made", votes - replicas));
     }
     let is_joining = map.member(member).is_some_and(|member| member.state == annulus_core::map::MemberState::Joining);
-    is_joining.then(|| "this member joins, and is still to get its replicas".to_owned())
+    is_joining.then(|| "this member joins, and has not received all its replicas yet".to_owned())
 }
 
 /// Has a lane follow a map. A lane without room takes it a little later; a lane that is gone ends the process itself.
