@@ -15,19 +15,19 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: How many members it should have
+    - description: Wanted number of members
       jsonPath: .spec.replicas
       name: Members
       type: integer
-    - description: How many of them are in the ring and caught up
+    - description: Number of members that are ready
       jsonPath: .status.readyReplicas
       name: Ready
       type: integer
-    - description: Whether every key is where it should be
+    - description: 'Whether all moves have finished: Balanced, Moving or Unknown'
       jsonPath: .status.ring
       name: Ring
       type: string
-    - description: The version of the map of members
+    - description: Version of the list of members and assignments
       jsonPath: .status.mapEpoch
       name: Epoch
       type: integer
@@ -38,12 +38,12 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Why the next step has to wait
+    - description: Reason why the next step waits
       jsonPath: .status.plan.gate
       name: Waits for
       priority: 1
       type: string
-    - description: The same in words
+    - description: The reason in words, and what to do
       jsonPath: .status.plan.message
       name: Message
       priority: 1
@@ -51,21 +51,21 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: 'A distributed key-value store: members that hold its keys between them, each a pod with a volume of its own.'
+        description: A distributed key-value store. Each of its members is a pod with a volume.
         properties:
           spec:
-            description: 'A store: members that hold its keys between them, each a pod with a volume of its own.'
+            description: The wanted state of a store.
             properties:
               deletionProtection:
                 default: false
                 description: |-
-                  Whether this resource can't be deleted. With the admission policy of the operator's chart a deletion is refused at once; without
-                  it the cluster runs on, and is looked after, until this is false, and is deleted then.
+                  Protects this resource from deletion. With the admission policy of the operator's chart, the API server rejects a deletion.
+                  Without it, the store keeps running until this is false, and is deleted then. Default: false.
                 type: boolean
               image:
                 description: |-
-                  The image that members run. If it is left out, they run the one that the operator names when the store is made, and neither a
-                  newer operator nor taking the field out again changes that. Another image rolls the members, one after the other.
+                  Image of the members. Another image restarts them one after the other. Default: nodeImage of the operator's chart at the
+                  time when the store is created; a newer operator does not change it. Example: registry.example/annulus/node:1.2.0.
                 maxLength: 512
                 minLength: 1
                 nullable: true
@@ -82,19 +82,19 @@ spec:
                 default:
                   enabled: false
                 description: |-
-                  Whether a NetworkPolicy is made. Then only pods of this namespace reach the members as clients, and only members and the operator
-                  reach their other ports: pods of other namespaces are kept out, Prometheus' among them.
+                  A NetworkPolicy for the members. It allows clients only from pods of this namespace, and the other ports only to members and
+                  the operator. It also blocks a Prometheus in another namespace.
                 properties:
                   enabled:
                     default: false
-                    description: Whether there is a policy at all.
+                    description: 'Whether the operator creates a NetworkPolicy. Default: false.'
                     type: boolean
                 type: object
               partitions:
                 default: 128
                 description: |-
-                  Into how many parts the keys are cut: a power of two, several times as many as there will ever be members.
-                  It can't be changed.
+                  Number of partitions of the keys: a power of two, and several times the largest number of members that the store will ever
+                  have. It can't be changed. Default: 128. Range: 1 to 4096.
                 format: int32
                 maximum: 4096.0
                 minimum: 1.0
@@ -107,24 +107,24 @@ spec:
               paused:
                 default: false
                 description: |-
-                  Whether the operator changes nothing, until it is false again. What is under way in the store goes on, and the status stays current.
-                  A deletion waits, too: nothing is stopped or deleted meanwhile, unless the whole namespace goes.
+                  Stops all changes by the operator, until it is false again. The status stays current, and moves that are in progress
+                  continue. A deletion waits, too, unless the whole namespace is deleted. Default: false.
                 type: boolean
               podTemplate:
                 default: {}
-                description: What else is to be in the members' pods.
+                description: Additions to the pods of the members.
                 properties:
                   affinity:
-                    description: Affinity, as a pod has it; the operator's own keeps members apart from each other.
+                    description: Affinity, as in a pod. The operator adds a rule that keeps members on different nodes.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations of the pods, besides the operator's own.
+                    description: 'Additional annotations. Example: {"prometheus.io/scrape": "true"}.'
                     type: object
                   env:
-                    description: Variables of the environment. Those that begin with ANNULUS_ are the operator's.
+                    description: 'Environment variables. Names that begin with ANNULUS_ are ignored: use settings instead.'
                     items:
                       description: EnvVar represents an environment variable present in a Container.
                       properties:
@@ -204,7 +204,7 @@ spec:
                     maxItems: 64
                     type: array
                   imagePullSecrets:
-                    description: Names of Secrets to pull the image with.
+                    description: 'Names of Secrets with credentials for the image''s registry. Example: ["registry-login"].'
                     items:
                       type: string
                     maxItems: 16
@@ -212,19 +212,19 @@ spec:
                   labels:
                     additionalProperties:
                       type: string
-                    description: Labels of the pods, besides the operator's own.
+                    description: 'Additional labels. Example: {"team": "platform"}.'
                     type: object
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels of the nodes that members may run on.
+                    description: 'Labels that a node needs to run a member. Example: {"disk": "ssd"}.'
                     type: object
                   priorityClassName:
-                    description: The priority class of the pods.
+                    description: 'Priority class of the pods. Default: that of the Kubernetes cluster.'
                     nullable: true
                     type: string
                   tolerations:
-                    description: Taints of nodes that members tolerate.
+                    description: Taints of nodes that members tolerate, as in a pod.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -252,20 +252,18 @@ spec:
                 default:
                   afterSeconds: 600
                   maxConcurrent: 1
-                description: When a member that is gone is replaced by a new one.
+                description: When the operator replaces a member that is lost.
                 properties:
                   afterSeconds:
                     default: 600
-                    description: |-
-                      For how long the other members must not have heard of it. One that has not been in the store yet, and holds nothing, is given
-                      up when its node has been down for as long.
+                    description: 'Seconds without any contact to a member before another one replaces it. Default: 600. Range: 10 to 604800.'
                     format: int32
                     maximum: 604800.0
                     minimum: 10.0
                     type: integer
                   maxConcurrent:
                     default: 1
-                    description: 'How many may be replaced at once. 0: none is replaced by itself.'
+                    description: 'Number of members that are replaced at the same time. 0: the operator replaces none. Default: 1. Range: 0 to 100.'
                     format: int32
                     maximum: 100.0
                     minimum: 0.0
@@ -273,7 +271,9 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: How many members the store has. Raising and lowering it moves keys while the store serves.
+                description: |-
+                  Number of members. The store keeps serving while it changes. Default: 3. Range: 1 to 1000, and at least replicationFactor.
+                  Example: 5.
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
@@ -281,8 +281,9 @@ spec:
               replicationFactor:
                 default: 3
                 description: |-
-                  Number of replicas of each key, on as many members. A majority of them acknowledges every write: with 3, any one member may be
-                  lost. It can change while the store serves.
+                  Number of replicas of each key, each on another member. A majority has to acknowledge each write: with 3 replicas, the store
+                  survives the loss of any one member, with 5 of any two. The store keeps serving while the number changes. Default: 3.
+                  Values: 1, 3, 5, 7.
                 format: int32
                 maximum: 7.0
                 minimum: 1.0
@@ -291,7 +292,9 @@ spec:
                 - message: 'replicationFactor has to be odd: an even one costs a member and tolerates no more'
                   rule: self % 2 == 1
               resources:
-                description: What each member may use, and is sure to get. Without limits a member takes what its node has.
+                description: |-
+                  Requests and limits of each member's container, as in a pod. Default: none, so that a member can use all of its node.
+                  Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}.
                 nullable: true
                 properties:
                   claims:
@@ -329,38 +332,40 @@ spec:
                 type: object
               settings:
                 default: {}
-                description: Settings of members, as 'annulus node' knows them.
+                description: Settings of the members, as 'annulus node' has them.
                 properties:
                   cacheBytes:
-                    description: 'How much memory the cache of each lane takes. Default: a thirty-second of the container''s memory limit, 4MiB to 64MiB.'
+                    description: |-
+                      Size of the cache of each lane. Default: 1/32 of the container's memory limit, at least 4MiB and at most 64MiB. Example:
+                      32MiB.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
                   electionTimeout:
-                    description: How long a replica waits for its leader before it asks for an election; 500ms if it is left out.
+                    description: 'Time that a replica waits for its leader before it starts an election. Default: 500ms. Example: 2s.'
                     maxLength: 32
                     pattern: ^[0-9]+(ms|s|m|h|d)$
                     type: string
                   logLevel:
-                    description: 'What is logged: error, warn, info, debug or trace, or directives such as info,annulus_node=debug.'
+                    description: 'Log level: error, warn, info, debug, trace or off, or directives. Default: info. Example: info,annulus_node=debug.'
                     maxLength: 256
                     minLength: 1
                     nullable: true
                     type: string
                   maxConnections:
-                    description: How many connections of clients each member holds open; 4096 if it is left out.
+                    description: 'Largest number of client connections of each member. Default: 4096. Range: 1 to 1000000.'
                     format: int32
                     maximum: 1000000.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   maxMoveRate:
-                    description: How many bytes of replicas each lane sends to other members in a second at most, such as 64MiB; 4GiB if it is left out.
+                    description: 'Bytes per second that each lane sends when replicas move. Default: 4GiB. Example: 64MiB.'
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
                   maxValueBytes:
-                    description: The largest value that is taken; 1MiB if it is left out.
+                    description: 'Largest value of a key. Default: 1MiB. Example: 512KiB.'
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
@@ -369,62 +374,80 @@ spec:
                 default:
                   size: 10Gi
                   storageClassName: ''
-                description: The volumes of members.
+                description: Volumes of the members.
                 properties:
                   size:
                     default: 10Gi
                     description: |-
-                      How large each member's volume is, from 64Mi to 1Pi. It may grow, where the storage class allows that, and never shrinks: what was
-                      asked for once can't be taken back.
+                      Size of each member's volume. Volumes grow if their storage class allows it. They never shrink, so a lower value is accepted
+                      only while no volume is larger. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.
                     maxLength: 32
                     pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?$
                     type: string
                   storageClassName:
                     default: ''
-                    description: 'The storage class of the volumes; empty: the cluster''s default one. It can''t be changed.'
+                    description: |-
+                      Storage class of the volumes. Empty: the default class of the Kubernetes cluster. "-": no class, for volumes that an
+                      administrator creates. It can't be changed. Default: empty. Example: fast-ssd.
                     maxLength: 253
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storage.size can''t shrink: volumes can only grow'
-                  rule: quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0
                 - message: storage.size has to be 64Mi at least
                   rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0
-                - message: storage.size is more than 1Pi, and no volume is that large; it could not be set back
+                - message: storage.size is more than 1Pi, and no volume is that large
                   rule: quantity(self.size).compareTo(quantity('1Pi')) <= 0
               topology:
                 default:
                   spread: Preferred
                   zoneKey: topology.kubernetes.io/zone
-                description: Where members run relative to each other.
+                description: Distribution of the members over nodes and zones.
                 properties:
+                  rebalance:
+                    description: |-
+                      Lets the operator move members to zones that have too few, for example after a node was drained. It replaces one member at a time, and
+                      copies its data. Default: false, and the condition ZonesBalanced reports uneven zones.
+                    type: boolean
                   spread:
                     default: Preferred
                     description: |-
-                      Whether members have to be spread evenly over zones and nodes (Required: one that would make it uneven, or share a node, waits),
-                      or only as far as it goes (Preferred).
+                      Preferred: members share a node or a zone if there is no better place. Required: a member waits until its node has no other
+                      member, and the zones are even. Default: Preferred.
                     enum:
                     - Preferred
                     - Required
                     type: string
                   zoneKey:
                     default: topology.kubernetes.io/zone
-                    description: The label of nodes that tells their zone. Replicas of a key are in different zones as far as there are enough.
+                    description: |-
+                      Label of nodes that names their zone. Replicas of a key are in different zones if there are enough. Default:
+                      topology.kubernetes.io/zone. Example: topology.example/rack.
                     maxLength: 253
                     minLength: 1
                     type: string
                 type: object
               volumeRetention:
                 default:
+                  adopt: Always
                   whenDeleted: Retain
                   whenScaled: Delete
-                description: What becomes of volumes that are not used any more.
+                description: Which volumes are kept, deleted and used again.
                 properties:
+                  adopt:
+                    default: Always
+                    description: |-
+                      Volumes that an earlier StorageCluster of this name left. Always: its store continues. If the volumes belong to several
+                      stores, or too many are missing, the operator waits, and the status says what to do. Never: the operator creates a new,
+                      empty store, and the old volumes stay unused. Default: Always.
+                    enum:
+                    - Always
+                    - Never
+                    type: string
                   whenDeleted:
                     default: Retain
                     description: |-
-                      What becomes of the volumes when this resource is deleted. Retain: they stay, for you; a cluster that is made again under the
-                      same name is another store, and does not take them over. Delete: they are deleted, and what they held is gone.
+                      Volumes after this resource is deleted. Retain: they stay, and a StorageCluster that is created again with the same name
+                      continues the store. Delete: the operator deletes them with all data. Default: Retain.
                     enum:
                     - Retain
                     - Delete
@@ -432,8 +455,8 @@ spec:
                   whenScaled:
                     default: Delete
                     description: |-
-                      What becomes of the volume of a member that has left, and holds nothing any more. Delete: it is deleted. Retain: it stays, and no
-                      new member takes it over.
+                      Volume of a member that has left the store. Delete: the operator deletes it; its replicas are on other members. Retain: it
+                      stays, and no member uses it again. Default: Delete.
                     enum:
                     - Delete
                     - Retain
@@ -446,22 +469,22 @@ spec:
             - message: 'storage.storageClassName can''t be changed: volumes stay in the class that they were made in'
               rule: '!has(oldSelf.storage) || self.storage.storageClassName == oldSelf.storage.storageClassName'
           status:
-            description: What the operator has seen, and what it is about to do.
+            description: State of the store, as the operator saw it at lastChecked.
             nullable: true
             properties:
               clusterId:
-                description: The identity of the store.
+                description: Identity of the store. It stays if the resource is deleted and created again.
                 nullable: true
                 type: string
               conditions:
                 default: []
                 description: |-
-                  Available: every partition has a quorum, and some member is ready. Progressing: something is being done. Degraded: some member
-                  is not ready. RingBalanced: every replica is where it should be. QuorumAtRisk: some partition has no quorum (QuorumLost), or
-                  can lose no further replica (NoneToSpare), as while a member of three is rolled; with one replica of everything that is
-                  always so, and it is False with reason SingleReplica. ScaleDownBlocked: somebody who should leave or be emptied can't, for
-                  want of disk space (DiskSpace) or of members (ReplicationFactor, DrainRefused),
-                  or since the store refuses it (QuorumAtRisk, StoreRefuses).
+                  Available: the store serves all keys at its Service. Progressing: the operator is changing something. Degraded: a member is
+                  not ready. RingBalanced: all moves have finished. ZonesBalanced: the members are distributed evenly over the
+                  zones. QuorumAtRisk: partitions have no quorum (QuorumLost), or would lose it if one more member fails (NoneToSpare), as while
+                  one of three members restarts. With a single replica of each key, it is False with the reason SingleReplica. DiskPressure: a
+                  disk is nearly full. ScaleDownBlocked: a member can't leave or be drained, because there is no space (DiskSpace), too few
+                  members would remain (ReplicationFactor, DrainRefused), or the store rejects it (QuorumAtRisk, StoreRefuses).
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -501,167 +524,202 @@ spec:
                 nullable: true
                 type: integer
               image:
-                description: The image that members are to run.
+                description: Image of the members.
+                nullable: true
+                type: string
+              lastChecked:
+                description: Time of the last check. The operator updates it about once per minute. If it is older than 3 minutes, no operator is working.
                 nullable: true
                 type: string
               lastOrdinal:
                 default: 0
-                description: The highest number that a member was made with.
+                description: Highest number that a member was created with.
                 format: int64
                 type: integer
               mapEpoch:
-                description: The version of the map of members.
+                description: Version of the list of members and assignments.
                 format: int64
                 nullable: true
                 type: integer
               members:
                 default: []
-                description: The members, by name.
+                description: The members by name.
                 items:
-                  description: A member, as the operator sees it.
+                  description: A member of the store.
                   properties:
+                    disk:
+                      description: Disk of its volume. Updated with lastChecked.
+                      nullable: true
+                      properties:
+                        totalBytes:
+                          default: 0
+                          description: Size in bytes.
+                          format: int64
+                          type: integer
+                        usedBytes:
+                          default: 0
+                          description: Used bytes, also by others if the volume shares a disk.
+                          format: int64
+                          type: integer
+                      type: object
                     id:
                       default: ''
-                      description: Its identity in the store; empty while it is not known.
+                      description: 'Identity in the store. Empty: it is not a member yet.'
                       type: string
                     leaders:
                       default: 0
-                      description: How many partitions it leads.
+                      description: Number of partitions that it leads.
                       format: int64
                       type: integer
                     message:
-                      description: 'What is wrong with it, and what to do; empty: nothing.'
+                      description: What is wrong with it, and what to do.
                       type: string
                     name:
                       default: ''
-                      description: 'Its name: that of its pod and its volume, too.'
+                      description: Name of the member, its pod and its volume claim.
                       type: string
                     node:
                       default: ''
-                      description: The node it runs on; empty while it has none.
+                      description: Node of its pod.
                       type: string
                     ready:
                       default: false
-                      description: Whether it is in the ring and caught up.
+                      description: Whether it serves requests with current data.
                       type: boolean
                     replicas:
                       default: 0
-                      description: How many replicas it holds.
+                      description: Number of partitions of which it holds a replica.
                       format: int64
                       type: integer
                     state:
                       default: ''
-                      description: Creating, Joining, Active, Draining, Drained, Leaving, Unreachable, or Left.
+                      description: Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.
                       type: string
                     unheardSince:
                       description: |-
-                        Since when its peers have not heard of it, in RFC 3339; absent while they do. Of one that has not been in the store yet: since
-                        when its node has been down without an answer from it.
+                        Time since when the other members have not heard of it. For a pod that has never been a member: time since when its node
+                        does not start it.
                       nullable: true
                       type: string
                     version:
                       default: ''
-                      description: The version that it runs; empty while it is not known.
+                      description: Version of the program that it runs.
                       type: string
                     zone:
                       default: ''
-                      description: The zone it runs in; empty while it is not known.
+                      description: Zone of its node.
                       type: string
                   type: object
                 type: array
               observedGeneration:
                 default: 0
-                description: The generation of the spec that this status is of.
+                description: Generation of the spec that this status describes.
                 format: int64
                 type: integer
               phase:
                 default: ''
                 description: |-
-                  What the operator is doing, in a word. Creating: there is no store yet. Running: there is nothing to do. Scaling: members join or
-                  leave. Moving: replicas go where they should be. Rolling: members are made anew, one after the other. Replacing: a member
-                  takes another's place. Mending: something that was missing is made. Waiting: plan.gate says what for. Failing: something
-                  could not be done; plan.message says what. Invalid: something in the spec does not take effect; the condition Progressing says
-                  what. Unreachable: nobody can tell the map. Paused. Deleting.
+                  What the operator is doing. Creating: there is no store yet. Running: there is nothing to do. Scaling: members join or
+                  leave. Moving: replicas are copied to other members. Rolling: members restart one after the other. Replacing: a new member
+                  takes the place of a lost one. Mending: missing objects are created. Waiting: plan.gate names the reason. Failing: a step
+                  failed, see plan.message. Invalid: a part of the spec has no effect, see the condition Progressing. Unreachable: no member
+                  reports the state of the store. Paused. Deleting.
                 type: string
               plan:
-                description: What is about to be done, and why it waits.
+                description: 'The next step, and what it waits for. Absent: there is nothing to do.'
                 nullable: true
                 properties:
                   bytesLeft:
                     default: 0
-                    description: About how many bytes are still to be copied, to two digits.
+                    description: Bytes that still have to be copied, rounded to two digits.
                     format: int64
                     type: integer
                   gate:
                     default: ''
                     description: |-
-                      The gate that it waits for; empty: it does not wait. These pass by themselves: 'PodsStopping' (pods have to end), 'PodNotReady'
-                      (a pod is not there yet), 'MemberSilent' (a member does not answer yet), 'MovesUnderWay' (replicas are moved),
-                      'MemberNotReady', 'MemberBehind' (another member is not ready, or not heard by its peers). These wait for something to come
-                      back, or for you: 'Paused', 'DeletionProtected', 'VolumeNotBound' (a claim has no volume), 'NodeDown', 'HeldByOthers' (somebody's finalizer keeps a pod), 'ForeignVolume' (a
-                      volume belongs to another store), 'StoreUnreachable' (nobody can tell the map), 'StoreLost' (all volumes are empty),
-                      'QuorumAtRisk' (a partition would lose its quorum), 'MassFailure' (too many members are gone at once), 'ReplacementBudget'
-                      (as many are being replaced as may be), 'DiskSpace' (those that stay have no room), 'DrainRefused' (too few would be left), 'StoreRefuses' (the store does not do it; its words follow).
+                      Reason for waiting. These end without help: 'PodsStopping' (pods have to stop), 'PodNotReady' (a pod does not exist or can't
+                      start yet), 'MemberSilent' (a member does not respond yet), 'VolumesUnidentified' (the members of an earlier store have to
+                      report its identity), 'MovesUnderWay' (replicas are copied), 'MemberNotReady', 'MemberBehind' (another member is not ready,
+                      or has no contact to its peers). These need you, or something that has to return: 'Paused', 'DeletionProtected',
+                      'VolumeNotBound' (a claim has no volume), 'NodeDown', 'HeldByOthers' (a finalizer keeps a pod), 'ForeignVolume' (a volume
+                      belongs to another store), 'SeveralStores' (earlier StorageClusters of this name left volumes of several stores),
+                      'StoreUnreachable' (no member reports the state of the store), 'StoreLost' (all volumes are empty), 'QuorumAtRisk' (a
+                      partition would lose its quorum), 'MassFailure' (too many members are missing at the same time), 'ReplacementBudget'
+                      (replacement.maxConcurrent members are being replaced), 'DiskSpace' (the remaining members have too little space),
+                      'DrainRefused' (too few members would remain), 'StoreRefuses' (the store rejected the step).
                     type: string
                   member:
                     default: ''
-                    description: 'The member that it is about; empty: none, or several.'
+                    description: The member that it concerns.
                     type: string
                   message:
                     default: ''
-                    description: The same in words, with what to do.
+                    description: The reason in words, and what to do.
                     type: string
                   movesLeft:
                     default: 0
-                    description: How many replicas are not where they should be.
+                    description: Number of replicas that still have to be copied or removed.
                     format: int64
                     type: integer
                   step:
                     default: ''
                     description: |-
-                      The next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember, StopMembers,
-                      Finish; empty: there is none, or it waits.
+                      The next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember,
+                      StopMembers or Finish. Empty: it waits.
                     type: string
                 type: object
               readyReplicas:
                 default: 0
-                description: How many of them are in the ring and caught up.
+                description: Number of members that are ready.
                 format: int32
                 type: integer
               replicas:
                 default: 0
-                description: How many members there are.
+                description: Number of members.
                 format: int32
                 type: integer
               ring:
                 default: ''
-                description: 'Whether every key is where it should be: Balanced, Moving, or Unknown.'
+                description: 'Whether all moves have finished: Balanced, Moving or Unknown.'
                 type: string
               selector:
                 default: ''
-                description: The selector of the members' pods, for the scale subresource.
+                description: Label selector of the members' pods, for kubectl scale and autoscalers.
                 type: string
               sidecars:
-                description: 'The sidecars of applications that serve this store; absent: there is none.'
+                description: 'Sidecars of applications that use this store. Absent: there are none.'
                 nullable: true
                 properties:
+                  missing:
+                    description: |-
+                      Number of running pods that ask for a sidecar and have none, for example because no operator was running when they were created.
+                      'kubectl annulus sidecars' lists them. To add the sidecar, delete the pod.
+                    format: int32
+                    type: integer
                   outdated:
                     default: 0
-                    description: How many of them are two minor versions or more behind the operator. A pod that is made anew gets the operator's own version.
+                    description: Number of sidecars that are at least two minor versions older than the operator. To update one, delete its pod.
                     format: int32
                     type: integer
                   total:
                     default: 0
-                    description: How many pods have one, those that have ended aside.
+                    description: Number of running pods with a sidecar.
                     format: int32
                     type: integer
                 type: object
+              volumeSize:
+                description: Size of the largest volume.
+                maxLength: 32
+                nullable: true
+                type: string
             type: object
         required:
         - spec
         title: StorageCluster
         type: object
         x-kubernetes-validations:
+        - message: storage.size can't shrink below status.volumeSize, because the volumes have that size already
+          rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0
         - message: 'metadata.name has more than 40 characters: the names of members are made of it'
           rule: self.metadata.name.size() <= 40
         - message: 'metadata.name ends in -members: the Service of another cluster''s members may have that name'

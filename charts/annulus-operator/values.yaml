@@ -1,4 +1,4 @@
-# Number of the operator's pods. One of them works. Another one takes over within about 20 seconds if its node is lost. Stores serve
+# Number of the operator's pods. One of them works. Another one takes over within 15 seconds if its node is lost. Stores serve
 # without any of them.
 replicas: 2
 
@@ -15,7 +15,7 @@ extraObjects: []
 # The image of the operator.
 image:
   repository: annulus/operator
-  # Empty: the chart's appVersion.
+  # Empty: the chart's appVersion. A tag such as "1.10" needs quotes, because YAML would read it as 1.1.
   tag: ""
   # Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
@@ -47,10 +47,8 @@ resources:
   requests:
     cpu: 10m
     memory: 32Mi
-    ephemeral-storage: 16Mi
   limits:
     memory: 64Mi
-    ephemeral-storage: 1Gi
 
 # The priority class of the operator's pods, such as system-cluster-critical. Empty: the cluster's default.
 priorityClassName: ""

@@ -38,6 +38,12 @@ pub mod labels {
     pub const COMPONENT: &str = "app.kubernetes.io/component";
     /// The name of the member that it belongs to.
     pub const MEMBER: &str = "annulus.dev/member";
+    /// On a volume that no member uses: why the operator kept it, [`KEPT_AFTER_DELETION`] or [`KEPT_AFTER_SCALING`].
+    pub const RETAINED: &str = "annulus.dev/retained";
+    /// The value of [`RETAINED`] after the StorageCluster was deleted.
+    pub const KEPT_AFTER_DELETION: &str = "cluster-deleted";
+    /// The value of [`RETAINED`] after the member left the store.
+    pub const KEPT_AFTER_SCALING: &str = "member-left";
     /// The value of [`NAME`].
     pub const APP: &str = "annulus";
     /// The value of [`MANAGED_BY`].
@@ -50,6 +56,8 @@ pub mod annotations {
     pub const DRAIN: &str = "annulus.dev/drain";
     /// On a cluster: names of members, separated by commas, that leave first when it shrinks.
     pub const REMOVE: &str = "annulus.dev/remove";
+    /// On a volume that was kept after a deletion: the image of its member.
+    pub const IMAGE: &str = "annulus.dev/image";
     /// On a cluster: any text; another text rolls all members, one after the other.
     pub const RESTARTED_AT: &str = "annulus.dev/restarted-at";
     /// On a pod: a digest of all in the cluster's spec that a pod is made of.
@@ -59,6 +67,12 @@ pub mod annotations {
     /// On a volume: the identity of the member of the store that it belongs to, or last belonged to. It tells such a volume from
     /// one that never held anything, also when the cluster's status is lost.
     pub const MEMBER_ID: &str = "annulus.dev/member-id";
+    /// On a volume: the identity of the store that it belongs to. A StorageCluster of the same name finds its volumes by it.
+    pub const STORE: &str = "annulus.dev/store";
+    /// On a volume: the time at which the operator requested another size, in seconds since 1970.
+    pub const RESIZED_AT: &str = "annulus.dev/resized-at";
+    /// On a volume: the zone that its member was created for. Its pods run only there.
+    pub const ZONE: &str = "annulus.dev/zone";
     /// On the operator's Lease: the highest generation that a holder of it had. It never goes down.
     pub const GENERATION: &str = "annulus.dev/generation";
     /// On a volume and a pod: which of the cluster's members it is, counted from 1 and never used twice.

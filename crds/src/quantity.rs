@@ -8,6 +8,13 @@ pub fn bytes(text: &str) -> Option<u64> {
     scaled(text, 0)
 }
 
+/// Writes a number of bytes with the largest unit that needs no fraction.
+pub fn text(bytes: u64) -> String {
+    let units = ["Pi", "Ti", "Gi", "Mi", "Ki"].into_iter().zip([50, 40, 30, 20, 10]);
+    let mut exact = units.filter(|(_, shift)| bytes > 0 && bytes.trailing_zeros() >= *shift);
+    exact.next().map_or_else(|| bytes.to_string(), |(unit, shift)| format!("{}{unit}", bytes >> shift))
+}
+
 /// Reads the size of something in memory. It is not given in thousandths: `64m` is meant as something else.
 pub fn size(text: &str) -> Option<u64> {
     if text.ends_with(['m', 'u', 'n']) { None } else { bytes(text) }
@@ -104,6 +111,8 @@ mod tests {
         ] {
             assert_eq!(bytes(text), None, "{text}");
         }
+        let texts = [0, 1, 1024, 1536 << 20, 10 << 30, 3 << 50, 10_737_418_241].map(text);
+        assert_eq!(texts, ["0", "1", "1Ki", "1536Mi", "10Gi", "3Pi", "10737418241"]);
         assert_eq!(["64Mi", "64m", "5n"].map(size), [Some(64 << 20), None, None]);
         let cpus = ["500m", "0.5", "2", "1e-1", "1000u", "1u", "1.5m"].map(thousandths);
         assert_eq!(cpus, [Some(500), Some(500), Some(2000), Some(100), Some(1), None, None]);

@@ -18,7 +18,7 @@ use crate::{quantity, schema};
 /// Most members that a cluster may have.
 pub const MAX_REPLICAS: i32 = 1000;
 
-/// A store: members that hold its keys between them, each a pod with a volume of its own.
+/// The wanted state of a store.
 #[derive(Deserialize, Serialize, Clone, Debug, PartialEq)]
 #[cfg_attr(not(feature = "kubernetes"), derive(JsonSchema))]
 #[cfg_attr(feature = "kubernetes", derive(CustomResource, KubeSchema))]
@@ -32,20 +32,21 @@ pub const MAX_REPLICAS: i32 = 1000;
     namespaced,
     status = "StorageClusterStatus",
     derive = "PartialEq",
-    doc = "A distributed key-value store: members that hold its keys between them, each a pod with a volume of its own.",
+    doc = "A distributed key-value store. Each of its members is a pod with a volume.",
     scale(
         spec_replicas_path = ".spec.replicas",
         status_replicas_path = ".status.replicas",
         label_selector_path = ".status.selector"
     ),
-    printcolumn(name = "Members", type_ = "integer", json_path = ".spec.replicas", description = "How many members it should have"),
-    printcolumn(name = "Ready", type_ = "integer", json_path = ".status.readyReplicas", description = "How many of them are in the ring and caught up"),
-    printcolumn(name = "Ring", type_ = "string", json_path = ".status.ring", description = "Whether every key is where it should be"),
-    printcolumn(name = "Epoch", type_ = "integer", json_path = ".status.mapEpoch", description = "The version of the map of members"),
+    printcolumn(name = "Members", type_ = "integer", json_path = ".spec.replicas", description = "Wanted number of members"),
+    printcolumn(name = "Ready", type_ = "integer", json_path = ".status.readyReplicas", description = "Number of members that are ready"),
+    printcolumn(name = "Ring", type_ = "string", json_path = ".status.ring", description = "Whether all moves have finished: Balanced, Moving or Unknown"),
+    printcolumn(name = "Epoch", type_ = "integer", json_path = ".status.mapEpoch", description = "Version of the list of members and assignments"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.phase", description = "What the operator is doing"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
-    printcolumn(name = "Waits for", type_ = "string", json_path = ".status.plan.gate", description = "Why the next step has to wait", priority = 1),
-    printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "The same in words", priority = 1),
+    printcolumn(name = "Waits for", type_ = "string", json_path = ".status.plan.gate", description = "Reason why the next step waits", priority = 1),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "The reason in words, and what to do", priority = 1),
+    validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0").message("storage.size can't shrink below status.volumeSize, because the volumes have that size already"),
     validation = Rule::new("self.metadata.name.size() <= 40").message("metadata.name has more than 40 characters: the names of members are made of it"),
     validation = Rule::new("!self.metadata.name.endsWith('-members')").message("metadata.name ends in -members: the Service of another cluster's members may have that name"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("metadata.name has to begin with a letter and may hold letters, digits and dashes: it becomes the name of a Service")
@@ -58,62 +59,65 @@ pub const MAX_REPLICAS: i32 = 1000;
         .message("storage.storageClassName can't be changed: volumes stay in the class that they were made in"),
 ))]
 pub struct StorageClusterSpec {
-    /// How many members the store has. Raising and lowering it moves keys while the store serves.
+    /// Number of members. The store keeps serving while it changes. Default: 3. Range: 1 to 1000, and at least replicationFactor.
+    /// Example: 5.
     #[serde(default = "three")]
     #[schemars(range(min = 1, max = 1000))]
     pub replicas: i32,
-    /// Number of replicas of each key, on as many members. A majority of them acknowledges every write: with 3, any one member may be
-    /// lost. It can change while the store serves.
+    /// Number of replicas of each key, each on another member. A majority has to acknowledge each write: with 3 replicas, the store
+    /// survives the loss of any one member, with 5 of any two. The store keeps serving while the number changes. Default: 3.
+    /// Values: 1, 3, 5, 7.
     #[serde(default = "three")]
     #[schemars(range(min = 1, max = 7))]
     #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self % 2 == 1").message("replicationFactor has to be odd: an even one costs a member and tolerates no more")))]
     pub replication_factor: i32,
-    /// Into how many parts the keys are cut: a power of two, several times as many as there will ever be members.
-    /// It can't be changed.
+    /// Number of partitions of the keys: a power of two, and several times the largest number of members that the store will ever
+    /// have. It can't be changed. Default: 128. Range: 1 to 4096.
     #[serde(default = "partitions")]
     #[schemars(range(min = 1, max = 4096))]
     #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self == oldSelf").message("partitions can't be changed")))]
     #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]").message("partitions has to be a power of two from 1 to 4096")))]
     pub partitions: i32,
-    /// The image that members run. If it is left out, they run the one that the operator names when the store is made, and neither a
-    /// newer operator nor taking the field out again changes that. Another image rolls the members, one after the other.
+    /// Image of the members. Another image restarts them one after the other. Default: nodeImage of the operator's chart at the
+    /// time when the store is created; a newer operator does not change it. Example: registry.example/annulus/node:1.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// When the image is pulled.
+    /// When nodes pull the image: Always, IfNotPresent or Never. Default: Always for the tag latest, IfNotPresent for others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
-    /// The volumes of members.
+    /// Volumes of the members.
     #[serde(default)]
     pub storage: Storage,
-    /// What each member may use, and is sure to get. Without limits a member takes what its node has.
+    /// Requests and limits of each member's container, as in a pod. Default: none, so that a member can use all of its node.
+    /// Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Where members run relative to each other.
+    /// Distribution of the members over nodes and zones.
     #[serde(default)]
     pub topology: Topology,
-    /// What else is to be in the members' pods.
+    /// Additions to the pods of the members.
     #[serde(default)]
     pub pod_template: PodTemplate,
-    /// Settings of members, as `annulus node` knows them.
+    /// Settings of the members, as `annulus node` has them.
     #[serde(default)]
     pub settings: Settings,
-    /// What becomes of volumes that are not used any more.
+    /// Which volumes are kept, deleted and used again.
     #[serde(default)]
     pub volume_retention: VolumeRetention,
-    /// When a member that is gone is replaced by a new one.
+    /// When the operator replaces a member that is lost.
     #[serde(default)]
     pub replacement: Replacement,
-    /// Whether a NetworkPolicy is made. Then only pods of this namespace reach the members as clients, and only members and the operator
-    /// reach their other ports: pods of other namespaces are kept out, Prometheus' among them.
+    /// A NetworkPolicy for the members. It allows clients only from pods of this namespace, and the other ports only to members and
+    /// the operator. It also blocks a Prometheus in another namespace.
     #[serde(default)]
     pub network_policy: NetworkPolicy,
-    /// Whether this resource can't be deleted. With the admission policy of the operator's chart a deletion is refused at once; without
-    /// it the cluster runs on, and is looked after, until this is false, and is deleted then.
+    /// Protects this resource from deletion. With the admission policy of the operator's chart, the API server rejects a deletion.
+    /// Without it, the store keeps running until this is false, and is deleted then. Default: false.
     #[serde(default)]
     pub deletion_protection: bool,
-    /// Whether the operator changes nothing, until it is false again. What is under way in the store goes on, and the status stays current.
-    /// A deletion waits, too: nothing is stopped or deleted meanwhile, unless the whole namespace goes.
+    /// Stops all changes by the operator, until it is false again. The status stays current, and moves that are in progress
+    /// continue. A deletion waits, too, unless the whole namespace is deleted. Default: false.
     #[serde(default)]
     pub paused: bool,
 }
@@ -140,26 +144,25 @@ impl PullPolicy {
     }
 }
 
-/// The volumes of members.
+/// Volumes of the members.
 #[derive(Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "kubernetes"), derive(JsonSchema))]
 #[cfg_attr(feature = "kubernetes", derive(KubeSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(feature = "kubernetes", x_kube(
-    validation = Rule::new("quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0")
-        .message("storage.size can't shrink: volumes can only grow"),
     validation = Rule::new("quantity(self.size).compareTo(quantity('64Mi')) >= 0")
         .message("storage.size has to be 64Mi at least"),
     validation = Rule::new("quantity(self.size).compareTo(quantity('1Pi')) <= 0")
-        .message("storage.size is more than 1Pi, and no volume is that large; it could not be set back"),
+        .message("storage.size is more than 1Pi, and no volume is that large"),
 ))]
 pub struct Storage {
-    /// How large each member's volume is, from 64Mi to 1Pi. It may grow, where the storage class allows that, and never shrinks: what was
-    /// asked for once can't be taken back.
+    /// Size of each member's volume. Volumes grow if their storage class allows it. They never shrink, so a lower value is accepted
+    /// only while no volume is larger. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.
     #[serde(default = "ten_gibibytes")]
     #[schemars(schema_with = "schema::quantity")]
     pub size: String,
-    /// The storage class of the volumes; empty: the cluster's default one. It can't be changed.
+    /// Storage class of the volumes. Empty: the default class of the Kubernetes cluster. "-": no class, for volumes that an
+    /// administrator creates. It can't be changed. Default: empty. Example: fast-ssd.
     #[serde(default)]
     #[schemars(length(max = 253))]
     pub storage_class_name: String,
@@ -171,95 +174,101 @@ impl Default for Storage {
     }
 }
 
-/// Where members run relative to each other.
+/// Distribution of the members over nodes and zones.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Topology {
-    /// The label of nodes that tells their zone. Replicas of a key are in different zones as far as there are enough.
+    /// Label of nodes that names their zone. Replicas of a key are in different zones if there are enough. Default:
+    /// topology.kubernetes.io/zone. Example: topology.example/rack.
     #[serde(default = "zone_key")]
     #[schemars(length(min = 1, max = 253))]
     pub zone_key: String,
-    /// Whether members have to be spread evenly over zones and nodes (Required: one that would make it uneven, or share a node, waits),
-    /// or only as far as it goes (Preferred).
+    /// Preferred: members share a node or a zone if there is no better place. Required: a member waits until its node has no other
+    /// member, and the zones are even. Default: Preferred.
     #[serde(default)]
     pub spread: Spread,
+    /// Lets the operator move members to zones that have too few, for example after a node was drained. It replaces one member at a time, and
+    /// copies its data. Default: false, and the condition ZonesBalanced reports uneven zones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rebalance: bool,
 }
 
 impl Default for Topology {
     fn default() -> Self {
-        Self { zone_key: zone_key(), spread: Spread::default() }
+        Self { zone_key: zone_key(), spread: Spread::default(), rebalance: false }
     }
 }
 
-/// How strictly members are spread.
+/// Strictness of the distribution.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Spread {
-    /// As far as it goes.
+    /// Members share a node or a zone if there is no better place.
     #[default]
     Preferred,
-    /// A member that would make it uneven, or share a node, waits.
+    /// A member waits until its node has no other member, and the zones are even.
     Required,
 }
 
-/// What else is to be in the members' pods. A change rolls the members, one after the other.
+/// Additions to the pods of the members. A change restarts the members one after the other.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct PodTemplate {
-    /// Labels of the pods, besides the operator's own.
+    /// Additional labels. Example: {"team": "platform"}.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations of the pods, besides the operator's own.
+    /// Additional annotations. Example: {"prometheus.io/scrape": "true"}.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Variables of the environment. Those that begin with ANNULUS_ are the operator's.
+    /// Environment variables. Names that begin with ANNULUS_ are ignored: use settings instead.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub env: Vec<EnvVar>,
-    /// Labels of the nodes that members may run on.
+    /// Labels that a node needs to run a member. Example: {"disk": "ssd"}.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, String>,
-    /// Affinity, as a pod has it; the operator's own keeps members apart from each other.
+    /// Affinity, as in a pod. The operator adds a rule that keeps members on different nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::any_object")]
     pub affinity: Option<serde_json::Value>,
-    /// Taints of nodes that members tolerate.
+    /// Taints of nodes that members tolerate, as in a pod.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub tolerations: Vec<Toleration>,
-    /// The priority class of the pods.
+    /// Priority class of the pods. Default: that of the Kubernetes cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority_class_name: Option<String>,
-    /// Names of Secrets to pull the image with.
+    /// Names of Secrets with credentials for the image's registry. Example: ["registry-login"].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub image_pull_secrets: Vec<String>,
 }
 
-/// Settings of members. A change rolls the members, one after the other.
+/// Settings of the members. A change restarts the members one after the other.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Settings {
-    /// The largest value that is taken; 1MiB if it is left out.
+    /// Largest value of a key. Default: 1MiB. Example: 512KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub max_value_bytes: Option<String>,
-    /// How many connections of clients each member holds open; 4096 if it is left out.
+    /// Largest number of client connections of each member. Default: 4096. Range: 1 to 1000000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_connections: Option<i32>,
-    /// How much memory the cache of each lane takes. Default: a thirty-second of the container's memory limit, 4MiB to 64MiB.
+    /// Size of the cache of each lane. Default: 1/32 of the container's memory limit, at least 4MiB and at most 64MiB. Example:
+    /// 32MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub cache_bytes: Option<String>,
-    /// How many bytes of replicas each lane sends to other members in a second at most, such as 64MiB; 4GiB if it is left out.
+    /// Bytes per second that each lane sends when replicas move. Default: 4GiB. Example: 64MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub max_move_rate: Option<String>,
-    /// How long a replica waits for its leader before it asks for an election; 500ms if it is left out.
+    /// Time that a replica waits for its leader before it starts an election. Default: 500ms. Example: 2s.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::duration")]
     pub election_timeout: Option<String>,
-    /// What is logged: error, warn, info, debug or trace, or directives such as info,annulus_node=debug.
+    /// Log level: error, warn, info, debug, trace or off, or directives. Default: info. Example: info,annulus_node=debug.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub log_level: Option<String>,
@@ -282,29 +291,43 @@ impl Settings {
     }
 }
 
-/// What becomes of volumes that are not used any more.
+/// Which volumes are kept, deleted and used again.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct VolumeRetention {
-    /// What becomes of the volume of a member that has left, and holds nothing any more. Delete: it is deleted. Retain: it stays, and no
-    /// new member takes it over.
+    /// Volume of a member that has left the store. Delete: the operator deletes it; its replicas are on other members. Retain: it
+    /// stays, and no member uses it again. Default: Delete.
     pub when_scaled: WhenScaled,
-    /// What becomes of the volumes when this resource is deleted. Retain: they stay, for you; a cluster that is made again under the
-    /// same name is another store, and does not take them over. Delete: they are deleted, and what they held is gone.
+    /// Volumes after this resource is deleted. Retain: they stay, and a StorageCluster that is created again with the same name
+    /// continues the store. Delete: the operator deletes them with all data. Default: Retain.
     pub when_deleted: WhenDeleted,
+    /// Volumes that an earlier StorageCluster of this name left. Always: its store continues. If the volumes belong to several
+    /// stores, or too many are missing, the operator waits, and the status says what to do. Never: the operator creates a new,
+    /// empty store, and the old volumes stay unused. Default: Always.
+    pub adopt: Adopt,
 }
 
-/// What becomes of the volume of a member that has left.
+/// Use of volumes that an earlier StorageCluster of the same name left.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Adopt {
+    /// The store continues with them.
+    #[default]
+    Always,
+    /// A new store is created.
+    Never,
+}
+
+/// Volume of a member that has left the store.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenScaled {
-    /// It is deleted.
+    /// The operator deletes it.
     #[default]
     Delete,
     /// It stays.
     Retain,
 }
 
-/// What becomes of volumes when the cluster is deleted.
+/// Volumes after the resource is deleted.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenDeleted {
     /// They stay.
@@ -314,15 +337,14 @@ pub enum WhenDeleted {
     Delete,
 }
 
-/// When a member that is gone is replaced by a new one.
+/// When the operator replaces a member that is lost.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Replacement {
-    /// For how long the other members must not have heard of it. One that has not been in the store yet, and holds nothing, is given
-    /// up when its node has been down for as long.
+    /// Seconds without any contact to a member before another one replaces it. Default: 600. Range: 10 to 604800.
     #[schemars(range(min = 10, max = 604_800))]
     pub after_seconds: i32,
-    /// How many may be replaced at once. 0: none is replaced by itself.
+    /// Number of members that are replaced at the same time. 0: the operator replaces none. Default: 1. Range: 0 to 100.
     #[schemars(range(min = 0, max = 100))]
     pub max_concurrent: i32,
 }
@@ -333,130 +355,162 @@ impl Default for Replacement {
     }
 }
 
-/// Who may reach the members.
+/// Access to the members over the network.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct NetworkPolicy {
-    /// Whether there is a policy at all.
+    /// Whether the operator creates a NetworkPolicy. Default: false.
     pub enabled: bool,
 }
 
-/// What the operator has seen, and what it is about to do.
+/// State of the store, as the operator saw it at lastChecked.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageClusterStatus {
-    /// The generation of the spec that this status is of.
+    /// Generation of the spec that this status describes.
     pub observed_generation: i64,
-    /// What the operator is doing, in a word. Creating: there is no store yet. Running: there is nothing to do. Scaling: members join or
-    /// leave. Moving: replicas go where they should be. Rolling: members are made anew, one after the other. Replacing: a member
-    /// takes another's place. Mending: something that was missing is made. Waiting: plan.gate says what for. Failing: something
-    /// could not be done; plan.message says what. Invalid: something in the spec does not take effect; the condition Progressing says
-    /// what. Unreachable: nobody can tell the map. Paused. Deleting.
+    /// What the operator is doing. Creating: there is no store yet. Running: there is nothing to do. Scaling: members join or
+    /// leave. Moving: replicas are copied to other members. Rolling: members restart one after the other. Replacing: a new member
+    /// takes the place of a lost one. Mending: missing objects are created. Waiting: plan.gate names the reason. Failing: a step
+    /// failed, see plan.message. Invalid: a part of the spec has no effect, see the condition Progressing. Unreachable: no member
+    /// reports the state of the store. Paused. Deleting.
     pub phase: String,
-    /// How many members there are.
+    /// Number of members.
     pub replicas: i32,
-    /// How many of them are in the ring and caught up.
+    /// Number of members that are ready.
     pub ready_replicas: i32,
-    /// The selector of the members' pods, for the scale subresource.
+    /// Label selector of the members' pods, for kubectl scale and autoscalers.
     pub selector: String,
-    /// The identity of the store.
+    /// Time of the last check. The operator updates it about once per minute. If it is older than 3 minutes, no operator is working.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_checked: Option<String>,
+    /// Size of the largest volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    pub volume_size: Option<String>,
+    /// Identity of the store. It stays if the resource is deleted and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// The version of the map of members.
+    /// Version of the list of members and assignments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub map_epoch: Option<i64>,
     /// Format level of the store's data. It rises when all members support a higher one. After that, members can no longer run older
     /// releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format_level: Option<i32>,
-    /// Whether every key is where it should be: Balanced, Moving, or Unknown.
+    /// Whether all moves have finished: Balanced, Moving or Unknown.
     pub ring: String,
-    /// The image that members are to run.
+    /// Image of the members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The highest number that a member was made with.
+    /// Highest number that a member was created with.
     pub last_ordinal: i64,
-    /// The members, by name.
+    /// The members by name.
     pub members: Vec<MemberStatus>,
-    /// What is about to be done, and why it waits.
+    /// The next step, and what it waits for. Absent: there is nothing to do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanStatus>,
-    /// The sidecars of applications that serve this store; absent: there is none.
+    /// Sidecars of applications that use this store. Absent: there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sidecars: Option<SidecarsStatus>,
-    /// Available: every partition has a quorum, and some member is ready. Progressing: something is being done. Degraded: some member
-    /// is not ready. RingBalanced: every replica is where it should be. QuorumAtRisk: some partition has no quorum (QuorumLost), or
-    /// can lose no further replica (NoneToSpare), as while a member of three is rolled; with one replica of everything that is
-    /// always so, and it is False with reason SingleReplica. ScaleDownBlocked: somebody who should leave or be emptied can't, for
-    /// want of disk space (DiskSpace) or of members (ReplicationFactor, DrainRefused),
-    /// or since the store refuses it (QuorumAtRisk, StoreRefuses).
+    /// Available: the store serves all keys at its Service. Progressing: the operator is changing something. Degraded: a member is
+    /// not ready. RingBalanced: all moves have finished. ZonesBalanced: the members are distributed evenly over the
+    /// zones. QuorumAtRisk: partitions have no quorum (QuorumLost), or would lose it if one more member fails (NoneToSpare), as while
+    /// one of three members restarts. With a single replica of each key, it is False with the reason SingleReplica. DiskPressure: a
+    /// disk is nearly full. ScaleDownBlocked: a member can't leave or be drained, because there is no space (DiskSpace), too few
+    /// members would remain (ReplicationFactor, DrainRefused), or the store rejects it (QuorumAtRisk, StoreRefuses).
     pub conditions: Vec<Condition>,
 }
 
-/// The sidecars that operators put into pods.
+/// Sidecars of applications that use this store.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SidecarsStatus {
-    /// How many pods have one, those that have ended aside.
+    /// Number of running pods with a sidecar.
     pub total: i32,
-    /// How many of them are two minor versions or more behind the operator. A pod that is made anew gets the operator's own version.
+    /// Number of sidecars that are at least two minor versions older than the operator. To update one, delete its pod.
     pub outdated: i32,
+    /// Number of running pods that ask for a sidecar and have none, for example because no operator was running when they were created.
+    /// `kubectl annulus sidecars` lists them. To add the sidecar, delete the pod.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub missing: i32,
 }
 
-/// A member, as the operator sees it.
+/// A member of the store.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MemberStatus {
-    /// Its name: that of its pod and its volume, too.
+    /// Name of the member, its pod and its volume claim.
     pub name: String,
-    /// Its identity in the store; empty while it is not known.
+    /// Identity in the store. Empty: it is not a member yet.
     pub id: String,
-    /// The zone it runs in; empty while it is not known.
+    /// Zone of its node.
     pub zone: String,
-    /// The node it runs on; empty while it has none.
+    /// Node of its pod.
     pub node: String,
-    /// Creating, Joining, Active, Draining, Drained, Leaving, Unreachable, or Left.
+    /// Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.
     pub state: String,
-    /// The version that it runs; empty while it is not known.
+    /// Version of the program that it runs.
     pub version: String,
-    /// Whether it is in the ring and caught up.
+    /// Whether it serves requests with current data.
     pub ready: bool,
-    /// How many replicas it holds.
+    /// Number of partitions of which it holds a replica.
     pub replicas: i64,
-    /// How many partitions it leads.
+    /// Number of partitions that it leads.
     pub leaders: i64,
-    /// What is wrong with it, and what to do; empty: nothing.
+    /// What is wrong with it, and what to do.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Since when its peers have not heard of it, in RFC 3339; absent while they do. Of one that has not been in the store yet: since
-    /// when its node has been down without an answer from it.
+    /// Time since when the other members have not heard of it. For a pod that has never been a member: time since when its node
+    /// does not start it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unheard_since: Option<String>,
+    /// Disk of its volume. Updated with lastChecked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskStatus>,
 }
 
-/// What is about to be done, and why it waits.
+/// Disk of a member.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DiskStatus {
+    /// Size in bytes.
+    pub total_bytes: i64,
+    /// Used bytes, also by others if the volume shares a disk.
+    pub used_bytes: i64,
+}
+
+/// The next step, and what it waits for.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlanStatus {
-    /// The next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember, StopMembers,
-    /// Finish; empty: there is none, or it waits.
+    /// The next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember,
+    /// StopMembers or Finish. Empty: it waits.
     pub step: String,
-    /// The member that it is about; empty: none, or several.
+    /// The member that it concerns.
     pub member: String,
-    /// The gate that it waits for; empty: it does not wait. These pass by themselves: `PodsStopping` (pods have to end), `PodNotReady`
-    /// (a pod is not there yet), `MemberSilent` (a member does not answer yet), `MovesUnderWay` (replicas are moved),
-    /// `MemberNotReady`, `MemberBehind` (another member is not ready, or not heard by its peers). These wait for something to come
-    /// back, or for you: `Paused`, `DeletionProtected`, `VolumeNotBound` (a claim has no volume), `NodeDown`, `HeldByOthers` (somebody's finalizer keeps a pod), `ForeignVolume` (a
-    /// volume belongs to another store), `StoreUnreachable` (nobody can tell the map), `StoreLost` (all volumes are empty),
-    /// `QuorumAtRisk` (a partition would lose its quorum), `MassFailure` (too many members are gone at once), `ReplacementBudget`
-    /// (as many are being replaced as may be), `DiskSpace` (those that stay have no room), `DrainRefused` (too few would be left), `StoreRefuses` (the store does not do it; its words follow).
+    /// Reason for waiting. These end without help: `PodsStopping` (pods have to stop), `PodNotReady` (a pod does not exist or can't
+    /// start yet), `MemberSilent` (a member does not respond yet), `VolumesUnidentified` (the members of an earlier store have to
+    /// report its identity), `MovesUnderWay` (replicas are copied), `MemberNotReady`, `MemberBehind` (another member is not ready,
+    /// or has no contact to its peers). These need you, or something that has to return: `Paused`, `DeletionProtected`,
+    /// `VolumeNotBound` (a claim has no volume), `NodeDown`, `HeldByOthers` (a finalizer keeps a pod), `ForeignVolume` (a volume
+    /// belongs to another store), `SeveralStores` (earlier StorageClusters of this name left volumes of several stores),
+    /// `StoreUnreachable` (no member reports the state of the store), `StoreLost` (all volumes are empty), `QuorumAtRisk` (a
+    /// partition would lose its quorum), `MassFailure` (too many members are missing at the same time), `ReplacementBudget`
+    /// (replacement.maxConcurrent members are being replaced), `DiskSpace` (the remaining members have too little space),
+    /// `DrainRefused` (too few members would remain), `StoreRefuses` (the store rejected the step).
     pub gate: String,
-    /// The same in words, with what to do.
+    /// The reason in words, and what to do.
     pub message: String,
-    /// How many replicas are not where they should be.
+    /// Number of replicas that still have to be copied or removed.
     pub moves_left: i64,
-    /// About how many bytes are still to be copied, to two digits.
+    /// Bytes that still have to be copied, rounded to two digits.
     pub bytes_left: i64,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
+fn is_zero(number: &i32) -> bool {
+    *number == 0
 }
 
 fn three() -> i32 {

@@ -46,7 +46,6 @@ fn what_members_are_made_of_stays() {
     for (field, value, reason) in [
         ("replicationFactor", json!(7), "replicas is below replicationFactor"),
         ("partitions", json!(64), "partitions can't be changed"),
-        ("storage", json!({"size": "1Gi", "storageClassName": "fast"}), "can't shrink"),
         ("storage", json!({"size": "2Gi"}), "storageClassName can't be changed"),
     ] {
         let mut new = old.clone();
@@ -66,6 +65,24 @@ fn what_members_are_made_of_stays() {
         let mut new = old.clone();
         new[field] = value;
         assert_eq!(changed(old.clone(), new), "", "{field}");
+    }
+}
+
+#[test]
+fn a_size_that_is_too_large_by_mistake_can_be_reduced_to_that_of_the_volumes() {
+    let of_size = |size: &str, volumes: Option<&str>| {
+        let mut cluster = cluster(json!({"storage": {"size": size}}));
+        let status = volumes.map(|size| serde_json::from_value(json!({"volumeSize": size})).unwrap());
+        cluster.status = status;
+        cluster
+    };
+    let refusal = |size: &str, volumes: Option<&str>| {
+        let (new, old) = (of_size(size, volumes), of_size("100Gi", volumes));
+        validate_cel_update(&new, &old).err().map(|errors| format!("{errors:?}")).unwrap_or_default()
+    };
+    assert!(refusal("9Gi", Some("10Gi")).contains("can't shrink below status.volumeSize"));
+    for (size, volumes) in [("10Gi", Some("10Gi")), ("20Gi", Some("10Gi")), ("200Gi", Some("100Gi")), ("1Gi", None)] {
+        assert_eq!(refusal(size, volumes), "", "{size} {volumes:?}");
     }
 }
 

@@ -11,6 +11,8 @@ use kube::Resource;
 use kube::api::PartialObjectMeta;
 use kube::runtime::reflector::{ObjectRef, Store};
 
+use crate::inject::missing::MissingSidecars;
+
 /// What the watches have seen last.
 #[derive(Clone)]
 pub struct Caches {
@@ -28,6 +30,8 @@ pub struct Caches {
     pub policies: Cache<NetworkPolicy>,
     /// Pods that have a sidecar: their marks.
     pub sidecars: Cache<PartialObjectMeta<Pod>>,
+    /// Number of pods that ask for a sidecar and run without one.
+    pub missing_sidecars: MissingSidecars,
     /// All nodes; empty when the operator may not see them.
     pub nodes: Cache<Node>,
     /// All storage classes; empty when the operator may not see them.

@@ -27,15 +27,15 @@ use kube::api::{Api, ObjectMeta, PostParams};
 use tokio::time::{Instant, sleep, timeout};
 
 /// For how long a lease counts after it was renewed.
-pub const DURATION: Duration = Duration::from_secs(15);
-const RENEW_EVERY: Duration = Duration::from_secs(5);
+pub const DURATION: Duration = Duration::from_secs(10);
+const RENEW_EVERY: Duration = Duration::from_secs(3);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// A holder that has not renewed for this long ends.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
+const GIVE_UP_AFTER: Duration = Duration::from_secs(7);
 /// Least time for a renewal, also if the machine was suspended for longer than the lease lasts.
 const LEAST_TIME: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-const CALL_LIMIT: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CALL_LIMIT: Duration = Duration::from_secs(3);
 /// A lease that was deleted and made anew counts its holders from 0: its creation stands in front.
 const GENERATION_BITS: u32 = 20;
 /// By how much this process's clock may be behind that of the API server, of which ages of Leases are.

@@ -13,6 +13,7 @@
 pub mod addresses;
 pub mod apply;
 pub mod caches;
+pub mod events;
 pub mod health;
 pub mod inject;
 pub mod lease;
@@ -30,5 +31,6 @@ pub mod resources;
 pub mod simulated;
 pub mod status;
 pub mod stores;
+pub mod text;
 pub mod validate;
 pub mod watches;

@@ -80,6 +80,9 @@ struct Inject {
     /// Let pods choose the image of their sidecar
     #[arg(long, env = "ANNULUS_SIDECAR_ALLOW_IMAGE")]
     sidecar_allow_image: bool,
+    /// Limit of a sidecar's processor time if its pod names none, such as `100m` [default: no limit]
+    #[arg(long, env = "ANNULUS_SIDECAR_CPU_LIMIT", value_parser = cpu)]
+    sidecar_cpu_limit: Option<String>,
     /// What becomes of a pod that names a cluster that does not exist
     #[arg(long, env = "ANNULUS_SIDECAR_MISSING_CLUSTER", value_enum, default_value_t = MissingCluster::Refuse)]
     sidecar_missing_cluster: MissingCluster,
@@ -117,6 +120,7 @@ impl Inject {
                 pull_policy: self.sidecar_pull_policy,
                 version: VERSION.to_owned(),
                 allows_image: self.sidecar_allow_image,
+                cpu_limit: self.sidecar_cpu_limit,
                 missing: match self.sidecar_missing_cluster {
                     MissingCluster::Refuse => Missing::Refuse,
                     MissingCluster::Allow => Missing::Allow,
@@ -145,6 +149,12 @@ fn read_arguments() -> Arguments {
     });
     let mut matches = command.get_matches_mut();
     Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut command).exit())
+}
+
+fn cpu(text: &str) -> Result<String, String> {
+    let is_enough =
+        annulus_crds::quantity::thousandths(text).is_some_and(|thousandths| (10..=64_000).contains(&thousandths));
+    if is_enough { Ok(text.to_owned()) } else { Err("it has to be from 10m to 64, such as `100m`".to_owned()) }
 }
 
 fn identity() -> String {

@@ -68,14 +68,23 @@ pub struct Metrics {
     rolled: Family<Cluster, Counter>,
     sidecars: Family<Sidecars, Gauge>,
     outdated: Family<Cluster, Gauge>,
+    missing: Family<Cluster, Gauge>,
     /// What is told in `sidecars`.
     versions: Mutex<BTreeMap<Key, ByVersion>>,
     injections: Family<Injection, Counter>,
 }
 
 /// The conditions that every cluster has.
-const CONDITIONS: [&str; 7] =
-    ["Available", "Progressing", "Degraded", "RingBalanced", "QuorumAtRisk", "DiskPressure", "ScaleDownBlocked"];
+const CONDITIONS: [&str; 8] = [
+    "Available",
+    "Progressing",
+    "Degraded",
+    "RingBalanced",
+    "ZonesBalanced",
+    "QuorumAtRisk",
+    "DiskPressure",
+    "ScaleDownBlocked",
+];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
 const NOT_MISSED: [&str; 2] = ["NotMade", "Deleting"];
@@ -98,6 +107,7 @@ impl Default for Metrics {
             rolled: Family::default(),
             sidecars: Family::default(),
             outdated: Family::default(),
+            missing: Family::default(),
             versions: Mutex::default(),
             injections: Family::default(),
         };
@@ -118,6 +128,8 @@ impl Default for Metrics {
         registry.register("sidecars", "Pods with a sidecar, by its version", metrics.sidecars.clone());
         let outdated = "Those whose sidecar is two minor versions or more behind the operator";
         registry.register("sidecars_outdated", outdated, metrics.outdated.clone());
+        let missing = "Running pods that ask for a sidecar and have none";
+        registry.register("sidecars_missing", missing, metrics.missing.clone());
         registry.register("injections", "Pods that the webhook was asked about", metrics.injections.clone());
         drop(whole);
         metrics
@@ -169,7 +181,7 @@ impl Metrics {
     }
 
     /// The sidecars of a cluster, and how many of them are too old.
-    pub fn record_sidecars(&self, key: &Key, counts: &ByVersion) {
+    pub fn record_sidecars(&self, key: &Key, counts: &ByVersion, missing: u32) {
         let mut known = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let (namespace, cluster) = key;
         let labels = |version: &String| {
@@ -184,10 +196,11 @@ impl Metrics {
             self.sidecars.get_or_create(&labels(version)).set(i64::from(*count));
         }
         let of_cluster = Cluster { namespace: namespace.clone(), cluster: cluster.clone() };
-        match sidecars::status(counts, sidecars::VERSION) {
-            None => drop(self.outdated.remove(&of_cluster)),
+        match sidecars::status(counts, missing, sidecars::VERSION) {
+            None => drop((self.outdated.remove(&of_cluster), self.missing.remove(&of_cluster))),
             Some(status) => {
                 self.outdated.get_or_create(&of_cluster).set(i64::from(status.outdated));
+                self.missing.get_or_create(&of_cluster).set(i64::from(status.missing));
                 known.insert(key.clone(), counts.clone());
             }
         }
@@ -217,7 +230,7 @@ impl Metrics {
     /// A cluster is gone.
     pub fn forget(&self, key: &Key) {
         self.set_gate(key, "");
-        self.record_sidecars(key, &ByVersion::new());
+        self.record_sidecars(key, &ByVersion::new(), 0);
         let (namespace, cluster) = key.clone();
         for condition in CONDITIONS {
             let condition = condition.to_owned();

@@ -20,12 +20,20 @@ pub struct Observed {
     pub members: BTreeMap<String, Member>,
     /// Names that the cluster's members can't have: somebody else's pod or volume has them.
     pub taken: BTreeSet<String>,
+    /// UIDs of pods that this resource owns and that are no members, by name. They are deleted.
+    pub strays: BTreeMap<String, String>,
     /// What the store says of itself.
     pub store: Store,
     /// What the store has refused in this round: the rest is planned without it.
     pub refused: Vec<Refused>,
     /// Its sidecars, by their version.
     pub sidecars: ByVersion,
+    /// Number of pods that ask for a sidecar and run without one.
+    pub missing_sidecars: u32,
+    /// Zones with nodes that accept members.
+    pub zones: BTreeSet<String>,
+    /// Whether the Service for clients does not respond. Only checked before the store is available.
+    pub is_service_silent: bool,
     /// Seconds since 1970.
     pub now_s: i64,
 }
@@ -48,10 +56,12 @@ pub struct Cluster {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// Its UID, which is also the identity of the store.
+    /// UID of the resource, which owns all objects except volumes.
     pub uid: String,
-    /// The store's identity.
+    /// Identity of the store. Names of members are derived from its text form.
     pub id: ClusterId,
+    /// Volumes that an earlier resource of this name left, as long as they have to be examined.
+    pub leftovers: Leftovers,
     /// The generation of the spec.
     pub generation: i64,
     /// The spec as it takes effect: what can't be is replaced by what is (`validate`).
@@ -72,6 +82,18 @@ pub struct Cluster {
     pub was_made: bool,
     /// What the status says of members.
     pub known: BTreeMap<String, Known>,
+}
+
+/// Volumes that an earlier StorageCluster of the same name left.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Leftovers {
+    /// There is nothing to examine: the store of this resource is known.
+    #[default]
+    None,
+    /// Claims that do not name their store. Their pods report it.
+    Unidentified(BTreeSet<String>),
+    /// Names of the claims of each store. The user has to choose one.
+    SeveralStores(BTreeMap<ClusterId, Vec<String>>),
 }
 
 /// What the last status said of a member.
@@ -109,6 +131,12 @@ pub struct Volume {
     pub is_lost: bool,
     /// How many bytes it asks for.
     pub requested_bytes: u64,
+    /// Size of the volume in bytes; 0: there is none yet.
+    pub capacity_bytes: u64,
+    /// Why the volume does not grow to the requested size.
+    pub resize_trouble: Option<String>,
+    /// The zone that its member was created for; `None`: any.
+    pub zone: Option<String>,
     /// Whether it is being deleted.
     pub is_deleting: bool,
     /// Whether its member has left, and it is only kept.
@@ -116,6 +144,10 @@ pub struct Volume {
     /// The identity of the member of the map that it last belonged to, as the claim itself has it; absent: none that the operator
     /// knew of. It outlives the status.
     pub mark: Option<String>,
+    /// Identity of the store that it belongs to, as the claim names it.
+    pub store: Option<ClusterId>,
+    /// Whether it is labelled as kept although no member uses it.
+    pub is_retained: bool,
     /// Whether its storage class lets it grow; `None`: that is not known.
     pub may_grow: Option<bool>,
     /// What hinders it, in words.
@@ -141,6 +173,8 @@ pub struct Pod {
     pub zone: Option<String>,
     /// Whether it says that it is in the ring and caught up; also while it is being deleted.
     pub is_ready: bool,
+    /// When its container started, in seconds since 1970; `None`: it does not run.
+    pub started_s: Option<i64>,
     /// Whether it has ended, and will not start again by itself.
     pub has_ended: bool,
     /// Whether it is being deleted.
@@ -229,6 +263,9 @@ impl StoreView {
     }
 }
 
+/// Time that a member may take to become ready after its start.
+pub const START_SECONDS: i64 = 60;
+
 /// More members than any cluster ever had, one after the other.
 const MOST_MADE: u64 = 1_000_000_000_000;
 
@@ -259,6 +296,16 @@ impl Cluster {
             (member.name.clone(), known)
         });
         self.known = known.collect();
+    }
+
+    /// The command that recovers this store.
+    pub fn recover_command(&self) -> String {
+        format!("kubectl annulus recover {} --namespace {}", self.name, self.namespace)
+    }
+
+    /// Whether its store is that of an earlier StorageCluster of this name. A new store has the UID of its resource.
+    pub fn continues_earlier_store(&self) -> bool {
+        self.leftovers == Leftovers::None && self.uid.parse() != Ok(self.id)
     }
 
     /// Whether all that there is of it is to go. A deletion waits while the cluster is paused or protected, but not for
@@ -317,9 +364,19 @@ impl Member {
         self.answer.as_ref().is_some_and(|answer| answer.cluster.is_some())
     }
 
-    /// Whether its node is down, and it does not answer.
+    /// Whether it does not respond because its node is down, or does not start its pod.
     pub fn is_stranded(&self) -> bool {
-        self.answer.is_none() && self.pod.as_ref().is_some_and(|pod| pod.node_is_down)
+        let is_not_started = |pod: &Pod| pod.node.is_some() && pod.starting.is_some() && !pod.is_made_wrong();
+        self.answer.is_none() && self.pod.as_ref().is_some_and(|pod| pod.node_is_down || is_not_started(pod))
+    }
+
+    /// Whether its claim belongs to a member of the store, and its process has found no data of that member.
+    pub fn has_lost_data(&self) -> bool {
+        let mark = self.volume.as_ref().and_then(|volume| volume.mark.as_ref());
+        self.answer
+            .as_ref()
+            .zip(mark)
+            .is_some_and(|(answer, mark)| answer.cluster.is_none() && answer.id.to_string() != *mark)
     }
 
     /// Whether it has a volume, and keeps it.

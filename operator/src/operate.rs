@@ -129,6 +129,7 @@ async fn operate(
 
     let (changed, changes) = mpsc::channel(CHANGES);
     let caches = watches::start(&client, &settings.namespaces, &changed, &health.troubles);
+    let counted = caches.clone();
     let reporter = Reporter { controller: "annulus-operator".to_owned(), instance: Some(settings.identity.clone()) };
     let certificates_client = client.clone();
     let context = Context {
@@ -143,8 +144,10 @@ async fn operate(
     let fenced = Notify::new();
     let working = queue::run(changes, |key| round(&context, &fenced, key));
     let keeping = inject::keep(&certificates_client, settings.injection.as_ref(), &health, wake);
+    let counting = inject::missing::count(&certificates_client, settings.injection.as_ref(), &counted);
     let ended = tokio::select! {
         () = &mut stop => None,
+        () = counting => None,
         lost = leases.keep(&mut held) => Some(lost),
         () = fenced.notified() => {
             Some(lease::outspoken(&settings.lease_namespace, &settings.lease_name, fence))

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use annulus_crds::{FINALIZER, StorageCluster, StorageClusterStatus};
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::events::{Event, EventType, Recorder};
+use kube::runtime::events::{EventType, Recorder};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
 use crate::apply::{self, Hands};
 use crate::caches::Caches;
+use crate::events::{self, publish};
 use crate::metrics::Metrics;
 use crate::model::Observed;
 use crate::observe::{self, Defaults, Freshness, facts, observe};
-use crate::plan::{Passes, Plan, plan, without};
+use crate::plan::{Plan, plan, without};
 use crate::resources::field_managers;
-use crate::status::{said, status};
+use crate::status::{describe, restarting, status};
 use crate::stores::Stores;
 use crate::validate::Problem;
 
@@ -26,9 +27,6 @@ const SOON: Duration = Duration::from_millis(500);
 const WAITING: Duration = Duration::from_secs(2);
 /// While nothing is to be done. Changes of objects are heard of at once; this is for what only the store knows.
 const QUIET: Duration = Duration::from_secs(10);
-
-/// Longest note of an event that the API server accepts.
-const MAX_NOTE_BYTES: usize = 1024;
 
 /// What every round needs.
 pub struct Context {
@@ -121,6 +119,9 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
         done = apply::apply(&hands, &resource, &facts, &observed, &rest).await;
         planned = rest;
     }
+    if done.is_ok() {
+        events::publish_kept_volumes(&context.recorder, &observed, &planned).await;
+    }
     if done.is_ok()
         && let Some(step) = &planned.step
     {
@@ -129,9 +130,9 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
             cluster = observed.cluster.name,
             step = step.name(),
             "{}",
-            said(step)
+            describe(step)
         );
-        publish(context, &resource, EventType::Normal, step.name(), said(step)).await;
+        publish(&context.recorder, &resource.object_ref(&()), EventType::Normal, step.name(), &describe(step)).await;
         if matches!(step, crate::plan::Step::Finish) {
             return Ok(Round { again: QUIET, status: None, acted: true });
         }
@@ -142,7 +143,7 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
     if done.as_ref().is_err_and(apply::Error::is_refusal)
         && let Some(text) = failure.as_ref().filter(is_new)
     {
-        publish(context, &resource, EventType::Warning, "Refused", text.clone()).await;
+        publish(&context.recorder, &resource.object_ref(&()), EventType::Warning, "Refused", text).await;
     }
     let round = publish_status(context, &resource, &observed, &planned, &problems, failure.as_deref(), true).await;
     done?;
@@ -196,11 +197,15 @@ async fn publish_status(
     // Also where the status can't be written: whoever is woken by a metric is not to wait for that.
     let key = (observed.cluster.namespace.clone(), observed.cluster.name.clone());
     context.metrics.record_status(&key, &now);
-    context.metrics.record_sidecars(&key, &observed.sidecars);
+    context.metrics.record_sidecars(&key, &observed.sidecars, observed.missing_sidecars);
     if now != before {
         // Of what is to go nobody needs to hear that it is not there any more.
         if !observed.is_ending() {
-            news(context, resource, &before, &now, planned, problems).await;
+            let is_restart = observed.store_view().is_some_and(|view| restarting(observed, view).1);
+            events::publish_changes(&context.recorder, resource, &before, &now, planned, problems, is_restart).await;
+        }
+        if before.cluster_id.is_none() && now.cluster_id.is_some() && observed.cluster.continues_earlier_store() {
+            events::publish_reuse(&context.recorder, resource, observed).await;
         }
         let name = resource.name_any();
         let api = Api::<StorageCluster>::namespaced(context.client.clone(), &observed.cluster.namespace);
@@ -214,72 +219,13 @@ async fn publish_status(
     }
     let again = match (acted && !planned.is_empty(), &planned.wait) {
         (true, _) => SOON,
+        _ if observed.is_service_silent => SOON,
         // Asked again at once it would say the same; what changes that is mostly heard of.
         (false, Some(_)) if !observed.refused.is_empty() => QUIET,
         (false, Some(_)) => WAITING,
         (false, None) => QUIET,
     };
     Ok(Round { again, status: Some(now), acted: acted && !planned.is_empty() })
-}
-
-/// Events for what is new in the status and wants a person's eye.
-async fn news(
-    context: &Context,
-    resource: &StorageCluster,
-    before: &StorageClusterStatus,
-    now: &StorageClusterStatus,
-    planned: &Plan,
-    problems: &[Problem],
-) {
-    let text = |status: &StorageClusterStatus, kind: &str| {
-        let found = status.conditions.iter().find(|condition| condition.type_ == kind);
-        found.map(|condition| (condition.status.clone(), condition.reason.clone(), condition.message.clone()))
-    };
-    if let Some(problem) = problems.first() {
-        let message = format!("{}: {}", problem.field, problem.message);
-        let is_known = before.conditions.iter().any(|condition| condition.message == message);
-        if !is_known {
-            publish(context, resource, EventType::Warning, "InvalidSpec", message).await;
-        }
-    }
-    for (kind, bad) in [("Available", "False"), ("QuorumAtRisk", "True")] {
-        let (was, is) = (text(before, kind), text(now, kind));
-        let Some((status, reason, message)) = is else { continue };
-        // What is only being made is not unavailable.
-        if was.is_some_and(|(was, ..)| was != status) {
-            let kind_of_event = if status == bad { EventType::Warning } else { EventType::Normal };
-            publish(context, resource, kind_of_event, &reason, message).await;
-        }
-    }
-    for member in now.members.iter().filter(|member| !member.message.is_empty()) {
-        let is_known = before.members.iter().any(|known| known.message == member.message);
-        if !is_known {
-            publish(context, resource, EventType::Warning, "MemberInTrouble", member.message.clone()).await;
-        }
-    }
-    let is_new = now.plan.as_ref().map(|plan| &plan.gate) != before.plan.as_ref().map(|plan| &plan.gate);
-    if let Some(wait) = planned.wait.as_ref().filter(|wait| is_new && wait.gate.passes() == Passes::WithHelp) {
-        publish(context, resource, EventType::Warning, wait.gate.name(), wait.message.clone()).await;
-    }
-}
-
-async fn publish(context: &Context, resource: &StorageCluster, kind: EventType, reason: &str, note: String) {
-    let note = Some(shortened(note, MAX_NOTE_BYTES));
-    let event = Event { type_: kind, reason: reason.to_owned(), note, action: reason.to_owned(), secondary: None };
-    // An event is for people, and none is worth a failed round.
-    if let Err(error) = context.recorder.publish(&event, &resource.object_ref(&())).await {
-        tracing::debug!(%error, "an event could not be published");
-    }
-}
-
-/// Cuts a text that has too many bytes between two characters.
-fn shortened(mut text: String, max_bytes: usize) -> String {
-    const ELLIPSIS: char = '…';
-    if text.len() > max_bytes {
-        text.truncate(text.floor_char_boundary(max_bytes - ELLIPSIS.len_utf8()));
-        text.push(ELLIPSIS);
-    }
-    text
 }
 
 /// An error with what lies behind it, and what to do where that is known.
@@ -321,21 +267,4 @@ pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
         source = cause.source().filter(|_| !is_last);
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_note_is_cut_between_characters_and_within_the_limit() {
-        for text in ["x".repeat(1024), "ж".repeat(512), "✗".repeat(341)] {
-            assert_eq!(shortened(text.clone(), MAX_NOTE_BYTES), text);
-        }
-        for (character, count) in [("x", 1021), ("ж", 510), ("✗", 340), ("😀", 255)] {
-            let cut = shortened(character.repeat(2000), MAX_NOTE_BYTES);
-            assert_eq!(cut, character.repeat(count) + "…");
-            assert!(cut.len() <= MAX_NOTE_BYTES);
-        }
-    }
 }

@@ -38,6 +38,8 @@ pub trait Stores: Send + Sync {
     -> BoxFuture<'_, Result<(), Error>>;
     /// Has a node hand over its leaders; returns how many it still has.
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>>;
+    /// Whether a connection to this address, that of a Service, succeeds.
+    fn accepts(&self, address: String) -> BoxFuture<'_, bool>;
 }
 
 /// Where a node is reached.
@@ -167,5 +169,9 @@ impl Stores for Http {
 
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move { Ok(node(&address)?.evict(&address, Some(EVICTED_FOR)).await?.leaders_left) })
+    }
+
+    fn accepts(&self, address: String) -> BoxFuture<'_, bool> {
+        Box::pin(async move { tokio::net::TcpStream::connect(address).await.is_ok() })
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use annulus_crds::{StorageClusterSpec, quantity};
 
-use crate::model::{Member, Observed, Store};
+use crate::model::{Member, Observed, Store, Volume};
 use crate::resources::{affinity, was_made};
 
 /// Something in the spec that does not take effect.
@@ -43,7 +43,10 @@ pub fn settle(spec: &mut StorageClusterSpec, members: &BTreeMap<String, Member>,
         if spec.partitions != partitions {
             report(
                 "spec.partitions",
-                format!("the store was made with {partitions}, which can't be changed; set it back to {partitions}"),
+                format!(
+                    "the store has {partitions}, which can't be changed, so the operator uses {partitions}. To correct the spec, delete the \
+                     StorageCluster with volumeRetention.whenDeleted: Retain, and create it again"
+                ),
             );
             spec.partitions = partitions;
         }
@@ -98,7 +101,7 @@ pub fn names(observed: &Observed) -> Option<Problem> {
     let is_known = |name: &str| {
         observed.members.contains_key(name)
             || cluster.known.contains_key(name)
-            || was_made(&cluster.name, &cluster.uid, last.unwrap_or_default(), name)
+            || was_made(&cluster.name, &cluster.id.to_string(), last.unwrap_or_default(), name)
     };
     let named = cluster.drain.iter().map(|name| ("annotation annulus.dev/drain", name));
     let named = named.chain(cluster.remove.iter().map(|name| ("annotation annulus.dev/remove", name)));
@@ -116,13 +119,14 @@ fn storage(
     report: &mut impl FnMut(&'static str, String),
 ) {
     let volumes = || members.values().filter_map(|member| member.volume.as_ref()).filter(|volume| !volume.is_retired);
-    let largest = volumes().map(|volume| volume.requested_bytes).max().unwrap_or_default();
+    // A volume can be larger than its claim requests, for example because its driver rounds up.
+    let largest = volumes().map(|volume| volume.capacity_bytes.min(volume.requested_bytes)).max().unwrap_or_default();
     match quantity::bytes(&spec.storage.size) {
         None => {
             let size = if largest > 0 { largest.to_string() } else { "10Gi".to_owned() };
             report(
                 "spec.storage.size",
-                format!("`{}` is no size such as 10Gi; it counts as {size}", spec.storage.size),
+                format!("`{}` is not a size such as 10Gi; the operator uses {size}", spec.storage.size),
             );
             spec.storage.size = size;
         }
@@ -130,23 +134,41 @@ fn storage(
             report(
                 "spec.storage.size",
                 format!(
-                    "{} is less than volumes have ({largest} bytes), and volumes can't shrink; set it back, or make a new cluster",
+                    "{} is less than the size of the volumes ({largest} bytes), and volumes can't shrink: set it to at least that size",
                     spec.storage.size
                 ),
             );
             spec.storage.size = largest.to_string();
         }
         Some(wanted) => {
-            let stuck = volumes().any(|volume| volume.requested_bytes < wanted && volume.may_grow == Some(false));
+            let is_stuck =
+                |volume: &Volume| (1..wanted).contains(&volume.capacity_bytes) && volume.may_grow == Some(false);
+            let stuck = volumes().any(is_stuck);
             if stuck {
                 report(
                     "spec.storage.size",
                     format!(
-                        "the storage class does not let volumes grow to {}: allow it there (allowVolumeExpansion); it can't be set back, and new members get the new size",
+                        "the volumes can't grow to {}, because their storage class does not allow it (allowVolumeExpansion). Allow it there, \
+                         or set the size back. New members get volumes of the new size",
                         spec.storage.size
                     ),
                 );
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_too_small_only_below_both_the_claim_and_the_volume() {
+        for (requested_bytes, capacity_bytes, problems) in [(1000, 1024, 0), (9000, 1000, 0), (2000, 2000, 1)] {
+            let mut spec = serde_json::from_value(serde_json::json!({"storage": {"size": "1000"}})).unwrap();
+            let volume = Some(Volume { requested_bytes, capacity_bytes, ..Volume::default() });
+            let members = BTreeMap::from([("demo-a".to_owned(), Member { volume, ..Member::default() })]);
+            assert_eq!(settle(&mut spec, &members, &Store::None).len(), problems, "{requested_bytes} {capacity_bytes}");
         }
     }
 }

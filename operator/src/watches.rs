@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use crate::caches::{Cache, Caches};
+use crate::inject::missing::MissingSidecars;
 use crate::inject::sidecars;
 use crate::queue::Key;
 
@@ -63,6 +64,7 @@ pub fn start(
         budgets: watch.owned("poddisruptionbudgets"),
         policies: watch.owned("networkpolicies"),
         sidecars: watch.sidecars(),
+        missing_sidecars: MissingSidecars::default(),
         nodes: watch.of_all("nodes", without_images),
         classes: watch.of_all("storageclasses", |_| {}),
     }

@@ -59,10 +59,8 @@ resources:
   requests:
     cpu: 10m
     memory: 32Mi
-    ephemeral-storage: 16Mi
   limits:
     memory: 64Mi
-    ephemeral-storage: 1Gi
 networkPolicy:
   enabled: false
 injection:

@@ -19,7 +19,7 @@ spec:
         severity: critical
       annotations:
         summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} does not serve all of its keys" | quote }}
-        description: {{ "For two minutes some partition has had no quorum of members that are heard, or no member could be asked. `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says which members are missing, and why." | quote }}
+        description: {{ "For two minutes some partition has had no quorum of reachable members, or no member could be asked. `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says which members are missing, and why." | quote }}
     # During a rollout one member is always missing. A rollout that has stopped counts.
     - alert: AnnulusQuorumAtRisk
       expr: (max by (namespace, cluster) (annulus_operator_cluster_condition{condition="QuorumAtRisk"}) == 1) unless (sum by (namespace, cluster) (increase(annulus_operator_cluster_rolled_total[5m])) > 0)
@@ -46,7 +46,7 @@ spec:
         summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} has been degraded for 15 minutes" | quote }}
         description: {{ "Something is missing, and the operator could not replace it. `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says what." | quote }}
     - alert: AnnulusNeedsHelp
-      expr: max by (namespace, cluster, gate) (annulus_operator_cluster_waits{gate=~"StoreLost|StoreUnreachable|MassFailure|ForeignVolume|DiskSpace|VolumeNotBound|DrainRefused|StoreRefuses|HeldByOthers|NodeDown"}) == 1
+      expr: max by (namespace, cluster, gate) (annulus_operator_cluster_waits{gate=~"StoreLost|StoreUnreachable|SeveralStores|MassFailure|ForeignVolume|DiskSpace|VolumeNotBound|DrainRefused|StoreRefuses|HeldByOthers|NodeDown"}) == 1
       for: 10m
       labels:
         severity: warning
@@ -118,5 +118,5 @@ spec:
         severity: critical
       annotations:
         summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} has only {{ $value }} ready members" | quote }}
-        description: {{ "More members are missing than may be at once, so some keys may not be available. `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says which, also if no operator is running." | quote }}
+        description: {{ "Too many members are down, so some keys may not be available. `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says which, also if no operator is running." | quote }}
 {{- end }}

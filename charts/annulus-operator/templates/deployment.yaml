@@ -9,7 +9,8 @@ metadata:
   # Checks that do not fit. A limit of processor time would delay the operator when stores need it. Tags of releases do not change, so an
   # image that a node has is the right one. The value networkPolicy.enabled creates a NetworkPolicy.
   annotations:
-    kube-score/ignore: container-resources,container-image-pull-policy,pod-networkpolicy
+    # The operator needs no ephemeral storage, because its file system is read-only.
+    kube-score/ignore: container-resources,container-ephemeral-storage-request-and-limit,container-image-pull-policy,pod-networkpolicy
     ignore-check.kube-linter.io/unset-cpu-requirements: A limit of processor time would delay the operator when stores need it.
     ignore-check.kube-linter.io/env-var-secret: ANNULUS_WEBHOOK_SECRET is the name of a Secret, not its content.
 spec:

@@ -11,7 +11,7 @@ use std::fmt::Debug;
 
 use annulus_client::admin::Members;
 use annulus_client::node::Bootstrap;
-use annulus_crds::{FINALIZER, StorageCluster, annotations};
+use annulus_crds::{FINALIZER, StorageCluster, annotations, labels};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::caches::Caches;
-use crate::model::Observed;
+use crate::model::{Leftovers, Observed};
 use crate::observe::{address, addresses};
 use crate::plan::{Action, Plan, Step, Stop};
 use crate::resources::{self, ADMIN_PORT, Facts, MemberName, field_managers};
@@ -171,9 +171,12 @@ pub async fn apply(
 
 /// Whether what a cluster has once is as it should be, as far as the watches have seen.
 pub fn has_all(caches: &Caches, facts: &Facts, observed: &Observed, plan: &Plan) -> bool {
-    observed.is_ending()
-        || observed.cluster.spec.paused
-        || shared::are_there(caches, facts, pods(observed), plan.evictable)
+    has_no_services(observed) || shared::are_there(caches, facts, pods(observed), plan.evictable)
+}
+
+/// Whether Services and the like are left as they are. Before the store is known, clients could reach members of an old one.
+fn has_no_services(observed: &Observed) -> bool {
+    observed.is_ending() || observed.cluster.spec.paused || observed.cluster.leftovers != Leftovers::None
 }
 
 /// How many pods there are.
@@ -204,7 +207,7 @@ impl Cluster<'_> {
 
     /// Makes what the cluster has once.
     async fn share(&self, plan: &Plan) -> Result<(), Error> {
-        if self.observed.is_ending() || self.observed.cluster.spec.paused {
+        if has_no_services(self.observed) {
             return Ok(());
         }
         shared::apply(self.hands, self.facts, pods(self.observed), plan.evictable).await
@@ -237,7 +240,7 @@ impl Cluster<'_> {
     /// each round would take another.
     async fn remember_ordinals(&self, actions: &[Action]) -> Result<(), Error> {
         let numbered = actions.iter().filter_map(|action| match action {
-            Action::CreateVolume { member, ordinal } => Some(MemberName { name: member.clone(), ordinal: *ordinal }),
+            Action::CreateVolume { member, ordinal, zone } => Some(member_name(member, *ordinal, zone.as_ref())),
             _ => None,
         });
         let last = numbered.max_by_key(|member| member.ordinal);
@@ -254,38 +257,52 @@ impl Cluster<'_> {
 
     async fn act(&self, action: &Action) -> Result<(), Error> {
         match action {
-            Action::CreateVolume { member, ordinal } => {
-                let member = MemberName { name: member.clone(), ordinal: *ordinal };
+            Action::CreateVolume { member, ordinal, zone } => {
+                let member = member_name(member, *ordinal, zone.as_ref());
                 let volume = resources::volume::volume(self.facts, &member);
                 self.make(&self.volumes(), "claim", &member, &volume).await
             }
-            Action::CreatePod { member, ordinal } => {
-                let member = MemberName { name: member.clone(), ordinal: *ordinal };
+            Action::CreatePod { member, ordinal, zone } => {
+                let member = member_name(member, *ordinal, zone.as_ref());
                 let pod = resources::pod::pod(self.facts, &member);
                 self.make(&self.pods(), "pod", &member, &pod).await
             }
             Action::ReclaimVolume { member, ordinal } => {
-                let member = MemberName { name: member.clone(), ordinal: *ordinal };
+                let member = member_name(member, *ordinal, None);
                 self.mark(&self.volumes(), "claim", &member, false).await
             }
             Action::ReclaimPod { member, ordinal } => {
-                let member = MemberName { name: member.clone(), ordinal: *ordinal };
+                let member = member_name(member, *ordinal, None);
                 self.mark(&self.pods(), "pod", &member, true).await
             }
             Action::ClearPod { member, uid } => self.delete_pod(member, uid, false).await,
-            Action::GrowVolume { member } => {
-                let size = &self.facts.spec.storage.size;
-                self.patch_volume(member, json!({"spec": {"resources": {"requests": {"storage": size}}}})).await
+            Action::ResizeVolume { member } => {
+                let requests = json!({"storage": self.facts.spec.storage.size});
+                let annotations = json!({annotations::RESIZED_AT: self.observed.now_s.to_string()});
+                let patch =
+                    json!({"metadata": {"annotations": annotations}, "spec": {"resources": {"requests": requests}}});
+                self.patch_volume(member, patch).await
             }
             Action::MarkVolume { member, id } => {
-                self.patch_volume(
-                    member,
-                    json!({"metadata": {"annotations": {annotations::MEMBER_ID: id.to_string()}}}),
-                )
-                .await
+                let (id, store) = (id.to_string(), self.facts.store.to_string());
+                let annotations = json!({annotations::MEMBER_ID: id, annotations::STORE: store});
+                // A volume that was kept is in use again.
+                let metadata = json!({"annotations": annotations, "labels": {labels::RETAINED: null}});
+                self.patch_volume(member, json!({"metadata": metadata})).await
+            }
+            Action::IdentifyVolume { member, store } => {
+                let annotations = json!({annotations::STORE: store.to_string()});
+                self.patch_volume(member, json!({"metadata": {"annotations": annotations}})).await
             }
             Action::RetireVolume { member } => {
-                self.patch_volume(member, json!({"metadata": {"annotations": {annotations::RETIRED: "true"}}})).await
+                let (annotations, labels) =
+                    (json!({annotations::RETIRED: "true"}), json!({labels::RETAINED: labels::KEPT_AFTER_SCALING}));
+                self.patch_volume(member, json!({"metadata": {"annotations": annotations, "labels": labels}})).await
+            }
+            Action::RetainVolume { member } => {
+                let labels = json!({labels::RETAINED: labels::KEPT_AFTER_DELETION});
+                let annotations = json!({annotations::IMAGE: self.facts.image});
+                self.patch_volume(member, json!({"metadata": {"labels": labels, "annotations": annotations}})).await
             }
         }
     }
@@ -399,7 +416,7 @@ impl Cluster<'_> {
     async fn bootstrap(&self, members: &[annulus_client::node::MemberSpec]) -> Result<(), Error> {
         let spec = &self.observed.cluster.spec;
         let bootstrap = Bootstrap {
-            cluster: self.observed.cluster.uid.clone(),
+            cluster: self.observed.cluster.id.to_string(),
             partitions: u32::try_from(spec.partitions).unwrap_or_default(),
             replication_factor: u32::try_from(spec.replication_factor).unwrap_or_default(),
             members: members.to_vec(),
@@ -418,8 +435,10 @@ impl Cluster<'_> {
 
     /// Asks whether the pod that is to come would be taken: one that is refused is no reason to take away one that serves.
     async fn try_pod(&self, member: &str) -> Result<(), Error> {
-        let ordinal = self.observed.members.get(member).map(|there| there.ordinal).unwrap_or_default();
-        let pod = resources::pod::pod(self.facts, &MemberName { name: member.to_owned(), ordinal });
+        let there = self.observed.members.get(member);
+        let ordinal = there.map(|there| there.ordinal).unwrap_or_default();
+        let zone = there.and_then(|there| there.volume.as_ref()?.zone.as_ref());
+        let pod = resources::pod::pod(self.facts, &member_name(member, ordinal, zone));
         match would_be_taken(self.pods().create(&tried(), &pod).await) {
             // The pod that is there counts until it has gone.
             Err(kube::Error::Api(status)) if status.code == 403 && status.message.contains("exceeded quota") => Ok(()),
@@ -437,6 +456,10 @@ impl Cluster<'_> {
             Err(error) => tracing::info!(member, %error, "leaders were not handed over beforehand"),
         }
     }
+}
+
+fn member_name(name: &str, ordinal: u64, zone: Option<&String>) -> MemberName {
+    MemberName { name: name.to_owned(), ordinal, zone: zone.cloned() }
 }
 
 fn created() -> PostParams {

@@ -13,6 +13,7 @@ pub mod certificates;
 pub mod issue;
 pub mod keeper;
 pub mod lookups;
+pub mod missing;
 pub mod patch;
 pub mod pod;
 pub mod request;

@@ -26,6 +26,8 @@ pub struct Rules {
     pub version: String,
     /// Whether a pod may name the image of its sidecar.
     pub allows_image: bool,
+    /// Limit of a sidecar's processor time if its pod names none; `None`: there is no limit.
+    pub cpu_limit: Option<String>,
     /// What becomes of a pod whose cluster does not exist.
     pub missing: Missing,
     /// The namespaces whose pods are looked at; empty: all.
@@ -178,11 +180,12 @@ pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
             inject::CPU
         )));
     }
+    let cpu_request = cpu.as_ref().map(|(text, _)| text.clone());
     let options = Options {
         port: own_port(pod)?,
         status_port: port(pod, inject::STATUS_PORT, inject::DEFAULT_STATUS_PORT)?,
         cpu: cpu.map_or_else(|| inject::DEFAULT_CPU.to_owned(), |(text, _)| text),
-        cpu_limit: cpu_limit.map(|(text, _)| text),
+        cpu_limit: cpu_limit.map(|(text, _)| text).or_else(|| default_limit(rules, cpu_request)),
         memory: memory.clone().unwrap_or_else(|| inject::DEFAULT_MEMORY.to_owned()),
         memory_limit: memory.unwrap_or_else(|| inject::DEFAULT_MEMORY_LIMIT.to_owned()),
         image: pod.annotation(inject::IMAGE).map_or(Ok(rules.image.clone()), |text| image(rules, text))?,
@@ -196,6 +199,13 @@ pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
         )));
     }
     Ok(options)
+}
+
+/// The operator's limit, or the request of the pod if that is higher: Kubernetes rejects a limit below the request.
+fn default_limit(rules: &Rules, request: Option<String>) -> Option<String> {
+    let limit = rules.cpu_limit.clone()?;
+    let is_higher = |request: &String| quantity::thousandths(request) > quantity::thousandths(&limit);
+    Some(request.filter(is_higher).unwrap_or(limit))
 }
 
 /// The port at which a pod wants its sidecar to serve.

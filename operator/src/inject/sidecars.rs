@@ -57,13 +57,14 @@ pub fn shorten(pod: &mut PartialObjectMeta<Pod>) {
     };
 }
 
-/// What a cluster's status says of them; `None`: there is none.
-pub fn status(counts: &ByVersion, own: &str) -> Option<SidecarsStatus> {
+/// The status of a cluster's sidecars; `None`: there are none, and none is missing.
+pub fn status(counts: &ByVersion, missing: u32, own: &str) -> Option<SidecarsStatus> {
     let sum =
         |counts: &mut dyn Iterator<Item = u32>| i32::try_from(counts.fold(0, u32::saturating_add)).unwrap_or(i32::MAX);
     let total = sum(&mut counts.values().copied());
     let outdated = sum(&mut counts.iter().filter(|(version, _)| is_outdated(version, own)).map(|(_, count)| *count));
-    (total > 0).then_some(SidecarsStatus { total, outdated })
+    let missing = i32::try_from(missing).unwrap_or(i32::MAX);
+    (total > 0 || missing > 0).then_some(SidecarsStatus { total, outdated, missing })
 }
 
 /// Whether a sidecar of this version is too old for an operator of that one. What is no version is not judged.
@@ -105,7 +106,7 @@ mod tests {
     #[test]
     fn the_status_counts_all_and_those_that_are_too_old() {
         let counts = ByVersion::from([("0.1.0".to_owned(), 2), ("0.4.0".to_owned(), 3), ("unknown".to_owned(), 1)]);
-        assert_eq!(status(&counts, "0.4.0"), Some(SidecarsStatus { total: 6, outdated: 2 }));
-        assert_eq!(status(&ByVersion::new(), "0.4.0"), None);
+        assert_eq!(status(&counts, 1, "0.4.0"), Some(SidecarsStatus { total: 6, outdated: 2, missing: 1 }));
+        assert_eq!(status(&ByVersion::new(), 0, "0.4.0"), None);
     }
 }

@@ -9,9 +9,9 @@ use kube::ResourceExt;
 use kube::api::ObjectMeta;
 use kube::runtime::reflector::ObjectRef;
 
-use super::{Taken, trouble};
+use super::{Taken, identity, resize, trouble};
 use crate::caches::Caches;
-use crate::model::{Cluster, Member, Pod, Trouble, TroubleKind, Volume};
+use crate::model::{Cluster, Leftovers, Member, Pod, Trouble, TroubleKind, Volume};
 use crate::resources;
 
 /// The annotation of a class that is used where none is named.
@@ -27,21 +27,32 @@ pub(super) fn instance(meta: &ObjectMeta) -> Option<&str> {
     labels.get(labels::INSTANCE).filter(|_| is_ours).map(String::as_str)
 }
 
-/// The members by name, and the names that somebody else's objects have.
+/// What there is in Kubernetes of a cluster's members.
+pub(super) struct Found {
+    /// The members by name.
+    pub(super) members: BTreeMap<String, Member>,
+    /// Names that objects of others have.
+    pub(super) taken: Taken,
+    /// UIDs of pods that the resource owns and that are no members, by name.
+    pub(super) strays: BTreeMap<String, String>,
+}
+
+/// Finds the members.
 pub(super) fn members(
     cluster: &Cluster,
     caches: &Caches,
     pods: &[Arc<KubePod>],
     volumes: &[Arc<PersistentVolumeClaim>],
-) -> (BTreeMap<String, Member>, Taken) {
+    now_s: i64,
+) -> Found {
     let (mut members, mut taken) = (BTreeMap::<String, Member>::new(), Taken::new());
-    let metas = || volumes.iter().map(|volume| &volume.metadata).chain(pods.iter().map(|pod| &pod.metadata));
-    let last = metas().filter_map(|meta| ordinal(cluster, meta)).max().unwrap_or_default().max(cluster.last_ordinal);
+    let mut strays = BTreeMap::new();
+    let names = Names::of(cluster, volumes.iter().map(|it| &it.metadata).chain(pods.iter().map(|it| &it.metadata)));
     for volume in volumes {
-        match identified(cluster, &volume.metadata, last) {
+        match names.identify(&volume.metadata) {
             Some((ordinal, is_marked)) => {
                 let member = members.entry(volume.name_any()).or_default();
-                let volume = Volume { lacks_marks: !is_marked, ..self::volume(caches, volume) };
+                let volume = Volume { lacks_marks: !is_marked, ..self::volume(cluster, caches, volume, now_s) };
                 (member.ordinal, member.volume) = (ordinal, Some(volume));
             }
             None => drop(taken.insert(volume.name_any())),
@@ -52,48 +63,82 @@ pub(super) fn members(
         let is_owned = owners.iter().any(|owner| owner.uid == cluster.uid);
         // One that has lost its owner is still ours; one that has another is not.
         let is_ours = is_owned || !owners.iter().any(|owner| owner.controller == Some(true));
-        match identified(cluster, &pod.metadata, last).filter(|_| is_ours) {
+        match names.identify(&pod.metadata).filter(|_| is_ours) {
             Some((ordinal, is_marked)) => {
                 let member = members.entry(pod.name_any()).or_default();
                 let pod = Pod { lacks_marks: !is_marked || !is_owned, ..self::pod(cluster, caches, pod) };
                 (member.ordinal, member.pod) = (ordinal, Some(pod));
             }
-            None => drop(taken.insert(pod.name_any())),
+            None => {
+                if is_owned && pod.metadata.deletion_timestamp.is_none() {
+                    strays.insert(pod.name_any(), pod.uid().unwrap_or_default());
+                }
+                taken.insert(pod.name_any());
+            }
         }
     }
     // A member is whole or somebody else's: a stranger's pod on our volume would be the worst of both.
     taken.retain(|name| !members.contains_key(name));
-    (members, taken)
+    strays.retain(|name, _| !members.contains_key(name));
+    Found { members, taken, strays }
 }
 
-/// The number of a member, if the object is one of this very cluster: its name is made of the cluster's UID.
-fn ordinal(cluster: &Cluster, meta: &ObjectMeta) -> Option<u64> {
-    let ordinal = meta.annotations.as_ref()?.get(annotations::ORDINAL)?.parse().ok()?;
-    let name = resources::member_name(&cluster.name, &cluster.uid, ordinal);
-    (meta.name.as_deref() == Some(&*name)).then_some(ordinal)
+/// Names of members, which are derived from the identity of the store.
+struct Names<'a> {
+    cluster: &'a Cluster,
+    store: String,
+    /// The highest number that a member was created with.
+    last: u64,
 }
 
-/// The number of a member, and whether its object has all that tells so. Labels and annotations can be taken off, and the name
-/// can't: it is made of the cluster's UID and the number, so whoever has it is this very cluster's.
-fn identified(cluster: &Cluster, meta: &ObjectMeta, last: u64) -> Option<(u64, bool)> {
-    let name = meta.name.as_deref()?;
-    let Some(ordinal) = ordinal(cluster, meta) else {
-        let mut numbers = (last.saturating_sub(LOOKED_THROUGH)..=last).rev();
-        let found = numbers.find(|number| resources::member_name(&cluster.name, &cluster.uid, *number) == name);
-        return found.map(|ordinal| (ordinal, false));
-    };
-    let there = meta.labels.as_ref();
-    let mut wanted = resources::member_labels(&cluster.name, name).into_iter();
-    Some((ordinal, wanted.all(|(key, value)| there.is_some_and(|there| there.get(&key) == Some(&value)))))
+impl<'a> Names<'a> {
+    fn of<'b>(cluster: &'a Cluster, metas: impl Iterator<Item = &'b ObjectMeta>) -> Self {
+        let mut names = Self { cluster, store: cluster.id.to_string(), last: 0 };
+        let last = metas.filter_map(|meta| names.ordinal(meta)).max().unwrap_or_default();
+        names.last = last.max(cluster.last_ordinal);
+        names
+    }
+
+    fn name(&self, ordinal: u64) -> String {
+        resources::member_name(&self.cluster.name, &self.store, ordinal)
+    }
+
+    /// The number of a member, if the object has one and its name is derived from it.
+    fn ordinal(&self, meta: &ObjectMeta) -> Option<u64> {
+        let ordinal = meta.annotations.as_ref()?.get(annotations::ORDINAL)?.parse().ok()?;
+        let is_named = || meta.name.as_deref() == Some(&*self.name(ordinal));
+        (self.is_unidentified(meta) || is_named()).then_some(ordinal)
+    }
+
+    /// Whether the pod of this claim has to report its store.
+    fn is_unidentified(&self, meta: &ObjectMeta) -> bool {
+        let Leftovers::Unidentified(names) = &self.cluster.leftovers else { return false };
+        meta.name.as_ref().is_some_and(|name| names.contains(name))
+    }
+
+    /// The number of a member, and whether its object has all labels and annotations of a member. Users can remove those. The name
+    /// stays, and only this store has it.
+    fn identify(&self, meta: &ObjectMeta) -> Option<(u64, bool)> {
+        let name = meta.name.as_deref()?;
+        let Some(ordinal) = self.ordinal(meta) else {
+            let mut numbers = (self.last.saturating_sub(LOOKED_THROUGH)..=self.last).rev();
+            return numbers.find(|number| self.name(*number) == name).map(|ordinal| (ordinal, false));
+        };
+        let there = meta.labels.as_ref();
+        let mut wanted = resources::member_labels(&self.cluster.name, name).into_iter();
+        Some((ordinal, wanted.all(|(key, value)| there.is_some_and(|there| there.get(&key) == Some(&value)))))
+    }
 }
 
-fn volume(caches: &Caches, claim: &PersistentVolumeClaim) -> Volume {
+fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now_s: i64) -> Volume {
+    let spec_size = quantity::bytes(&cluster.spec.storage.size);
     let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
     let spec = claim.spec.clone().unwrap_or_default();
-    let requested = spec.resources.and_then(|resources| resources.requests?.get("storage").cloned());
-    let requested_bytes = requested.and_then(|size| quantity::bytes(&size.0)).unwrap_or_default();
+    // Without a class, volumes are created by an administrator, and no driver resizes them.
+    let is_static = spec.storage_class_name.as_deref() == Some("");
     let class = spec.storage_class_name.filter(|name| !name.is_empty());
     let found = match &class {
+        None if is_static => None,
         Some(name) => caches.classes.get(&ObjectRef::new(name)),
         None => {
             caches.classes.find(|class| class.annotations().get(DEFAULT_CLASS).is_some_and(|value| value == "true"))
@@ -102,26 +147,44 @@ fn volume(caches: &Caches, claim: &PersistentVolumeClaim) -> Volume {
     let name = claim.name_any();
     let is_lost = phase == "Lost";
     let knows_classes = !caches.classes.is_empty();
+    let is_pending = phase == "Pending" && knows_classes;
     let trouble = match (&class, &found) {
-        _ if is_lost => Some(format!("the volume behind claim {name} is gone; the member is replaced")),
-        (Some(class), None) if phase == "Pending" && knows_classes => Some(format!(
-            "claim {name} wants storage class {class}, which does not exist: make it, or, where there is no store yet, delete the \
-             StorageCluster and name another one"
+        _ if is_lost => Some(format!("the volume of claim {name} is lost; the operator replaces the member")),
+        _ if is_static && phase == "Pending" => Some(format!(
+            "claim {name} has no storage class (spec.storage.storageClassName is \"-\"), and no PersistentVolume fits it: create one \
+             without a class and with at least the requested size"
         )),
-        (None, None) if phase == "Pending" && knows_classes => Some(format!(
-            "claim {name} names no storage class, and none is the default: name one in spec.storage.storageClassName of a new cluster, or make one the default"
+        (Some(class), None) if is_pending => Some(format!(
+            "claim {name} needs storage class {class}, which does not exist: create the class, or, if there is no store yet, delete the \
+             StorageCluster and create it with another one"
+        )),
+        (None, None) if is_pending => Some(format!(
+            "claim {name} names no storage class, and the Kubernetes cluster has no default class: mark a class as default, or \
+             create the StorageCluster again with spec.storage.storageClassName"
         )),
         _ => None,
     };
+    let has_volume = matches!(phase, "Bound" | "Lost");
+    // Old API servers report no capacity.
+    let capacity_bytes = match resize::capacity(claim) {
+        0 if has_volume => resize::requested(claim),
+        bytes => bytes,
+    };
+    let may_grow = if is_static { Some(false) } else { found.map(|class| class.allow_volume_expansion == Some(true)) };
     Volume {
         uid: claim.uid().unwrap_or_default(),
         is_bound: phase == "Bound",
         is_lost,
-        requested_bytes,
+        requested_bytes: resize::requested(claim),
+        capacity_bytes,
+        resize_trouble: resize::hindrance(claim, spec_size, class.as_deref().unwrap_or("(default)"), now_s),
+        zone: claim.annotations().get(annotations::ZONE).cloned(),
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
         is_retired: claim.annotations().contains_key(annotations::RETIRED),
         mark: claim.annotations().get(annotations::MEMBER_ID).cloned(),
-        may_grow: found.map(|class| class.allow_volume_expansion == Some(true)),
+        store: identity::store_of(claim),
+        is_retained: claim.labels().contains_key(labels::RETAINED),
+        may_grow,
         trouble,
         lacks_marks: false,
     }
@@ -137,9 +200,11 @@ fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
     let phase = status.phase.unwrap_or_default();
     let name = pod.name_any();
     let unscheduled = conditions.iter().find(|it| it.type_ == "PodScheduled" && it.status == "False");
-    let waiting = status.container_statuses.unwrap_or_default().iter().find_map(|it| trouble::of_container(pod, it));
+    let containers = status.container_statuses.unwrap_or_default();
+    let waiting = containers.iter().find_map(|it| trouble::of_container(pod, it));
+    let started = containers.iter().filter_map(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref()).max();
     let unscheduled = unscheduled.and_then(|condition| {
-        let text = format!("pod {name} can't be placed: {}", condition.message.as_ref()?);
+        let text = format!("no node accepts pod {name}: {}", condition.message.as_ref()?);
         Some(Trouble { kind: TroubleKind::Unschedulable, text })
     });
     // A node that the watch of nodes does not have is gone, if there is such a watch.
@@ -156,6 +221,7 @@ fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
         node_is_down,
         zone,
         is_ready: is("Ready"),
+        started_s: started.map(|at| at.0.as_second()),
         has_ended: phase == "Failed" || phase == "Succeeded",
         is_deleting: pod.metadata.deletion_timestamp.is_some(),
         is_let_go: pod.metadata.deletion_grace_period_seconds == Some(0),
@@ -165,7 +231,8 @@ fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
     }
 }
 
-fn is_up(node: &Node) -> bool {
+/// Whether Kubernetes has contact to a node.
+pub(super) fn is_up(node: &Node) -> bool {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     conditions.is_none_or(|conditions| conditions.iter().all(|it| it.type_ != "Ready" || it.status == "True"))
 }

@@ -3,8 +3,11 @@
 //! Never changes anything. What it can't read is absent in what it returns, never guessed; only Kubernetes' own objects must be
 //! readable, or there is nothing to go by.
 
+mod identity;
 mod kubernetes;
+mod resize;
 mod trouble;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -17,13 +20,14 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, ListParams};
+use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::caches::Caches;
 use crate::inject::sidecars;
-use crate::model::{Cluster, Member, Observed, Store};
+use crate::model::{Cluster, Leftovers, Member, Observed, Store};
 use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts};
 use crate::stores::{NodeAddress, Stores};
 use crate::validate::{self, Problem};
@@ -71,8 +75,11 @@ pub async fn observe(
 ) -> Result<(Observed, Vec<Problem>), Error> {
     let mut cluster = cluster(resource, defaults)?;
     let (pods, volumes) = found(client, caches, &cluster, freshness).await?;
-    let (mut members, taken) = kubernetes::members(&cluster, caches, &pods, &volumes);
-    cluster.image = image(&cluster, resource, defaults, &members, &pods);
+    let known = resource.status.as_ref().and_then(|status| status.cluster_id.as_ref()?.parse().ok());
+    identity::resolve(&mut cluster, known, &volumes);
+    let kubernetes::Found { mut members, taken, strays } =
+        kubernetes::members(&cluster, caches, &pods, &volumes, defaults.now_s());
+    cluster.image = image(&cluster, resource, defaults, &members, &pods, &volumes);
     let store = if cluster.is_ending(&members) {
         // Whatever they say, they are stopped; and a store that is dead would only be waited for.
         Store::None
@@ -83,10 +90,39 @@ pub async fn observe(
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
     cluster.template = resources::template::digest(&facts(&cluster, resource));
     let sidecars = sidecars::of(&caches.sidecars, &cluster.namespace, &cluster.name);
+    let missing_sidecars = caches.missing_sidecars.of(&cluster.namespace, &cluster.name);
+    let zones = zones::usable(&caches.nodes, &cluster.spec);
+    let is_service_silent =
+        matches!(store, Store::Known(_)) && is_service_silent(caches, stores, &cluster, resource).await;
     let (refused, now_s) = (Vec::new(), defaults.now_s());
-    let observed = Observed { cluster, members, taken, store, sidecars, refused, now_s };
+    let observed = Observed {
+        cluster,
+        members,
+        taken,
+        strays,
+        store,
+        sidecars,
+        missing_sidecars,
+        zones,
+        is_service_silent,
+        refused,
+        now_s,
+    };
     problems.extend(validate::names(&observed));
     Ok((observed, problems))
+}
+
+/// Whether clients that connect to the Service would still fail, because Kubernetes has not set up its address yet. Once the store is
+/// available, its members are enough to judge by.
+async fn is_service_silent(caches: &Caches, stores: &dyn Stores, cluster: &Cluster, resource: &StorageCluster) -> bool {
+    let conditions = resource.status.iter().flat_map(|status| &status.conditions);
+    if conditions.into_iter().any(|condition| condition.type_ == "Available" && condition.status == "True") {
+        return false;
+    }
+    let service = caches.services.get(&ObjectRef::new(&cluster.name).within(&cluster.namespace));
+    let ip = service.and_then(|service| service.spec.as_ref()?.cluster_ip.clone());
+    let Some(ip) = ip.filter(|ip| !matches!(ip.as_str(), "" | "None")) else { return true };
+    !timeout(ANSWER_WITHIN, stores.accepts(address(&ip, CLIENT_PORT))).await.unwrap_or_default()
 }
 
 /// What the operator was started with that a cluster may fall back on.
@@ -110,6 +146,7 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         namespace: cluster.namespace.clone(),
         name: cluster.name.clone(),
         uid: cluster.uid.clone(),
+        store: cluster.id,
         spec: cluster.spec.clone(),
         image: cluster.image.clone(),
         restarted_at: resource.annotations().get(annotations::RESTARTED_AT).cloned(),
@@ -127,6 +164,7 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         name: resource.name_any(),
         id: uid.parse().map_err(|_| Error::Incomplete("UID that is a UUID"))?,
         uid,
+        leftovers: Leftovers::None,
         generation: resource.metadata.generation.unwrap_or_default(),
         spec: resource.spec.clone(),
         image: defaults.node_image.clone(),
@@ -149,6 +187,7 @@ fn image(
     defaults: &Defaults,
     members: &BTreeMap<String, Member>,
     pods: &[Arc<Pod>],
+    volumes: &[Arc<PersistentVolumeClaim>],
 ) -> String {
     if let Some(image) = &resource.spec.image {
         return image.clone();
@@ -163,7 +202,12 @@ fn image(
         let ours = pods.iter().filter(|pod| members.contains_key(&pod.name_any()));
         ours.filter_map(|pod| pod.spec.as_ref()?.containers.first()?.image.clone()).min()
     };
-    begun_with.or_else(running).unwrap_or_else(|| defaults.node_image.clone())
+    let before_deletion = || {
+        let mut ours =
+            volumes.iter().filter(|claim| members.get(&claim.name_any()).is_some_and(|member| !member.is_retired()));
+        ours.find_map(|claim| claim.annotations().get(annotations::IMAGE).cloned())
+    };
+    begun_with.or_else(running).or_else(before_deletion).unwrap_or_else(|| defaults.node_image.clone())
 }
 
 type Found = (Vec<Arc<Pod>>, Vec<Arc<PersistentVolumeClaim>>);
@@ -276,7 +320,17 @@ async fn store(stores: &dyn Stores, cluster: &Cluster, members: &BTreeMap<String
     if addresses.is_empty() {
         return Store::None;
     }
-    match stores.store_view(cluster.id, addresses).await {
+    let asking = stores.store_view(cluster.id, addresses);
+    let view = if members.values().any(Member::is_ready) {
+        asking.await
+    } else {
+        // The store has probably lost its quorum. A long wait in every round would delay new pods and the status.
+        let Ok(view) = timeout(2 * ANSWER_WITHIN, asking).await else {
+            return Store::Unreachable { reason: "no member is ready".to_owned() };
+        };
+        view
+    };
+    match view {
         Ok(told) => Store::Known(Box::new(told)),
         Err(error) => Store::Unreachable { reason: error.to_string() },
     }

@@ -4,9 +4,10 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod 
 use kube::ResourceExt;
 
 use crate::model::{Trouble, TroubleKind};
+use crate::text::{last_message, shortened};
 
-/// Longest text of others that is passed on.
-const LONGEST: usize = 300;
+/// Most bytes of a text of others in a message.
+const MAX_TEXT_BYTES: usize = 500;
 
 /// Who keeps a pod that is being deleted. The operator puts nothing on pods that would.
 pub(super) fn of_finalizers(pod: &KubePod) -> Option<Trouble> {
@@ -25,20 +26,22 @@ pub(super) fn of_finalizers(pod: &KubePod) -> Option<Trouble> {
 pub(super) fn of_container(pod: &KubePod, container: &ContainerStatus) -> Option<Trouble> {
     let waiting = container.state.as_ref()?.waiting.as_ref()?;
     let name = pod.name_any();
-    let message: String = waiting.message.as_deref().unwrap_or_default().chars().take(LONGEST).collect();
+    // Between two attempts, the kubelet puts the waiting time in front of the same error.
+    let message = waiting.message.as_deref().unwrap_or_default();
+    let message = shortened(message.split_once("ErrImagePull: ").map_or(message, |(_, error)| error), MAX_TEXT_BYTES);
     let (kind, text) = match waiting.reason.as_deref()? {
         "ErrImageNeverPull" => (
             TroubleKind::ImageUnavailable,
             format!(
-                "pod {name} can't get its image {}, for it may not be pulled and its node does not have it: bring it there, \
-                 or correct spec.image, or spec.imagePullPolicy",
+                "the node of pod {name} does not have the image {}, and must not pull it: load the image there, or correct \
+                 spec.image or spec.imagePullPolicy",
                 container.image
             ),
         ),
         "ImagePullBackOff" | "ErrImagePull" | "InvalidImageName" | "ImageInspectError" | "RegistryUnavailable" => (
             TroubleKind::ImageUnavailable,
             format!(
-                "pod {name} can't get its image: {message}; correct spec.image (or the operator's nodeImage where spec.image \
+                "pod {name} can't pull its image: {message}; correct spec.image (or nodeImage of the operator's chart if spec.image \
                  is not set), or spec.podTemplate.imagePullSecrets"
             ),
         ),
@@ -51,21 +54,25 @@ pub(super) fn of_container(pod: &KubePod, container: &ContainerStatus) -> Option
     Some(Trouble { kind, text })
 }
 
-/// How it ended last. How often it did changes each time, and would be told anew each time.
+/// How the container exited last. The number of restarts is left out: each change of the message is a new event.
 fn crashing(pod: &KubePod, container: &ContainerStatus) -> String {
     let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
-    let how = last.map(ended).unwrap_or_default();
+    let how = last.map(exited).unwrap_or_default();
     let (name, namespace) = (pod.name_any(), pod.namespace().unwrap_or_default());
-    format!("pod {name} ends again and again{how}; see `kubectl logs {name} --namespace {namespace} --previous`")
+    format!(
+        "the container of pod {name} keeps exiting{how}; see `kubectl logs {name} --namespace {namespace} --previous`"
+    )
 }
 
-fn ended(last: &ContainerStateTerminated) -> String {
+fn exited(last: &ContainerStateTerminated) -> String {
     if last.reason.as_deref() == Some("OOMKilled") {
-        return ", killed for want of memory: raise spec.resources.limits.memory".to_owned();
+        return ", because it needs more memory: raise spec.resources.limits.memory".to_owned();
     }
-    let message: String = last.message.as_deref().unwrap_or_default().trim().chars().take(LONGEST).collect();
+    let message = shortened(&last_message(last.message.as_deref().unwrap_or_default()), MAX_TEXT_BYTES);
     let message = if message.is_empty() { message } else { format!(": {message}") };
-    format!(", last with exit code {}{message}", last.exit_code)
+    // A member exits with 2 if its settings are wrong.
+    let remedy = if last.exit_code == 2 { "; correct spec.settings or spec.podTemplate" } else { "" };
+    format!(" with code {}{message}{remedy}", last.exit_code)
 }
 
 /// What the start of a pod waits for, as far as its status tells: a node, its kubelet, volumes and network, or the image.
@@ -83,16 +90,16 @@ pub(super) fn starting(pod: &KubePod) -> Option<String> {
     let name = pod.name_any();
     let what = match pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()) {
         None => "no node has been chosen for it yet".to_owned(),
-        Some(node) if containers.is_empty() => format!("node {node} has not begun with it yet"),
+        Some(node) if containers.is_empty() => format!("node {node} has not started it yet"),
         Some(node) => match holds("PodReadyToStartContainers") {
-            Some(false) => format!("node {node} attaches its volume and makes its network"),
+            Some(false) => format!("node {node} attaches its volume and sets up its network"),
             Some(true) if reason == "PodInitializing" => format!("its init containers run on node {node}"),
-            Some(true) => format!("node {node} pulls its image and makes its container"),
-            None => format!("node {node} attaches its volume, makes its network, or pulls its image"),
+            Some(true) => format!("node {node} pulls its image and creates its container"),
+            None => format!("node {node} attaches its volume, sets up its network, or pulls its image"),
         },
     };
     let since = pod.metadata.creation_timestamp.as_ref().map(|at| format!(" since {}", at.0)).unwrap_or_default();
-    Some(format!("pod {name} is starting{since}: {what}; `kubectl describe pod {name}` tells more"))
+    Some(format!("pod {name} is starting{since}: {what}; see `kubectl describe pod {name}`"))
 }
 
 #[cfg(test)]
@@ -119,10 +126,10 @@ mod tests {
         assert!(told.text.contains("raise spec.resources.limits.memory"), "{}", told.text);
         let failed = json!({"terminated": {"exitCode": 2, "reason": "Error", "message": "no such volume\n"}});
         let told = trouble(json!({"state": waiting, "lastState": failed}));
-        let remedy = "see `kubectl logs demo-a --namespace stores --previous`";
         assert_eq!(
             told.text,
-            format!("pod demo-a ends again and again, last with exit code 2: no such volume; {remedy}")
+            "the container of pod demo-a keeps exiting with code 2: no such volume; correct spec.settings or spec.podTemplate; see \
+             `kubectl logs demo-a --namespace stores --previous`"
         );
     }
 
@@ -132,6 +139,9 @@ mod tests {
         assert!(never.text.contains("annulus/node:x") && !never.text.contains("imagePullSecrets"), "{}", never.text);
         let other = trouble(json!({"state": {"waiting": {"reason": "ErrImagePull", "message": "denied"}}}));
         assert!(other.text.contains("denied") && other.text.contains("imagePullSecrets"), "{}", other.text);
+        let between = "Back-off pulling image \"x\": ErrImagePull: denied";
+        let between = trouble(json!({"state": {"waiting": {"reason": "ImagePullBackOff", "message": between}}}));
+        assert_eq!(between, other, "the message does not change with each attempt");
         assert_eq!((never.kind, other.kind), (TroubleKind::ImageUnavailable, TroubleKind::ImageUnavailable));
     }
 
@@ -160,8 +170,8 @@ mod tests {
             assert!(message.starts_with(head) && message.contains(what), "{message}");
         };
         says(json!({"phase": "Pending"}), None, "no node has been chosen");
-        says(json!({"phase": "Pending"}), Some("node-1"), "node node-1 has not begun");
-        says(creating("False"), Some("node-1"), "node node-1 attaches its volume and makes its network");
+        says(json!({"phase": "Pending"}), Some("node-1"), "node node-1 has not started it");
+        says(creating("False"), Some("node-1"), "node node-1 attaches its volume and sets up its network");
         says(creating("True"), Some("node-1"), "node node-1 pulls its image");
         assert_eq!(why(json!({"phase": "Running"}), Some("node-1")), None);
     }

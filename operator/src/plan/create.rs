@@ -2,7 +2,7 @@
 
 use super::{Gate, Plan, Step, Wait, make_new, stranded, upkeep, why_new_is_silent, why_silent};
 use crate::addresses;
-use crate::model::{Member, Observed, Store};
+use crate::model::{Member, Observed, START_SECONDS, Store};
 
 pub(super) fn plan(observed: &Observed) -> Plan {
     let mut plan = Plan::default();
@@ -22,7 +22,7 @@ pub(super) fn plan(observed: &Observed) -> Plan {
     }
     let wanted = usize::try_from(observed.cluster.spec.replicas).unwrap_or_default();
     if members.len() < wanted {
-        make_new(observed, wanted - members.len(), &mut plan.actions);
+        make_new(observed, wanted - members.len(), None, &mut plan.actions);
     }
     let next = given_up.iter().find_map(|(name, member)| discard(name, member, true));
     if next.is_some() {
@@ -70,7 +70,7 @@ fn bootstrap(observed: &Observed, members: &[(&String, &Member)], wanted: usize,
     if specs.len() == wanted {
         plan.step = Some(Step::Bootstrap { members: specs });
     } else {
-        plan.wait = Some(Wait::new(Gate::PodNotReady, None, "the members' pods are being made"));
+        plan.wait = Some(Wait::new(Gate::PodNotReady, None, "the members' pods are being created"));
     }
 }
 
@@ -80,8 +80,8 @@ pub(super) fn zone(member: &Member) -> &str {
 
 pub(super) fn foreign(name: &str, observed: &Observed) -> Wait {
     let message = format!(
-        "the volume of {name} belongs to another store than this one ({}); it is left alone: delete the pod and the claim \
-         {name} if the other store needs it no more",
+        "the volume of {name} belongs to another store, not to this one ({}), and the operator does not use it: delete the pod and \
+         the claim {name} if the other store no longer needs it",
         observed.cluster.id
     );
     Wait::new(Gate::ForeignVolume, Some(name), message)
@@ -120,26 +120,80 @@ pub(super) fn discard(name: &str, member: &Member, holds_nothing: bool) -> Optio
 }
 
 fn why_unreachable(observed: &Observed, members: &[(&String, &Member)]) -> Wait {
-    let gone = gone(observed);
+    let was_known = observed.cluster.known.values().any(|known| known.id.is_some());
+    let gone = if was_known { gone(observed) } else { left_by_earlier(observed, members) };
     let answered: Vec<_> = members.iter().filter(|(_, member)| member.answer.is_some()).collect();
     let all_empty = answered.iter().all(|(_, member)| is_empty(member));
     if !members.is_empty() && answered.len() == members.len() && all_empty {
         let message = format!(
-            "the store was made, and every member has come back with an empty volume: its data is gone{gone}. It is not made \
-             anew under the same identity ({}); restore the volumes, or delete this resource and create it again",
+            "all members have started with empty volumes, so the data of store {} is lost{gone}. Restore the volumes, or delete this \
+             resource and create it again for a new store",
             observed.cluster.id
         );
         return Wait::new(Gate::StoreLost, None, message);
     }
+    let command = observed.cluster.recover_command();
+    let recover = format!("If a majority of the volumes is permanently lost, run `{command}`");
+    let emptied = members.iter().filter(|(_, member)| member.has_lost_data());
+    let emptied: Vec<&str> = emptied.map(|(name, _)| name.as_str()).take(NAMED).collect();
+    if 2 * emptied.len() >= members.len().max(1) {
+        let message =
+            format!("the store has no quorum, because {} started without data{gone}. {recover}", emptied.join(", "));
+        return Wait::new(Gate::StoreUnreachable, emptied.first().copied(), message);
+    }
+    let has_majority = 2 * members.len() > usize::try_from(observed.cluster.spec.replicas).unwrap_or_default();
+    let wait = match !was_known && observed.cluster.continues_earlier_store() {
+        true if has_majority => attaching(members).or_else(|| starting(observed, members)),
+        true => None,
+        false => starting(observed, members),
+    };
+    if let Some(wait) = wait {
+        return wait;
+    }
     if let Some((name, member)) = members.iter().find(|(_, member)| member.answer.is_none()) {
-        let message = format!("no leader of the map answers; {}{gone}", why_silent(name, Some(member)).message);
+        let message =
+            format!("no leader of the map responds; {}{gone}. {recover}", why_silent(name, Some(member)).message);
         return Wait::new(Gate::StoreUnreachable, Some(name), message);
     }
     let reason = match &observed.store {
         Store::Unreachable { reason } => reason.as_str(),
-        Store::None | Store::Known(_) => "no member that belongs to it answers",
+        Store::None | Store::Known(_) => "no member of the store responds",
     };
-    Wait::new(Gate::StoreUnreachable, None, format!("the leader of the map can't be asked: {reason}{gone}"))
+    Wait::new(
+        Gate::StoreUnreachable,
+        None,
+        format!("the leader of the map does not respond: {reason}{gone}. {recover}"),
+    )
+}
+
+/// Volumes of an earlier StorageCluster need no help while their pods are created.
+fn attaching(members: &[(&String, &Member)]) -> Option<Wait> {
+    let has_not_run =
+        |member: &Member| member.pod.as_ref().is_none_or(|pod| pod.started_s.is_none() && !pod.node_is_down);
+    let (name, member) = members.iter().find(|(_, member)| member.answer.is_none() && has_not_run(member))?;
+    Some(why_silent(name, Some(member)))
+}
+
+/// A store of which members have just started needs no help yet.
+fn starting(observed: &Observed, members: &[(&String, &Member)]) -> Option<Wait> {
+    let started = members.iter().filter_map(|(_, member)| member.pod.as_ref()?.started_s).max()?;
+    let is_new = observed.now_s.saturating_sub(started) < START_SECONDS;
+    let is_in_trouble = |(_, member): &(&String, &Member)| member.pod.as_ref().is_none_or(|pod| pod.trouble.is_some());
+    let message = "the members are starting, and have not elected a leader yet";
+    (is_new && !members.iter().any(is_in_trouble)).then(|| Wait::new(Gate::MemberSilent, None, message))
+}
+
+/// A sentence on volumes that an earlier StorageCluster left, of which some may be missing.
+fn left_by_earlier(observed: &Observed, members: &[(&String, &Member)]) -> String {
+    if !observed.cluster.continues_earlier_store() {
+        return String::new();
+    }
+    let volumes = members.iter().filter(|(_, member)| member.volume.is_some()).count();
+    let volumes = if volumes == 1 { "1 volume".to_owned() } else { format!("{volumes} volumes") };
+    format!(
+        ". An earlier StorageCluster of this name left {volumes}, and its store needs a majority of its members: restore the claims that \
+         are missing, or set spec.volumeRetention.adopt to Never for a new, empty store"
+    )
 }
 
 /// Most names in a message.
@@ -156,8 +210,8 @@ fn gone(observed: &Observed) -> String {
     let more = gone.len().saturating_sub(NAMED);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!(
-        "; neither pod nor claim is left of {}{more}: restore those claims if there still are their volumes; who is gone is \
-         replaced when a quorum of the others answers",
+        "; pods and claims of {}{more} are missing: restore the claims if their volumes still exist. When a majority of the members \
+         responds, new members replace the missing ones",
         gone.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ")
     )
 }

@@ -22,6 +22,10 @@ pub enum Gate {
     HeldByOthers,
     /// A volume belongs to another store.
     ForeignVolume,
+    /// Members have to report which store their volumes belong to.
+    VolumesUnidentified,
+    /// Volumes of several earlier stores are there.
+    SeveralStores,
     /// Nobody can tell the map.
     StoreUnreachable,
     /// The store was made, and all volumes are empty.
@@ -59,7 +63,7 @@ pub enum Passes {
 
 impl Gate {
     /// All of them.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::Paused,
         Self::DeletionProtected,
         Self::PodsStopping,
@@ -69,6 +73,8 @@ impl Gate {
         Self::NodeDown,
         Self::HeldByOthers,
         Self::ForeignVolume,
+        Self::VolumesUnidentified,
+        Self::SeveralStores,
         Self::StoreUnreachable,
         Self::StoreLost,
         Self::MovesUnderWay,
@@ -94,6 +100,8 @@ impl Gate {
             Self::NodeDown => ("NodeDown", Passes::WithHelp),
             Self::HeldByOthers => ("HeldByOthers", Passes::WithHelp),
             Self::ForeignVolume => ("ForeignVolume", Passes::WithHelp),
+            Self::VolumesUnidentified => ("VolumesUnidentified", Passes::ByItself),
+            Self::SeveralStores => ("SeveralStores", Passes::WithHelp),
             Self::StoreUnreachable => ("StoreUnreachable", Passes::WithHelp),
             Self::StoreLost => ("StoreLost", Passes::WithHelp),
             Self::MovesUnderWay => ("MovesUnderWay", Passes::Soon),

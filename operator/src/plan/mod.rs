@@ -3,6 +3,7 @@
 //! ```text
 //!              ending   ─▶ teardown     pods, then volumes, then the finalizer
 //!  Observed ─▶ paused   ─▶ nothing
+//!              volumes  ─▶ adopt        of an earlier resource: which store they belong to
 //!              no store ─▶ create       volumes and pods, then one bootstrap
 //!              a store  ─▶ running      mend pods ─▶ members and replicas ─▶ drains ─▶ who has left ─▶ roll
 //! ```
@@ -14,10 +15,12 @@
 //!
 //! It never reads the cluster, a clock or the store: it is given all of that.
 
+mod adopt;
 mod create;
 mod gate;
 mod membership;
 mod quorum;
+mod rebalance;
 mod replace;
 mod replicas;
 mod roll;
@@ -28,14 +31,15 @@ mod teardown;
 
 use std::collections::BTreeSet;
 
-use annulus_client::MemberId;
 use annulus_client::node::MemberSpec;
+use annulus_client::{ClusterId, MemberId};
 
 use crate::model::{Member, Observed, Pod, Refused, TroubleKind, Volume};
 use crate::resources::{MemberName, last_of_names, new_members};
 
 pub use gate::{Gate, Passes};
-pub use quorum::{HEARD_MS, at_risk, is_heard};
+pub use quorum::{HEARD_MS, at_risk, is_heard, lasts};
+pub use rebalance::uneven;
 
 /// What is to be done.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -63,6 +67,8 @@ pub enum Action {
         member: String,
         /// Its number.
         ordinal: u64,
+        /// The zone that it has to run in; `None`: any.
+        zone: Option<String>,
     },
     /// Make a pod for a volume.
     CreatePod {
@@ -70,6 +76,8 @@ pub enum Action {
         member: String,
         /// Its number.
         ordinal: u64,
+        /// The zone that it has to run in; `None`: any.
+        zone: Option<String>,
     },
     /// Delete a pod that serves nothing: it has ended, or never was in the ring and is made of what is not wanted any more.
     ClearPod {
@@ -78,8 +86,8 @@ pub enum Action {
         /// The pod.
         uid: String,
     },
-    /// Let a claim ask for more.
-    GrowVolume {
+    /// Request the size in the spec for a claim: more, or less than was requested by mistake.
+    ResizeVolume {
         /// The member.
         member: String,
     },
@@ -90,8 +98,20 @@ pub enum Action {
         /// Its identity in the store.
         id: MemberId,
     },
+    /// Write on a claim which store its pod has reported.
+    IdentifyVolume {
+        /// The member.
+        member: String,
+        /// The identity of the store.
+        store: ClusterId,
+    },
     /// Mark the volume of a member that has left as one that is only kept.
     RetireVolume {
+        /// The member.
+        member: String,
+    },
+    /// Label the volume of a deleted cluster as one that is kept.
+    RetainVolume {
         /// The member.
         member: String,
     },
@@ -118,8 +138,10 @@ impl Action {
             Self::CreateVolume { member, .. }
             | Self::CreatePod { member, .. }
             | Self::ClearPod { member, .. }
-            | Self::GrowVolume { member }
+            | Self::ResizeVolume { member }
             | Self::RetireVolume { member }
+            | Self::RetainVolume { member }
+            | Self::IdentifyVolume { member, .. }
             | Self::MarkVolume { member, .. }
             | Self::ReclaimVolume { member, .. }
             | Self::ReclaimPod { member, .. } => member,
@@ -287,17 +309,19 @@ pub fn plan(observed: &Observed) -> Plan {
     let cluster = &observed.cluster;
     if cluster.spec.paused {
         let message = if cluster.deleting {
-            "the cluster is being deleted, and spec.paused is true: the operator stops and deletes nothing until it is false"
+            "the StorageCluster is being deleted, but spec.paused is true: the operator stops and deletes nothing until it is false"
         } else {
             "spec.paused is true; the operator changes nothing until it is false"
         };
         return Plan::waiting(Wait::new(Gate::Paused, None, message));
     }
-    let mut plan = match observed.store_view() {
+    let mut plan = adopt::plan(observed).unwrap_or_else(|| match observed.store_view() {
         Some(told) => running::plan(observed, told),
         None => create::plan(observed),
-    };
-    plan.actions.splice(0..0, marks(observed));
+    });
+    let strays = observed.strays.iter();
+    let strays = strays.map(|(name, uid)| Action::ClearPod { member: name.clone(), uid: uid.clone() });
+    plan.actions.splice(0..0, marks(observed).into_iter().chain(strays));
     if cluster.deleting && plan.step.is_none() && plan.wait.is_none() {
         plan.wait = Some(protected());
     }
@@ -322,7 +346,7 @@ pub fn without(observed: &mut Observed, refused: &Step, reason: &str, message: &
 /// those of an owner be that waits for a finalizer. Only a deletion in the foreground has it delete them again and again; volumes
 /// have no owner, so that costs pods, and no data.
 fn protected() -> Wait {
-    let message = "the cluster was deleted, and spec.deletionProtection is true: it runs on; set it to false to let the cluster go";
+    let message = "the StorageCluster was deleted, but spec.deletionProtection is true: the store keeps running. To delete it, set that to false";
     Wait::new(Gate::DeletionProtected, None, message)
 }
 
@@ -346,11 +370,12 @@ fn upkeep(observed: &Observed, member: &str, is_fresh: bool, actions: &mut Vec<A
     let Some(there) = observed.members.get(member) else { return };
     let ordinal = there.ordinal;
     if there.volume.is_none() && is_fresh {
-        actions.push(Action::CreateVolume { member: member.to_owned(), ordinal });
+        actions.push(Action::CreateVolume { member: member.to_owned(), ordinal, zone: None });
     }
     match &there.pod {
         None if is_fresh || there.has_volume() => {
-            actions.push(Action::CreatePod { member: member.to_owned(), ordinal })
+            let zone = there.volume.as_ref().and_then(|volume| volume.zone.clone());
+            actions.push(Action::CreatePod { member: member.to_owned(), ordinal, zone });
         }
         Some(pod) if !pod.is_deleting && (pod.has_ended || (is_fresh && is_outdated(observed, there))) => {
             actions.push(Action::ClearPod { member: member.to_owned(), uid: pod.uid.clone() });
@@ -358,11 +383,16 @@ fn upkeep(observed: &Observed, member: &str, is_fresh: bool, actions: &mut Vec<A
         _ => {}
     }
     let wanted = annulus_crds::quantity::bytes(&observed.cluster.spec.storage.size).unwrap_or_default();
-    let grows =
-        |volume: &Volume| volume.requested_bytes < wanted && volume.may_grow != Some(false) && !volume.is_deleting;
-    if there.volume.as_ref().is_some_and(grows) {
-        actions.push(Action::GrowVolume { member: member.to_owned() });
+    if there.volume.as_ref().is_some_and(|volume| is_resized(volume, wanted)) {
+        actions.push(Action::ResizeVolume { member: member.to_owned() });
     }
+}
+
+/// Whether a claim should request another size. Kubernetes accepts a lower request only above the size of the volume.
+fn is_resized(volume: &Volume, wanted: u64) -> bool {
+    let is_lower = wanted < volume.requested_bytes && wanted > volume.capacity_bytes && volume.capacity_bytes > 0;
+    let may_change = volume.may_grow != Some(false) && !volume.is_deleting;
+    may_change && (volume.requested_bytes < wanted || is_lower)
 }
 
 /// Whether a pod is made of something else than what is wanted.
@@ -384,28 +414,30 @@ pub fn last_ordinal(observed: &Observed) -> u64 {
         observed.store_view().into_iter().flat_map(|told| &told.plan.members).map(|member| member.name.as_str());
     let is_lost = |name: &&str| !observed.members.contains_key(*name) && !cluster.known.contains_key(*name);
     let lost: BTreeSet<&str> = in_map.filter(is_lost).collect();
-    last_of_names(&cluster.name, &cluster.uid, last, &lost)
+    last_of_names(&cluster.name, &cluster.id.to_string(), last, &lost)
 }
 
-/// Makes members that never were, under names that are free.
-fn make_new(observed: &Observed, count: usize, actions: &mut Vec<Action>) {
+/// Creates members under new names, in this zone if there is one.
+fn make_new(observed: &Observed, count: usize, zone: Option<&str>, actions: &mut Vec<Action>) {
     let in_map = |name: &str| {
         observed.store_view().is_some_and(|told| told.plan.members.iter().any(|member| member.name == name))
     };
     let is_known = |name: &str| observed.members.contains_key(name) || observed.cluster.known.contains_key(name);
     let is_taken = |name: &str| observed.taken.contains(name) || is_known(name) || in_map(name);
     let last = last_ordinal(observed);
-    for new in new_members(&observed.cluster.name, &observed.cluster.uid, last, is_taken).take(count) {
-        let MemberName { name: member, ordinal } = new;
-        actions.push(Action::CreateVolume { member: member.clone(), ordinal });
-        actions.push(Action::CreatePod { member, ordinal });
+    let store = observed.cluster.id.to_string();
+    for new in new_members(&observed.cluster.name, &store, last, is_taken).take(count) {
+        let MemberName { name: member, ordinal, .. } = new;
+        let zone = zone.map(str::to_owned);
+        actions.push(Action::CreateVolume { member: member.clone(), ordinal, zone: zone.clone() });
+        actions.push(Action::CreatePod { member, ordinal, zone });
     }
 }
 
 /// Why a member that should be there does not answer.
 fn why_silent(name: &str, member: Option<&Member>) -> Wait {
     let wait = |gate, message: String| Wait::new(gate, Some(name), message);
-    let Some(member) = member else { return wait(Gate::PodNotReady, format!("{name} is being made")) };
+    let Some(member) = member else { return wait(Gate::PodNotReady, format!("{name} is being created")) };
     if let Some(trouble) = member.volume.as_ref().and_then(|volume| volume.trouble.as_ref()) {
         return wait(Gate::VolumeNotBound, trouble.clone());
     }
@@ -413,12 +445,12 @@ fn why_silent(name: &str, member: Option<&Member>) -> Wait {
     match hindrance(pod) {
         Some(hindrance) => wait(Gate::PodNotReady, hindrance.to_owned()),
         None if pod.ip.is_none() => {
-            let look = format!("`kubectl describe pod {name}` tells what for");
-            wait(Gate::PodNotReady, format!("pod {name} waits for its address; {look}"))
+            let look = format!("see `kubectl describe pod {name}`");
+            wait(Gate::PodNotReady, format!("pod {name} has no address yet; {look}"))
         }
         None => wait(
             Gate::MemberSilent,
-            format!("the node in pod {name} does not answer on its admin port; see `kubectl logs {name}`"),
+            format!("the member in pod {name} does not respond at its admin port; see `kubectl logs {name}`"),
         ),
     }
 }

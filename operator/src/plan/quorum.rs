@@ -74,7 +74,7 @@ pub(super) fn holders_of_lost(observed: &Observed, told: &StoreView) -> BTreeSet
 }
 
 /// Whether a member that is heard is caught up, and stays. Of a pod whose node Kubernetes can't reach it does not know that.
-fn lasts(member: &Member) -> bool {
+pub fn lasts(member: &Member) -> bool {
     let is_out_of_sight = member.has_pod() && member.pod.as_ref().is_some_and(|pod| pod.node_is_down);
     member.has_volume() && (member.is_ready() || is_out_of_sight)
 }

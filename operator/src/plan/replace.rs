@@ -36,9 +36,10 @@ pub(super) fn gone(observed: &Observed, told: &StoreView) -> Gone {
     let Some(first) = gone.first() else { return Gone::default() };
     if missing * 2 >= staying.len() {
         let message = format!(
-            "{missing} of {} members are not heard by their peers; nobody is replaced while so many are missing: look at the \
-             nodes and the network between them",
-            staying.len()
+            "{missing} of {} members have no contact to the others, and the operator replaces none while half of them are missing: check the \
+             nodes and the network between them. If their volumes are lost, run `{}`",
+            staying.len(),
+            observed.cluster.recover_command()
         );
         return Gone {
             replaced: BTreeSet::new(),
@@ -62,7 +63,7 @@ pub(super) fn gone(observed: &Observed, told: &StoreView) -> Gone {
     let replaced = joining.iter().chain(settled.iter().take(allowed)).map(|member| member.name.clone()).collect();
     let wait = settled.get(allowed).map(|member| {
         let message = format!(
-            "{} is gone, and spec.replacement.maxConcurrent is {}: it waits for its turn",
+            "{} is lost, and is replaced after the others, because spec.replacement.maxConcurrent is {}",
             member.name, replacement.max_concurrent
         );
         Wait::new(Gate::ReplacementBudget, Some(&member.name), message)

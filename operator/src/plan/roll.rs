@@ -29,22 +29,20 @@ pub(super) fn step(observed: &Observed, told: &StoreView, is_replacing: bool) ->
     // all the same, as long as its peers hear it.
     if there.is_ready() {
         if !told.plan.settled {
-            let message = format!(
-                "{} is rolled when all replicas are where they should be; {} are still to be moved",
-                victim.name, told.plan.moves_left
-            );
+            let message =
+                format!("{} restarts when all moves have finished; {} are left", victim.name, told.plan.moves_left);
             return Err(Wait::new(Gate::MovesUnderWay, Some(&victim.name), message));
         }
         others_are_well(observed, told, victim)?;
         none_is_made_wrong(observed, told)?;
     }
     if told.ring.epoch < told.plan.epoch {
-        let message = format!("nobody has told yet who holds what in the map of epoch {}", told.plan.epoch);
+        let message = format!("no member has reported the assignments of epoch {} yet", told.plan.epoch);
         return Err(Wait::new(Gate::MovesUnderWay, Some(&victim.name), message));
     }
     if let Some(partition) = lost_without(told, victim.id, is_there).filter(|_| may_vote) {
         let message = format!(
-            "partition {partition} would have no quorum without {}; the other members that hold it have to be ready first",
+            "partition {partition} would have no quorum without {}; its other members have to be ready first",
             victim.name
         );
         return Err(Wait::new(Gate::QuorumAtRisk, Some(&victim.name), message));
@@ -59,7 +57,9 @@ fn none_is_made_wrong(observed: &Observed, told: &StoreView) -> Result<(), Wait>
         observed.members.iter().filter(|(name, _)| is_fresh(name)).filter_map(|(_, there)| there.pod.as_ref());
     let wrong = pods.find(|pod| pod.is_made_wrong() && pod.template == observed.cluster.template);
     match wrong.and_then(|pod| pod.trouble.as_ref()) {
-        Some(trouble) => Err(Wait::new(Gate::PodNotReady, None, format!("{}; nobody is rolled to that", trouble.text))),
+        Some(trouble) => {
+            Err(Wait::new(Gate::PodNotReady, None, format!("{}; no member restarts with these settings", trouble.text)))
+        }
         None => Ok(()),
     }
 }
@@ -72,12 +72,18 @@ fn others_are_well(observed: &Observed, told: &StoreView, victim: &PlannedMember
             let new = there.is_some_and(|there| !is_outdated(observed, there));
             let why = there.and_then(|there| there.pod.as_ref()).and_then(hindrance).map(str::to_owned);
             let why = why.unwrap_or_else(|| format!("pod {} is not ready", other.name));
-            let what = if new { "the roll stops there until it is" } else { "the roll goes on when it is" };
+            let what = if new {
+                "no other member restarts until it is ready"
+            } else {
+                "the rolling update continues when it is ready"
+            };
             return Err(Wait::new(Gate::MemberNotReady, Some(&other.name), format!("{why}; {what}")));
         }
         if !is_heard(other) || other.epoch != Some(told.plan.epoch) {
-            let message =
-                format!("{} is not heard by its peers, or goes by an older map than {}", other.name, told.plan.epoch);
+            let message = format!(
+                "{} has no contact to the other members, or has an older map than epoch {}",
+                other.name, told.plan.epoch
+            );
             return Err(Wait::new(Gate::MemberBehind, Some(&other.name), message));
         }
     }

@@ -9,18 +9,21 @@ use annulus_crds::storage_cluster::WhenScaled;
 use super::create::{discard, foreign, is_empty};
 use super::membership::{self, Membership};
 use super::{
-    Action, Gate, Plan, Step, Wait, going, hindrance, is_heard, make_new, replace, replicas, roll, stranded, upkeep,
-    why_new_is_silent,
+    Action, Gate, Plan, Step, Wait, going, hindrance, is_heard, make_new, rebalance, replace, replicas, roll, stranded,
+    upkeep, why_new_is_silent,
 };
 use crate::model::{Member, Observed, Pod, StoreView, Volume};
 
 pub(super) fn plan(observed: &Observed, told: &StoreView) -> Plan {
     let gone = replace::gone(observed, told);
-    let membership = Membership::decide(observed, told, &gone.replaced);
+    let mut replaced = gone.replaced.clone();
+    let moved = rebalance::next(observed, told).filter(|_| replaced.is_empty());
+    replaced.extend(moved.iter().map(|(member, _)| member.name.clone()));
+    let membership = Membership::decide(observed, told, &replaced);
     let mut plan = Plan { replacing: gone.replaced.iter().cloned().collect(), ..Plan::default() };
     mark(observed, told, &mut plan.actions);
     mend(observed, &membership, &mut plan.actions);
-    make_new(observed, membership.missing, &mut plan.actions);
+    make_new(observed, membership.missing, moved.as_ref().map(|(_, zone)| zone.as_str()), &mut plan.actions);
 
     let mut waits = Vec::new();
     let stated = membership.step(observed, told);
@@ -61,7 +64,10 @@ fn mark(observed: &Observed, told: &StoreView, actions: &mut Vec<Action>) {
     for member in &told.plan.members {
         let has_heir = told.plan.members.iter().any(|other| other.name == member.name && stays(other));
         let Some(there) = observed.members.get(&member.name).filter(|there| there.has_volume()) else { continue };
-        let is_marked = |volume: &Volume| volume.mark.as_deref() == Some(&*member.id.to_string());
+        let is_marked = |volume: &Volume| {
+            let is_of_store = volume.store == Some(observed.cluster.id) && !volume.is_retained;
+            is_of_store && volume.mark.as_deref() == Some(&*member.id.to_string())
+        };
         // One that takes its own place as another member, having lost all, shares a claim with the one that it was.
         if (stays(member) || !has_heir) && !there.volume.as_ref().is_some_and(is_marked) {
             actions.push(Action::MarkVolume { member: member.name.clone(), id: member.id });
@@ -96,7 +102,7 @@ fn drain(observed: &Observed, told: &StoreView) -> Result<Option<Step>, Wait> {
     let factor = usize::try_from(told.replication_factor()).unwrap_or(usize::MAX);
     if holders.len() <= factor {
         let message = format!(
-            "{} is to be drained, and every key needs {factor} members: add one first, or take the annotation {} back",
+            "{} can't be drained, because every key needs {factor} members: add a member first, or remove it from the annotation {}",
             member.name,
             annotations::DRAIN
         );
@@ -137,12 +143,12 @@ fn stopping(observed: &Observed, membership: &Membership, name: &str) -> Option<
         (None, Some(volume)) if volume.is_deleting => "claim",
         (None, _) => return None,
     };
-    let why = if membership.fresh.contains(name) { "is not needed" } else { "is no member any more" };
+    let why = if membership.fresh.contains(name) { "is not needed" } else { "has left the store" };
     let message = match &member.pod {
-        Some(pod) => return Some(going(name, pod, format!("{name} {why}; its {what} is going"))),
+        Some(pod) => return Some(going(name, pod, format!("{name} {why}; its {what} is being deleted"))),
         None => format!(
-            "{name} {why}; its {what} is going, as soon as no pod uses it (`kubectl describe persistentvolumeclaim {name} \
-             --namespace {}` tells which)",
+            "{name} {why}; its {what} is deleted as soon as no pod uses it (see `kubectl describe persistentvolumeclaim {name} \
+             --namespace {}`)",
             observed.cluster.namespace
         ),
     };
@@ -157,10 +163,10 @@ fn unwell(observed: &Observed, member: &PlannedMember) -> Option<Wait> {
     let (gate, message) = match pod {
         Some(pod) if pod.node_is_down => (Gate::NodeDown, on_a_dead_node(observed, member, pod)),
         Some(pod) if pod.is_deleting => {
-            return Some(going(&member.name, pod, format!("pod {} is stopping, and is made anew then", member.name)));
+            return Some(going(&member.name, pod, format!("pod {} is stopping, and starts again", member.name)));
         }
         Some(_) if is_ready && is_heard(member) => return None,
-        Some(_) if is_ready => (Gate::MemberBehind, format!("{} is not heard by its peers", member.name)),
+        Some(_) if is_ready => (Gate::MemberBehind, format!("{} has no contact to the other members", member.name)),
         Some(pod) => {
             let why = hindrance(pod).map_or_else(|| format!("pod {} is not ready", member.name), str::to_owned);
             (Gate::MemberNotReady, why)
@@ -175,13 +181,11 @@ fn on_a_dead_node(observed: &Observed, member: &PlannedMember, pod: &Pod) -> Str
     let (name, node) = (&member.name, pod.node.as_deref().unwrap_or_default());
     let replacement = &observed.cluster.spec.replacement;
     let then = if replacement.max_concurrent == 0 {
-        "it is not replaced, for spec.replacement.maxConcurrent is 0".to_owned()
+        "the operator does not replace it, because spec.replacement.maxConcurrent is 0".to_owned()
     } else {
-        format!("it is replaced when it has not been heard of for {} s", replacement.after_seconds)
+        format!("another member replaces it after {} s without contact", replacement.after_seconds)
     };
-    format!(
-        "pod {name} is on node {node}, which is down: bring the node back, or delete it if it is gone for good; {then}"
-    )
+    format!("pod {name} is on node {node}, which is down: bring the node back, or delete it if it is lost; {then}")
 }
 
 /// What the store itself still does.
@@ -190,8 +194,8 @@ fn moves(told: &StoreView) -> Option<Wait> {
         return None;
     }
     let gate = told.plan.moves.iter().find_map(|planned| planned.gate.as_ref());
-    let why = gate.map(|gate| format!("; the first waits: {}", gate.message)).unwrap_or_default();
-    let message = format!("{} replicas are still to be moved{why}", told.plan.moves_left);
+    let why = gate.map(|gate| format!("; the first one waits: {}", gate.message)).unwrap_or_default();
+    let message = format!("{} replicas still have to move{why}", told.plan.moves_left);
     Some(Wait::new(Gate::MovesUnderWay, None, message))
 }
 

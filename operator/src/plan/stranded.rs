@@ -1,5 +1,5 @@
-//! New members on nodes that went down before they ever served. Nobody in the store waits for them or replaces them, so they would
-//! be waited for without end.
+//! New members whose nodes went down, or did not start their pods, before they ever served. The store does not know them and replaces none
+//! of them, so the operator would wait forever.
 
 use super::{Gate, Wait};
 use crate::model::{Member, Observed};
@@ -23,22 +23,23 @@ pub(super) fn is_stranded_for_good(observed: &Observed, name: &str, member: &Mem
     replacement.max_concurrent > 0 && is_over && known.id.is_none() && !is_marked && member.is_stranded()
 }
 
-/// Why one that never was a member is waited for, if it is stranded.
+/// Why a new member is waited for, if its node is down.
 pub(super) fn why(observed: &Observed, name: &str) -> Option<Wait> {
     let member = observed.members.get(name).filter(|member| member.is_stranded())?;
-    let node = member.pod.as_ref().and_then(|pod| pod.node.as_deref()).unwrap_or_default();
+    let pod = member.pod.as_ref().filter(|pod| pod.node_is_down)?;
+    let node = pod.node.as_deref().unwrap_or_default();
     let replacement = &observed.cluster.spec.replacement;
     let otherwise = if replacement.max_concurrent > 0 {
         format!(
-            "when that has lasted for {} s (spec.replacement.afterSeconds), another member is made in its place",
+            "after {} s (spec.replacement.afterSeconds), the operator creates another one",
             replacement.after_seconds
         )
     } else {
-        "no other is made in its place by itself, since spec.replacement.maxConcurrent is 0".to_owned()
+        "the operator creates no other one, because spec.replacement.maxConcurrent is 0".to_owned()
     };
     let message = format!(
-        "pod {name} is on node {node}, which is down, and has never been in the store: bring the node back, or delete the pod \
-         and the claim {name}; {otherwise}"
+        "pod {name} is on node {node}, which is down, and has never been a member: bring the node back, or delete the pod and the claim \
+         {name}; {otherwise}"
     );
     Some(Wait::new(Gate::NodeDown, Some(name), message))
 }

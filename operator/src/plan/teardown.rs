@@ -2,8 +2,8 @@
 
 use annulus_crds::storage_cluster::WhenDeleted;
 
-use super::{Plan, Step, Stop, going};
-use crate::model::Observed;
+use super::{Action, Plan, Step, Stop, going};
+use crate::model::{Observed, Volume};
 
 pub(super) fn plan(observed: &Observed) -> Plan {
     let (mut pods, mut stopping) = (Vec::new(), None);
@@ -30,5 +30,8 @@ pub(super) fn plan(observed: &Observed) -> Plan {
             }
         }
     }
-    Plan { step: Some(Step::Finish), ..Plan::default() }
+    let is_unlabelled = |volume: &Volume| !volume.is_retained && !volume.is_deleting;
+    let kept = observed.members.iter().filter(|(_, member)| member.volume.as_ref().is_some_and(is_unlabelled));
+    let actions = kept.map(|(name, _)| Action::RetainVolume { member: name.clone() }).collect();
+    Plan { actions, step: Some(Step::Finish), ..Plan::default() }
 }

@@ -27,6 +27,7 @@ pub mod volume;
 
 use std::collections::BTreeMap;
 
+use annulus_client::ClusterId;
 use annulus_crds::{StorageCluster, StorageClusterSpec, annotations, labels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use kube::Resource;
@@ -64,6 +65,8 @@ pub struct Facts {
     pub name: String,
     /// Its identity in Kubernetes.
     pub uid: String,
+    /// Identity of the store.
+    pub store: ClusterId,
     /// What is asked for.
     pub spec: StorageClusterSpec,
     /// The image that members run, also where the spec leaves it out.
@@ -79,6 +82,8 @@ pub struct MemberName {
     pub name: String,
     /// Which of the cluster's members it is, counted from 1.
     pub ordinal: u64,
+    /// The zone that it has to run in; `None`: any.
+    pub zone: Option<String>,
 }
 
 /// The labels that the pods and volumes of a cluster's members have, and no others.

@@ -36,7 +36,7 @@ pub fn new_members(
     last: u64,
     taken: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = MemberName> {
-    let named = move |ordinal| MemberName { name: member_name(cluster, uid, ordinal), ordinal };
+    let named = move |ordinal| MemberName { name: member_name(cluster, uid, ordinal), ordinal, zone: None };
     (last + 1..).map(named).filter(move |member| !taken(&member.name))
 }
 
@@ -89,7 +89,7 @@ mod tests {
         let facts = full();
         let next = |taken: &dyn Fn(&str) -> bool| new_members(&facts.name, &facts.uid, 0, taken).next().unwrap();
         let first = next(&|_| false);
-        assert_eq!(first, MemberName { name: member_name(&facts.name, &facts.uid, 1), ordinal: 1 });
+        assert_eq!(first, MemberName { name: member_name(&facts.name, &facts.uid, 1), ordinal: 1, zone: None });
         assert_eq!(next(&|name| name == first.name).ordinal, 2);
     }
 

@@ -53,7 +53,7 @@ pub fn pod(facts: &Facts, member: &MemberName) -> Pod {
             security_context: Some(pod_security()),
             containers: vec![container(facts, member)],
             volumes: Some(vec![volume(member)]),
-            affinity: Some(merged_affinity(facts)),
+            affinity: Some(merged_affinity(facts, member.zone.as_deref())),
             topology_spread_constraints: Some(topology_spread(facts)),
             tolerations: unless_empty(tolerations(facts)),
             node_selector: Some(template.node_selector.clone()).filter(|labels| !labels.is_empty()),

@@ -2,7 +2,8 @@
 
 use annulus_crds::storage_cluster::Spread;
 use k8s_openapi::api::core::v1::{
-    Affinity, PodAffinityTerm, PodAntiAffinity, Toleration, TopologySpreadConstraint, WeightedPodAffinityTerm,
+    Affinity, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm, PodAntiAffinity, Toleration,
+    TopologySpreadConstraint, WeightedPodAffinityTerm,
 };
 
 use super::{Facts, affinity};
@@ -38,7 +39,7 @@ pub(super) fn topology_spread(facts: &Facts) -> Vec<TopologySpreadConstraint> {
 
 /// The user's affinity, and besides that members keep apart from each other: an even spread alone lets two share a node as soon as
 /// every node has one. One that can't be read counts as none; such a spec is refused before it comes here.
-pub(super) fn merged_affinity(facts: &Facts) -> Affinity {
+pub(super) fn merged_affinity(facts: &Facts, zone: Option<&str>) -> Affinity {
     let given = facts.spec.pod_template.affinity.as_ref();
     let mut merged = given.and_then(|value| affinity::parse(value).ok()).unwrap_or_default();
     let apart = PodAffinityTerm {
@@ -46,6 +47,9 @@ pub(super) fn merged_affinity(facts: &Facts) -> Affinity {
         topology_key: HOSTNAME.to_owned(),
         ..PodAffinityTerm::default()
     };
+    if let Some(zone) = zone {
+        keep_in_zone(&mut merged, &facts.spec.topology.zone_key, zone);
+    }
     let anti = merged.pod_anti_affinity.get_or_insert_with(PodAntiAffinity::default);
     match facts.spec.topology.spread {
         Spread::Preferred => anti
@@ -57,6 +61,20 @@ pub(super) fn merged_affinity(facts: &Facts) -> Affinity {
         }
     }
     merged
+}
+
+/// Adds the zone to the user's conditions for nodes. Each term is an alternative, so each gets it.
+fn keep_in_zone(affinity: &mut Affinity, key: &str, zone: &str) {
+    let in_zone =
+        NodeSelectorRequirement { key: key.to_owned(), operator: "In".to_owned(), values: Some(vec![zone.to_owned()]) };
+    let node = affinity.node_affinity.get_or_insert_default();
+    let required = node.required_during_scheduling_ignored_during_execution.get_or_insert_default();
+    if required.node_selector_terms.is_empty() {
+        required.node_selector_terms.push(NodeSelectorTerm::default());
+    }
+    for term in &mut required.node_selector_terms {
+        term.match_expressions.get_or_insert_default().push(in_zone.clone());
+    }
 }
 
 /// The user's tolerations, and that a pod stays on a node that Kubernetes has lost sight of.

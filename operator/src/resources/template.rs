@@ -36,6 +36,7 @@ fn said(facts: &Facts) -> Value {
 fn fields(spec: &StorageClusterSpec) -> Map<String, Value> {
     let mut spec = spec.clone();
     spec.pod_template.env.retain(|variable| !is_reserved_variable(&variable.name));
+    spec.topology.rebalance = false;
     let StorageClusterSpec {
         image_pull_policy,
         resources,
@@ -85,7 +86,7 @@ fn unless_default(value: &Value, default: Option<&Value>) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
-    use annulus_crds::storage_cluster::{PullPolicy, Spread, Storage, VolumeRetention, WhenDeleted, WhenScaled};
+    use annulus_crds::storage_cluster::{Adopt, PullPolicy, Spread, Storage, VolumeRetention, WhenDeleted, WhenScaled};
     use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements};
 
     use super::*;
@@ -108,20 +109,24 @@ mod tests {
     #[test]
     fn what_needs_no_restart_does_not_change_it() {
         let before = digest(&full());
-        let changes: [fn(&mut Facts); 12] = [
+        let changes: [fn(&mut Facts); 13] = [
             |facts| facts.spec.replicas = 9,
             |facts| facts.spec.replication_factor = 1,
             |facts| facts.spec.partitions = 4096,
             |facts| facts.spec.storage = Storage { size: "1Ti".to_owned(), storage_class_name: "other".to_owned() },
             |facts| {
-                facts.spec.volume_retention =
-                    VolumeRetention { when_scaled: WhenScaled::Retain, when_deleted: WhenDeleted::Retain };
+                facts.spec.volume_retention = VolumeRetention {
+                    when_scaled: WhenScaled::Retain,
+                    when_deleted: WhenDeleted::Retain,
+                    adopt: Adopt::Never,
+                };
             },
             |facts| facts.spec.replacement.after_seconds = 10,
             |facts| facts.spec.replacement.max_concurrent = 0,
             |facts| facts.spec.network_policy.enabled = false,
             |facts| facts.spec.deletion_protection = true,
             |facts| facts.spec.paused = true,
+            |facts| facts.spec.topology.rebalance = true,
             // The image that counts is the one that was resolved.
             |facts| facts.spec.image = None,
             |facts| {

@@ -18,6 +18,7 @@ pub(crate) fn default() -> Facts {
         namespace: "stores".to_owned(),
         name: "demo".to_owned(),
         uid: UID.to_owned(),
+        store: UID.parse().unwrap(),
         spec: serde_json::from_value(json!({})).unwrap(),
         image: "registry.example/annulus:1.0.0".to_owned(),
         restarted_at: None,
@@ -32,7 +33,7 @@ pub(crate) fn full() -> Facts {
 }
 
 fn second(facts: &Facts) -> MemberName {
-    MemberName { name: member_name(&facts.name, &facts.uid, 2), ordinal: 2 }
+    MemberName { name: member_name(&facts.name, &facts.uid, 2), ordinal: 2, zone: None }
 }
 
 fn second_pod(facts: &Facts) -> Pod {

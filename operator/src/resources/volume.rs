@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use annulus_crds::annotations;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -13,14 +14,21 @@ pub fn volume(facts: &Facts, member: &MemberName) -> PersistentVolumeClaim {
     let storage = &facts.spec.storage;
     let mut metadata = facts.member_metadata(member);
     metadata.owner_references = None;
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.insert(annotations::STORE.to_owned(), facts.store.to_string());
+    annotations.extend(member.zone.iter().map(|zone| (annotations::ZONE.to_owned(), zone.clone())));
     let requests = BTreeMap::from([("storage".to_owned(), Quantity(storage.size.clone()))]);
     PersistentVolumeClaim {
         metadata,
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
             resources: Some(VolumeResourceRequirements { requests: Some(requests), limits: None }),
-            // An empty class would mean "no class" to Kubernetes, and turn the cluster's default off.
-            storage_class_name: Some(storage.storage_class_name.clone()).filter(|class| !class.is_empty()),
+            // Kubernetes uses the default class if the field is absent, and no class if it is empty.
+            storage_class_name: match storage.storage_class_name.as_str() {
+                "" => None,
+                "-" => Some(String::new()),
+                class => Some(class.to_owned()),
+            },
             ..PersistentVolumeClaimSpec::default()
         }),
         status: None,

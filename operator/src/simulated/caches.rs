@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::Cluster;
 use crate::caches::{Cache, Caches};
+use crate::inject::missing::MissingSidecars;
 use crate::inject::sidecars;
 
 impl Cluster {
@@ -26,6 +27,7 @@ impl Cluster {
         Caches {
             clusters: self.cached(namespace, |_| true),
             sidecars: cache(marks),
+            missing_sidecars: MissingSidecars::default(),
             pods: cache(pods.iter().filter(|pod| is_managed(*pod)).cloned()),
             volumes: self.cached(namespace, is_managed),
             services: self.cached(namespace, is_managed),

@@ -46,6 +46,7 @@ fn settings(keeps_certificates: bool) -> Settings {
                 pull_policy: None,
                 version: "0.1.0".to_owned(),
                 allows_image: false,
+                cpu_limit: None,
                 missing: Missing::Refuse,
                 namespaces: BTreeSet::new(),
                 own_namespace: NAMESPACE.to_owned(),

@@ -11,6 +11,7 @@
 //!
 //! `cargo test -p annulus-operator --test operator planner` runs one of them.
 
+mod adopting;
 mod injecting;
 mod nodes;
 mod objects;

@@ -90,6 +90,11 @@ impl Nodes {
         }
     }
 
+    /// The store is left, and nodes can create another one. Members of the old one still name it.
+    pub fn forget_store(&self) {
+        self.lock().store = None;
+    }
+
     /// Whether what is on a volume is held nowhere else: some group counts on it.
     pub fn is_needed(&self, volume: &str) -> bool {
         let inner = self.lock();
@@ -179,5 +184,9 @@ impl Stores for Nodes {
 
     fn evict(&self, _: String) -> BoxFuture<'_, Result<u64, stores::Error>> {
         Box::pin(async move { Ok(0) })
+    }
+
+    fn accepts(&self, _: String) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
     }
 }

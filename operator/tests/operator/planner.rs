@@ -35,6 +35,24 @@ fn a_cluster_is_made_once_and_has_nothing_to_do_then() {
 }
 
 #[test]
+fn members_leave_a_crowded_zone_one_at_a_time_if_the_spec_allows_it() {
+    let mut world = made(json!({"partitions": 8}));
+    let before = world.names();
+    world.gather(0);
+    world.rounds(20);
+    let (status, _, message) = world.condition("ZonesBalanced");
+    assert!(status == "False" && message.contains("zone a has 3 members"), "{status}: {message}");
+    assert_eq!(world.names(), before, "the spec does not allow it yet");
+    world.spec.topology.rebalance = true;
+    world.rounds(1);
+    world.settle(300);
+    world.rounds(1);
+    assert_eq!(world.condition("ZonesBalanced").0, "True");
+    let now = world.names();
+    assert_eq!((now.len(), now.iter().filter(|name| before.contains(name)).count()), (3, 1), "no more than needed");
+}
+
+#[test]
 fn it_grows_and_shrinks_and_turns_back_in_the_middle() {
     let mut world = made(json!({"partitions": 16}));
     world.spec.replicas = 5;
@@ -532,7 +550,7 @@ fn a_store_that_can_not_be_asked_names_members_of_which_nothing_is_left() {
     let wait = planned.wait.unwrap();
     assert_eq!(wait.gate, Gate::StoreUnreachable);
     assert!(
-        wait.message.contains(&format!("neither pod nor claim is left of {}, {}", names[0], names[1])),
+        wait.message.contains(&format!("pods and claims of {}, {} are missing", names[0], names[1])),
         "{}",
         wait.message
     );

@@ -4,7 +4,7 @@
 use crate::nodes::NAMESPACE;
 use crate::scene::{NAME, Scene};
 use annulus_core::map::level::SUPPORTED;
-use annulus_crds::StorageCluster;
+use annulus_crds::{StorageCluster, annotations, labels};
 use annulus_operator::simulated::{Fault, Rule};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
@@ -24,9 +24,11 @@ enum Scenario {
     LoseVolume,
     DeleteAndKeep,
     Delete,
+    Recreate,
+    RecreateOlder,
 }
 
-const ALL: [Scenario; 11] = [
+const ALL: [Scenario; 13] = [
     Scenario::Create,
     Scenario::Grow,
     Scenario::Shrink,
@@ -38,6 +40,8 @@ const ALL: [Scenario; 11] = [
     Scenario::LoseVolume,
     Scenario::DeleteAndKeep,
     Scenario::Delete,
+    Scenario::Recreate,
+    Scenario::RecreateOlder,
 ];
 
 impl Scenario {
@@ -75,6 +79,13 @@ impl Scenario {
                 scene.cluster.remove::<PersistentVolumeClaim>(NAMESPACE, &name).unwrap();
             }
             Self::DeleteAndKeep | Self::Delete => scene.delete(),
+            Self::Recreate | Self::RecreateOlder => {
+                scene.recreate(|_| {}).await;
+                if self == Self::RecreateOlder {
+                    forget_store(&scene);
+                }
+                scene.replace_operator();
+            }
         }
         scene
     }
@@ -98,7 +109,13 @@ impl Scenario {
     fn check(self, scene: &Scene) {
         let (pods, claims) = (scene.pods().len(), scene.claims().len());
         let wanted = match self {
-            Self::Create | Self::Roll | Self::GrowVolumes | Self::LoseVolume | Self::Shrink => (3, 3),
+            Self::Create
+            | Self::Roll
+            | Self::GrowVolumes
+            | Self::LoseVolume
+            | Self::Shrink
+            | Self::Recreate
+            | Self::RecreateOlder => (3, 3),
             Self::Grow | Self::MoreReplicas | Self::LoseNode => (5, 5),
             Self::ShrinkAndKeep => (3, 5),
             Self::DeleteAndKeep => (0, 3),
@@ -109,6 +126,14 @@ impl Scenario {
             let images = scene.pods().into_iter().map(|pod| pod.spec.unwrap().containers[0].image.clone().unwrap());
             assert!(images.collect::<Vec<_>>().iter().all(|image| image == "annulus/node:2"));
         }
+    }
+}
+
+/// Makes claims look as older releases left them.
+fn forget_store(scene: &Scene) {
+    let older = json!({"metadata": {"annotations": {annotations::STORE: null}, "labels": {labels::RETAINED: null}}});
+    for claim in scene.claims() {
+        scene.cluster.patch::<PersistentVolumeClaim>(NAMESPACE, &claim.name_any(), &older).unwrap();
     }
 }
 
@@ -124,7 +149,12 @@ async fn every_scenario_comes_to_its_end_and_a_settled_cluster_writes_nothing() 
                 ended.unwrap();
             }
         }
-        assert_eq!(scene.cluster.take_writes(), [], "{scenario:?}");
+        // The time of the last check is written once per minute.
+        let writes = scene.cluster.take_writes();
+        assert!(
+            writes.len() <= 1 && writes.iter().all(|write| write.subresource == "status"),
+            "{scenario:?}: {writes:?}"
+        );
     }
 }
 
@@ -180,6 +210,8 @@ mod crash_after_any_write {
         losing_a_volume: LoseVolume,
         deleting_with_retained_volumes: DeleteAndKeep,
         deleting: Delete,
+        creating_again: Recreate,
+        creating_again_with_volumes_of_an_older_release: RecreateOlder,
     }
 }
 
@@ -286,7 +318,7 @@ async fn an_image_that_is_not_there_is_told_with_the_pod_and_the_remedy_and_reco
         let _ = scene.round().await;
     }
     let message = held(&scene, "Degraded");
-    assert!(message.contains("can't get its image") && message.contains("spec.image"), "{message}");
+    assert!(message.contains("can't pull its image") && message.contains("spec.image"), "{message}");
     assert_eq!(
         scene
             .pods()
@@ -314,7 +346,7 @@ async fn a_pod_that_finds_no_node_is_told_and_holds_up_nobody_else() {
         scene.round().await.unwrap().unwrap();
     }
     let message = held(&scene, "Degraded");
-    assert!(message.contains("can't be placed") && message.contains("nodes are available"), "{message}");
+    assert!(message.contains("no node accepts pod") && message.contains("nodes are available"), "{message}");
     assert!(known.iter().all(|name| scene.nodes.is_ready(name)));
     for number in 1..=6 {
         scene.cluster.cordon(&format!("node-{number}"), false).unwrap();

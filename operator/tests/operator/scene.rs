@@ -29,6 +29,8 @@ pub struct Scene {
     /// What the operator's caches show is this many rounds old.
     pub lag: usize,
     past: Vec<Caches>,
+    /// What the resource was created with.
+    created: StorageCluster,
 }
 
 impl Scene {
@@ -38,10 +40,11 @@ impl Scene {
             "apiVersion": "annulus.dev/v1alpha1", "kind": "StorageCluster",
             "metadata": {"name": NAME, "namespace": NAMESPACE}, "spec": spec,
         });
-        cluster.create::<StorageCluster>(&serde_json::from_value(resource).unwrap()).unwrap();
+        let created: StorageCluster = serde_json::from_value(resource).unwrap();
+        cluster.create::<StorageCluster>(&created).unwrap();
         let nodes = Nodes::new(&cluster);
         let session = cluster.session();
-        Self { cluster, nodes, session, fence: 1, lag: 0, past: Vec::new() }
+        Self { cluster, nodes, session, fence: 1, lag: 0, past: Vec::new(), created }
     }
 
     /// Another operator takes over.
@@ -66,6 +69,18 @@ impl Scene {
 
     pub fn delete(&self) {
         self.cluster.delete::<StorageCluster>(NAMESPACE, NAME).unwrap();
+    }
+
+    /// Deletes the resource, and creates it again after the operator has let it go.
+    pub async fn recreate(&mut self, change: impl FnOnce(&mut StorageCluster)) {
+        self.delete();
+        self.settle(100).await;
+        assert!(self.resource().is_none());
+        // What has lost its owner is collected in its time.
+        self.cluster.settle();
+        let mut created = self.created.clone();
+        change(&mut created);
+        self.cluster.create::<StorageCluster>(&created).unwrap();
     }
 
     pub fn pods(&self) -> Vec<Pod> {

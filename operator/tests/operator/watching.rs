@@ -222,9 +222,11 @@ async fn a_settled_operator_asks_for_nothing_but_watches_and_its_lease() {
                 .iter()
                 .filter(|(what, _)| !what.starts_with("Watch ") && !what.ends_with(" leases.coordination.k8s.io"))
                 .collect();
-            assert!(others.is_empty(), "{others:?}");
+            let checks: u64 = others.iter().map(|(_, times)| **times).sum();
+            let is_check = others.iter().all(|(what, _)| what.contains("storageclusters"));
+            assert!(checks <= 3 && is_check, "the time of the last check is written once per minute: {others:?}");
             let renewed = scene.cluster.take_writes().len();
-            assert!((20..=30).contains(&renewed), "the lease was renewed {renewed} times in two minutes");
+            assert!((35..=50).contains(&renewed), "the lease was renewed {renewed} times in two minutes");
             // Eight kinds, each begun anew once.
             let watches: u64 =
                 requests.iter().filter(|(what, _)| what.starts_with("Watch ")).map(|(_, times)| times).sum();

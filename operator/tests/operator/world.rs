@@ -35,6 +35,7 @@ struct Claim {
     data: Option<Data>,
     bytes: u64,
     is_retired: bool,
+    is_retained: bool,
     mark: Option<MemberId>,
     /// Kubernetes keeps it until its pod is gone.
     is_deleting: bool,
@@ -153,11 +154,15 @@ impl World {
         validate::settle(&mut spec, &members, &store);
         let mut observed = Observed {
             sidecars: BTreeMap::new(),
+            missing_sidecars: 0,
+            zones: ZONES.iter().map(|zone| (*zone).to_owned()).collect(),
+            is_service_silent: false,
             cluster: Cluster {
                 namespace: "default".to_owned(),
                 name: "demo".to_owned(),
                 uid: UID.to_owned(),
                 id: cluster_id(),
+                leftovers: model::Leftovers::None,
                 generation: 1,
                 spec,
                 image: "annulus/node:1".to_owned(),
@@ -171,6 +176,7 @@ impl World {
             },
             members,
             taken: BTreeSet::new(),
+            strays: BTreeMap::new(),
             store,
             refused: Vec::new(),
             now_s: self.now_s,
@@ -185,8 +191,11 @@ impl World {
             uid: claim.uid.clone(),
             is_bound: true,
             requested_bytes: claim.bytes,
+            capacity_bytes: claim.bytes,
             is_retired: claim.is_retired,
             mark: claim.mark.map(|id| id.to_string()),
+            store: Some(cluster_id()),
+            is_retained: claim.is_retained,
             is_deleting: claim.is_deleting,
             may_grow: Some(true),
             ..model::Volume::default()
@@ -290,17 +299,26 @@ impl World {
     pub fn act(&mut self, action: &Action) {
         self.log.push(format!("{} {action:?}", self.now_s));
         match action {
-            Action::CreateVolume { member, ordinal } => {
+            Action::CreateVolume { member, ordinal, .. } => {
                 assert!(self.names.insert(member.clone()), "{member} was used before");
                 self.status.last_ordinal = self.status.last_ordinal.max(i64::try_from(*ordinal).expect("small"));
                 let uid = format!("v{}", self.unique());
                 let bytes = annulus_crds::quantity::bytes(&self.spec.storage.size).unwrap_or(GIB);
-                let claim = Claim { uid, data: None, bytes, is_retired: false, mark: None, is_deleting: false };
+                let claim = Claim {
+                    uid,
+                    data: None,
+                    bytes,
+                    is_retired: false,
+                    is_retained: false,
+                    mark: None,
+                    is_deleting: false,
+                };
                 self.places.insert(member.clone(), Place { ordinal: *ordinal, claim: Some(claim), pod: None });
             }
-            Action::CreatePod { member, ordinal } => {
+            Action::CreatePod { member, ordinal, zone } => {
                 let uid = format!("p{}", self.unique());
-                let zone = usize::try_from(*ordinal).expect("small") % ZONES.len();
+                let pinned = zone.as_ref().and_then(|zone| ZONES.iter().position(|it| it == zone));
+                let zone = pinned.unwrap_or(usize::try_from(*ordinal).expect("small") % ZONES.len());
                 let pod = Pod {
                     uid,
                     template: self.template.clone(),
@@ -315,7 +333,7 @@ impl World {
                 place.pod = Some(pod);
             }
             Action::ClearPod { member, uid } => self.delete_pod(member, uid, false),
-            Action::GrowVolume { member } => {
+            Action::ResizeVolume { member } => {
                 let bytes = annulus_crds::quantity::bytes(&self.spec.storage.size).expect("it is a size");
                 let claim =
                     self.places.get_mut(member).and_then(|place| place.claim.as_mut()).expect("a volume to grow");
@@ -332,6 +350,12 @@ impl World {
                     self.places.get_mut(member).and_then(|place| place.claim.as_mut()).expect("a volume to keep");
                 claim.is_retired = true;
             }
+            Action::RetainVolume { member } => {
+                assert!(self.deleting, "volumes are kept after a deletion");
+                let place = self.places.get_mut(member).expect("a volume to keep");
+                place.claim.as_mut().expect("a volume to keep").is_retained = true;
+            }
+            Action::IdentifyVolume { .. } => panic!("every volume names its store"),
             Action::ReclaimVolume { .. } | Action::ReclaimPod { .. } => panic!("nobody takes marks off here"),
         }
     }

@@ -255,6 +255,10 @@ impl Stores for Line {
         })
     }
 
+    fn accepts(&self, _: String) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
+
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move {
             match self.ask(&address, What::Member(AdminAsks::Evict), CHANGED_WITHIN).await? {

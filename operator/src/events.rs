@@ -1,0 +1,169 @@
+//! Events for people: on the StorageCluster, and on volumes that the operator keeps.
+//!
+//! An event is never worth a failed round: what can't be published is only logged.
+
+use annulus_crds::{StorageCluster, StorageClusterStatus};
+use k8s_openapi::api::core::v1::ObjectReference;
+use kube::Resource;
+use kube::runtime::events::{Event, EventType, Recorder};
+use sha2::{Digest, Sha256};
+
+use crate::model::Observed;
+use crate::plan::{Action, Passes, Plan};
+use crate::text::shortened;
+use crate::validate::Problem;
+
+/// Longest note of an event that the API server accepts.
+const MAX_NOTE_BYTES: usize = 1024;
+
+/// Publishes an event about an object.
+pub async fn publish(recorder: &Recorder, regarding: &ObjectReference, kind: EventType, reason: &str, note: &str) {
+    let event = Event {
+        type_: kind,
+        reason: reason.to_owned(),
+        note: Some(shortened(note, MAX_NOTE_BYTES)),
+        action: action(reason, note),
+        secondary: None,
+    };
+    if let Err(error) = recorder.publish(&event, regarding).await {
+        tracing::debug!(%error, "an event could not be published");
+    }
+}
+
+/// The recorder counts events with the same reason and action as one, and keeps the first note. So each note has its own action.
+fn action(reason: &str, note: &str) -> String {
+    let digest = Sha256::digest(note);
+    let digest: String = digest[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{reason}-{digest}")
+}
+
+/// Publishes what is new in the status and needs attention. While members only restart, a lower redundancy is normal.
+pub async fn publish_changes(
+    recorder: &Recorder,
+    resource: &StorageCluster,
+    before: &StorageClusterStatus,
+    now: &StorageClusterStatus,
+    planned: &Plan,
+    problems: &[Problem],
+    is_restart: bool,
+) {
+    let regarding = resource.object_ref(&());
+    for (kind, reason, note) in changes(before, now, planned, problems, is_restart) {
+        publish(recorder, &regarding, kind, &reason, &note).await;
+    }
+}
+
+type News = (EventType, String, String);
+
+fn changes(
+    before: &StorageClusterStatus,
+    now: &StorageClusterStatus,
+    planned: &Plan,
+    problems: &[Problem],
+    is_restart: bool,
+) -> Vec<News> {
+    let mut news = Vec::new();
+    let warning = |reason: &str, note: &str| (EventType::Warning, reason.to_owned(), note.to_owned());
+    if let Some(problem) = problems.first() {
+        let message = format!("{}: {}", problem.field, problem.message);
+        if !before.conditions.iter().any(|condition| condition.message == message) {
+            news.push(warning("InvalidSpec", &message));
+        }
+    }
+    let condition = |status: &StorageClusterStatus, kind: &str| {
+        status.conditions.iter().find(|condition| condition.type_ == kind).cloned()
+    };
+    for (kind, bad) in [("Available", "False"), ("QuorumAtRisk", "True"), ("DiskPressure", "True")] {
+        let (Some(was), Some(is)) = (condition(before, kind), condition(now, kind)) else { continue };
+        let is_usual = kind == "QuorumAtRisk" && is.reason != "QuorumLost" && was.reason != "QuorumLost";
+        let is_quiet = is_usual && (is_restart || is.status != bad);
+        // That a new store has no problem is no news.
+        let is_news = was.status == bad || is.status == bad;
+        if was.status != is.status && is_news && !is_quiet {
+            let event = if is.status == bad { EventType::Warning } else { EventType::Normal };
+            news.push((event, is.reason, is.message));
+        }
+    }
+    for member in now.members.iter().filter(|member| !member.message.is_empty()) {
+        if !before.members.iter().any(|known| known.message == member.message) {
+            news.push(warning("MemberInTrouble", &member.message));
+        }
+    }
+    let subject = |status: &StorageClusterStatus| status.plan.clone().map(|plan| (plan.gate, plan.member));
+    let is_new = subject(now) != subject(before);
+    if let Some(wait) = planned.wait.as_ref().filter(|wait| is_new && wait.gate.passes() == Passes::WithHelp) {
+        news.push(warning(wait.gate.name(), &wait.message));
+    }
+    news
+}
+
+/// Publishes that the store of an earlier StorageCluster continues.
+pub async fn publish_reuse(recorder: &Recorder, resource: &StorageCluster, observed: &Observed) {
+    let volumes = observed.members.values().filter(|member| member.volume.is_some()).count();
+    let note = format!(
+        "the store {} of an earlier StorageCluster of this name continues with its {volumes} volumes. For a new, empty store, delete \
+         this resource, and create it with spec.volumeRetention.adopt: Never",
+        observed.cluster.id
+    );
+    publish(recorder, &resource.object_ref(&()), EventType::Normal, "VolumesReused", &note).await;
+}
+
+/// Publishes on each claim that the operator has just kept why it did so.
+pub async fn publish_kept_volumes(recorder: &Recorder, observed: &Observed, planned: &Plan) {
+    let (namespace, cluster) = (&observed.cluster.namespace, &observed.cluster.name);
+    for action in &planned.actions {
+        let note = match action {
+            Action::RetainVolume { .. } => format!(
+                "kept, because StorageCluster {cluster} was deleted and its spec.volumeRetention.whenDeleted is Retain. A StorageCluster \
+                 that is created again with this name uses the volume. To free the disk, delete this claim"
+            ),
+            Action::RetireVolume { .. } => format!(
+                "kept, because its member left StorageCluster {cluster}. No new member uses it. To free the disk, delete this claim"
+            ),
+            _ => continue,
+        };
+        let Some(volume) = observed.members.get(action.member()).and_then(|member| member.volume.as_ref()) else {
+            continue;
+        };
+        let claim = ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("PersistentVolumeClaim".to_owned()),
+            name: Some(action.member().to_owned()),
+            namespace: Some(namespace.clone()),
+            uid: Some(volume.uid.clone()),
+            ..ObjectReference::default()
+        };
+        publish(recorder, &claim, EventType::Normal, "VolumeKept", &note).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use annulus_crds::storage_cluster::MemberStatus;
+
+    use super::*;
+
+    #[test]
+    fn each_note_is_an_event_of_its_own() {
+        assert_eq!(action("MemberInTrouble", "a"), action("MemberInTrouble", "a"));
+        assert_ne!(action("MemberInTrouble", "a"), action("MemberInTrouble", "b"));
+        assert!(action(&"x".repeat(100), "a").len() <= 128);
+    }
+
+    #[test]
+    fn a_message_of_a_member_is_published_once() {
+        let status = |messages: &[&str]| StorageClusterStatus {
+            members: messages
+                .iter()
+                .map(|it| MemberStatus { message: (*it).to_owned(), ..MemberStatus::default() })
+                .collect(),
+            ..StorageClusterStatus::default()
+        };
+        let notes = |before: &[&str], now: &[&str]| {
+            let news = changes(&status(before), &status(now), &Plan::default(), &[], false);
+            news.into_iter().map(|(_, _, note)| note).collect::<Vec<_>>()
+        };
+        assert_eq!(notes(&["no image", ""], &["no image", "invalid log level"]), ["invalid log level"]);
+        assert_eq!(notes(&["no image"], &["no image"]), Vec::<String>::new());
+    }
+}

@@ -1,0 +1,63 @@
+//! Volumes that an earlier StorageCluster of this name left, until it is known which store continues.
+//!
+//! Claims of older releases do not name their store. The operator starts their pods, without the Services, and writes down what
+//! the members report. Nothing is deleted here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use annulus_client::ClusterId;
+
+use super::create::is_empty;
+use super::{Action, Gate, Plan, Wait, upkeep, why_silent};
+use crate::model::{Leftovers, Observed};
+
+/// The plan while volumes have to be examined; `None`: there are none.
+pub(super) fn plan(observed: &Observed) -> Option<Plan> {
+    match &observed.cluster.leftovers {
+        Leftovers::None => None,
+        Leftovers::Unidentified(names) => Some(identify(observed, names)),
+        Leftovers::SeveralStores(stores) => Some(Plan::waiting(several(observed, stores))),
+    }
+}
+
+fn identify(observed: &Observed, names: &BTreeSet<String>) -> Plan {
+    let mut plan = Plan::default();
+    let (mut asked, mut silent) = (names.len(), None);
+    for name in names {
+        let member = observed.members.get(name);
+        match member.and_then(|member| member.answer.as_ref()).map(|answer| answer.cluster) {
+            Some(Some(store)) => plan.actions.push(Action::IdentifyVolume { member: name.clone(), store }),
+            Some(None) if member.is_some_and(is_empty) => {
+                plan.actions.push(Action::RetireVolume { member: name.clone() });
+            }
+            _ => {
+                upkeep(observed, name, false, &mut plan.actions);
+                silent = silent.or(Some((name, member)));
+                continue;
+            }
+        }
+        asked -= 1;
+    }
+    let reason = silent.map(|(name, member)| format!(": {}", why_silent(name, member).message)).unwrap_or_default();
+    let message = format!(
+        "an earlier StorageCluster of this name left volumes; {asked} of their pods have not reported their store yet{reason}. \
+         For a new, empty store, set spec.volumeRetention.adopt to Never"
+    );
+    plan.wait = Some(Wait::new(Gate::VolumesUnidentified, silent.map(|(name, _)| name.as_str()), message));
+    plan
+}
+
+fn several(observed: &Observed, stores: &BTreeMap<ClusterId, Vec<String>>) -> Wait {
+    const LISTED: usize = 4;
+    let listed = stores.iter().take(LISTED).map(|(store, claims)| format!("store {store} ({})", claims.join(", ")));
+    let more = stores.len().saturating_sub(LISTED);
+    let more = if more > 0 { format!(", and {more} more") } else { String::new() };
+    let message = format!(
+        "earlier StorageClusters of this name left volumes of {} stores: {}{more}. Delete the claims in namespace {} that are no \
+         longer needed, or set spec.volumeRetention.adopt to Never for a new, empty store",
+        stores.len(),
+        listed.collect::<Vec<_>>().join(", "),
+        observed.cluster.namespace
+    );
+    Wait::new(Gate::SeveralStores, None, message)
+}

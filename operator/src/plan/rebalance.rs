@@ -1,0 +1,53 @@
+//! Zones that have too many members, and zones that have too few, for example after a node was drained and has returned.
+
+use std::collections::BTreeMap;
+
+use annulus_client::MemberState;
+use annulus_client::admin::PlannedMember;
+
+use super::membership::staying;
+use super::{is_heard, roll};
+use crate::model::{Member, Observed, StoreView};
+
+/// Two zones between which a member should move.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Uneven {
+    /// The zone with the most members, and their number.
+    pub crowded: (String, usize),
+    /// The zone with the fewest members, and their number.
+    pub sparse: (String, usize),
+}
+
+/// Whether a move of one member would make the zones more even. Only zones with usable nodes can get a member.
+pub fn uneven(observed: &Observed, view: &StoreView) -> Option<Uneven> {
+    let mut zones: BTreeMap<&str, usize> = observed.zones.iter().map(|zone| (zone.as_str(), 0)).collect();
+    for member in staying(view).into_iter().filter(|member| !member.zone.is_empty()) {
+        *zones.entry(&member.zone).or_default() += 1;
+    }
+    let crowded = zones.iter().max_by_key(|(_, members)| **members)?;
+    let sparse =
+        zones.iter().filter(|(zone, _)| observed.zones.contains(**zone)).min_by_key(|(_, members)| **members)?;
+    let owned = |(zone, members): (&&str, &usize)| ((*zone).to_owned(), *members);
+    (*crowded.1 > sparse.1 + 1).then(|| Uneven { crowded: owned(crowded), sparse: owned(sparse) })
+}
+
+/// The member that a new one in the returned zone replaces, if the spec allows it and nothing else is in progress.
+pub(super) fn next<'a>(observed: &Observed, view: &'a StoreView) -> Option<(&'a PlannedMember, String)> {
+    let cluster = &observed.cluster;
+    let members = staying(view);
+    let is_well = |member: &&PlannedMember| {
+        let there = observed.members.get(&member.name);
+        member.state == MemberState::Active && is_heard(member) && there.is_some_and(Member::is_ready)
+    };
+    let is_quiet = view.plan.settled
+        && cluster.drain.is_empty()
+        && cluster.remove.is_empty()
+        && usize::try_from(cluster.spec.replicas) == Ok(members.len())
+        && members.iter().all(is_well)
+        && roll::next(observed, view).is_none();
+    let uneven = uneven(observed, view).filter(|_| cluster.spec.topology.rebalance && is_quiet)?;
+    let in_zone = members.into_iter().filter(|member| member.zone == uneven.crowded.0);
+    // The same member in each round, until it is replaced.
+    let victim = in_zone.max_by_key(|member| observed.members.get(&member.name).map_or(0, |there| there.ordinal))?;
+    Some((victim, uneven.sparse.0))
+}

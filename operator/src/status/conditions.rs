@@ -1,0 +1,277 @@
+//! The conditions of a StorageCluster.
+
+use annulus_client::MemberState;
+use annulus_client::admin::PlannedMember;
+use annulus_crds::StorageClusterStatus;
+use annulus_crds::storage_cluster::MemberStatus;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
+
+use super::describe;
+use super::members::{hindrance, loses_volume, resize_trouble, restarting};
+use crate::model::{Leftovers, Member, Observed, StoreView};
+use crate::plan::{Passes, Plan, at_risk, uneven};
+use crate::validate::Problem;
+
+/// A condition without its times.
+struct Finding {
+    kind: &'static str,
+    holds: Option<bool>,
+    reason: &'static str,
+    message: String,
+}
+
+impl Finding {
+    fn new(kind: &'static str, holds: bool, reason: &'static str, message: impl Into<String>) -> Self {
+        Self { kind, holds: Some(holds), reason, message: message.into() }
+    }
+
+    fn unknown(kind: &'static str, message: &str) -> Self {
+        Self { kind, holds: None, reason: "Unknown", message: message.to_owned() }
+    }
+}
+
+const NO_REPORT: &str = "no member reports the state of the store";
+
+pub(super) fn conditions(
+    observed: &Observed,
+    plan: &Plan,
+    problems: &[Problem],
+    failure: Option<&str>,
+    status: &StorageClusterStatus,
+    before: &StorageClusterStatus,
+) -> Vec<Condition> {
+    let view = observed.store_view();
+    let (lost, last) = view.map(|view| at_risk(observed, view)).unwrap_or_default();
+    let findings = [
+        available(observed, view, lost),
+        progressing(plan, problems, failure),
+        degraded(observed, status),
+        ring_balanced(view),
+        zones_balanced(observed, view),
+        quorum_at_risk(observed, view, lost, last),
+        disk_pressure(observed, before),
+        scale_down_blocked(plan, problems),
+    ];
+    let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
+    findings.into_iter().map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
+}
+
+fn condition(finding: Finding, generation: i64, now: &Time, before: &StorageClusterStatus) -> Condition {
+    let status = match finding.holds {
+        Some(true) => "True",
+        Some(false) => "False",
+        None => "Unknown",
+    };
+    let known = before.conditions.iter().find(|known| known.type_ == finding.kind && known.status == status);
+    Condition {
+        type_: finding.kind.to_owned(),
+        status: status.to_owned(),
+        reason: finding.reason.to_owned(),
+        message: finding.message,
+        observed_generation: Some(generation),
+        last_transition_time: known.map_or_else(|| now.clone(), |known| known.last_transition_time.clone()),
+    }
+}
+
+fn available(observed: &Observed, view: Option<&StoreView>, lost: usize) -> Finding {
+    let (holds, reason, message) = match view {
+        None if observed.is_ending() => (false, "Deleting", "the StorageCluster is being deleted".to_owned()),
+        None if observed.cluster.leftovers != Leftovers::None => {
+            (false, "VolumesFound", "an earlier StorageCluster of this name left volumes; see status.plan".to_owned())
+        }
+        None if observed.was_made() => (false, "Unreachable", NO_REPORT.to_owned()),
+        None => (false, "NotMade", "the store is being created".to_owned()),
+        Some(_) if lost > 0 => (false, "QuorumLost", format!("{} no quorum", partitions(lost, "has", "have"))),
+        Some(view) => {
+            let is_ready = |member: &PlannedMember| observed.members.get(&member.name).is_some_and(Member::is_ready);
+            if !view.plan.members.iter().any(is_ready) {
+                (false, "NoneReady", "no pod passes its readiness probe, so the Service has no endpoints".to_owned())
+            } else if observed.is_service_silent {
+                let message = format!("the Service {} does not accept connections yet", observed.cluster.name);
+                (false, "ServiceNotReady", message)
+            } else {
+                (true, "Serving", "every partition has a quorum".to_owned())
+            }
+        }
+    };
+    Finding::new("Available", holds, reason, message)
+}
+
+/// `1 partition has` or `7 partitions have`.
+fn partitions(count: usize, one: &str, many: &str) -> String {
+    if count == 1 { format!("1 partition {one}") } else { format!("{count} partitions {many}") }
+}
+
+fn ring_balanced(view: Option<&StoreView>) -> Finding {
+    let kind = "RingBalanced";
+    match view {
+        None => Finding::unknown(kind, NO_REPORT),
+        Some(view) if view.plan.settled => Finding::new(kind, true, "Settled", "all moves have finished"),
+        Some(_) => Finding::new(kind, false, "Moving", "replicas are being copied to other members"),
+    }
+}
+
+fn zones_balanced(observed: &Observed, view: Option<&StoreView>) -> Finding {
+    let kind = "ZonesBalanced";
+    let Some(view) = view else { return Finding::unknown(kind, NO_REPORT) };
+    let Some(uneven) = uneven(observed, view) else {
+        return Finding::new(kind, true, "Even", "the members are distributed evenly over the zones");
+    };
+    let remedy = if observed.cluster.spec.topology.rebalance {
+        "the operator moves one member at a time"
+    } else {
+        "to let the operator move members, set spec.topology.rebalance to true"
+    };
+    let ((crowded, most), (sparse, fewest)) = (uneven.crowded, uneven.sparse);
+    let message = format!("zone {crowded} has {most} members, and zone {sparse} has {fewest}; {remedy}");
+    Finding::new(kind, false, "Uneven", message)
+}
+
+/// A store with one replica of each key is always at risk. The spec asks for it, so the condition is False: an alert that never ends is
+/// ignored.
+fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, last: usize) -> Finding {
+    let kind = "QuorumAtRisk";
+    let Some(view) = view else { return Finding::unknown(kind, NO_REPORT) };
+    if lost == 0 && last == 0 {
+        return if view.replication_factor() == 1 && observed.cluster.spec.replication_factor > 1 {
+            let message =
+                "each partition has only one replica, until there are enough members for spec.replicationFactor";
+            Finding::new(kind, true, "NoneToSpare", message)
+        } else if view.replication_factor() == 1 {
+            Finding::new(kind, false, "SingleReplica", single_replica(view))
+        } else {
+            Finding::new(kind, false, "Enough", "every partition can lose a replica")
+        };
+    }
+    let (names, only_restart) = restarting(observed, view);
+    let names = match names.as_slice() {
+        [] => "some members".to_owned(),
+        names => names.iter().take(NAMED).copied().collect::<Vec<_>>().join(", "),
+    };
+    if lost > 0 {
+        let lost = partitions(lost, "has", "have");
+        let message = format!(
+            "{lost} no quorum and can't be read or written: bring back {names}. If their volumes are lost, run `{}`",
+            observed.cluster.recover_command()
+        );
+        return Finding::new(kind, true, "QuorumLost", message);
+    }
+    let last = partitions(last, "would lose its quorum", "would lose their quorum");
+    let message = if only_restart {
+        format!("{names} is restarting; until it is ready, {last} if one more member fails")
+    } else {
+        format!("{last} if one more member fails; not ready or not reachable: {names}")
+    };
+    Finding::new(kind, true, "NoneToSpare", message)
+}
+
+/// Most members that a message names.
+const NAMED: usize = 8;
+
+fn single_replica(view: &StoreView) -> String {
+    let holds = |member: &&PlannedMember| matches!(member.state, MemberState::Active | MemberState::Joining);
+    let remedy = match view.plan.members.iter().filter(holds).count() {
+        holders @ 3.. => format!("{holders} members could hold 3 replicas: set spec.replicationFactor to 3"),
+        _ => "to survive that, set spec.replicas and spec.replicationFactor to 3".to_owned(),
+    };
+    format!("replicationFactor is 1: each partition is lost with its only member; {remedy}")
+}
+
+/// A disk is nearly full when this many percent of it are used…
+const PRESSURE_PERCENT: u64 = 80;
+/// …until it is less than this.
+const RELIEF_PERCENT: u64 = 75;
+/// The message names the percentage in steps of this, because each change of the status starts a round.
+const PERCENT_STEP: u64 = 5;
+
+/// Whether a member's disk is nearly full. A disk of unknown size is not.
+fn disk_pressure(observed: &Observed, before: &StorageClusterStatus) -> Finding {
+    let kind = "DiskPressure";
+    let used_percent = |member: &Member| {
+        let answer = member.answer.as_ref()?;
+        let (total, free) = (answer.disk_bytes_total?, answer.disk_bytes_free?);
+        total.saturating_sub(free).saturating_mul(100).checked_div(total)
+    };
+    let disks: Vec<(u64, &str)> =
+        observed.members.iter().filter_map(|(name, member)| Some((used_percent(member)?, name.as_str()))).collect();
+    let Some((fullest, name)) = disks.iter().max_by_key(|(percent, _)| percent) else {
+        return Finding::unknown(kind, "no member reports the size of its disk");
+    };
+    let held = before.conditions.iter().any(|known| known.type_ == kind && known.status == "True");
+    let limit = if held { RELIEF_PERCENT } else { PRESSURE_PERCENT };
+    if *fullest < limit {
+        let message = format!("no disk is more than {PRESSURE_PERCENT} % full");
+        return Finding::new(kind, false, "Enough", message);
+    }
+    let others = disks.iter().filter(|(percent, _)| *percent >= limit).count() - 1;
+    let others = if others == 0 { String::new() } else { format!(", and {others} more are nearly full") };
+    let message = format!(
+        "the disk of {name} is {} % full{others}: raise spec.storage.size or delete keys. A full disk refuses writes, but not deletes",
+        fullest / PERCENT_STEP * PERCENT_STEP
+    );
+    Finding::new(kind, true, "NearlyFull", message)
+}
+
+fn progressing(plan: &Plan, problems: &[Problem], failure: Option<&str>) -> Finding {
+    let kind = "Progressing";
+    if let Some(failure) = failure {
+        return Finding::new(kind, false, "Failed", failure);
+    }
+    if let Some(step) = &plan.step {
+        return Finding::new(kind, true, step.name(), describe(step));
+    }
+    if let Some(problem) = problems.first() {
+        return Finding::new(kind, false, "InvalidSpec", format!("{}: {}", problem.field, problem.message));
+    }
+    match &plan.wait {
+        Some(wait) => Finding::new(kind, wait.gate.passes() == Passes::Soon, wait.gate.name(), wait.message.clone()),
+        None => Finding::new(kind, false, "Settled", "there is nothing to do"),
+    }
+}
+
+fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
+    let kind = "Degraded";
+    let keeps_volume = |member: &MemberStatus| !observed.members.get(&member.name).is_some_and(loses_volume);
+    let well = |member: &&MemberStatus| {
+        member.state == "Left" || (member.ready && member.state != "Unreachable" && keeps_volume(member))
+    };
+    let unwell: Vec<&MemberStatus> = status.members.iter().filter(|member| !well(member)).collect();
+    let there = status.members.iter().filter(|member| member.state != "Left").count();
+    let wanted = usize::try_from(observed.cluster.spec.replicas).unwrap_or_default();
+    let Some(first) = unwell.first() else {
+        if there < wanted && !observed.cluster.deleting {
+            return Finding::new(kind, true, "MembersMissing", format!("there are {there} of {wanted} members"));
+        }
+        return Finding::new(kind, false, "AllWell", "all members are ready");
+    };
+    let has_cause = |member: &MemberStatus| {
+        !member.message.is_empty()
+            && observed.members.get(&member.name).and_then(resize_trouble) != Some(&member.message)
+    };
+    let explained = unwell.iter().find(|member| has_cause(member)).unwrap_or(first);
+    let why = if has_cause(explained) {
+        explained.message.clone()
+    } else {
+        unwell.iter().take(NAMED).map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let verb = if unwell.len() == 1 { "is" } else { "are" };
+    let message = format!("{} of {there} members {verb} not ready: {why}", unwell.len());
+    let reason = match observed.members.get(&explained.name).and_then(hindrance) {
+        Some((reason, _)) => reason,
+        None if observed.store_view().is_none() && !observed.was_made() => "Creating",
+        None => "MemberNotReady",
+    };
+    Finding::new(kind, true, reason, message)
+}
+
+fn scale_down_blocked(plan: &Plan, problems: &[Problem]) -> Finding {
+    let kind = "ScaleDownBlocked";
+    if let Some(problem) = problems.iter().find(|problem| problem.blocks_scale_down) {
+        return Finding::new(kind, true, "ReplicationFactor", format!("{}: {}", problem.field, problem.message));
+    }
+    match &plan.leave_held {
+        Some(wait) => Finding::new(kind, true, wait.gate.name(), wait.message.clone()),
+        None => Finding::new(kind, false, "Free", "members can leave"),
+    }
+}

@@ -1,0 +1,61 @@
+//! Long texts of others, such as logs and errors, in little space.
+
+const ELLIPSIS: &str = " … ";
+
+/// Takes out the middle of a text that has too many bytes. The end stays, because causes are there.
+pub fn shortened(text: &str, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text.to_owned();
+    }
+    let room = max_bytes.saturating_sub(ELLIPSIS.len());
+    let head = text.floor_char_boundary(room / 4);
+    let tail = text.ceil_char_boundary(text.len() - (room - room / 4));
+    format!("{}{ELLIPSIS}{}", &text[..head], &text[tail..])
+}
+
+/// The last message of a program, from the end of its log: lines of text, or of JSON objects.
+pub fn last_message(log: &str) -> String {
+    // What the Rust runtime adds to a panic.
+    let is_hint = |line: &&str| line.is_empty() || line.starts_with("note: ");
+    let Some(line) = log.lines().rev().map(str::trim).find(|line| !is_hint(line)) else { return String::new() };
+    let Ok(serde_json::Value::Object(entry)) = serde_json::from_str(line) else {
+        return line.strip_prefix("annulus: ").unwrap_or(line).to_owned();
+    };
+    let fields = ["message", "error"].into_iter().filter_map(|field| entry.get(field)?.as_str());
+    let text = fields.collect::<Vec<_>>().join(": ");
+    if text.is_empty() { line.to_owned() } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_beginning_and_the_end_of_a_long_text_stay() {
+        let text = format!("failed to pull: {}: no such host", "x".repeat(2000));
+        let short = shortened(&text, 100);
+        assert!(
+            short.len() <= 100 && short.starts_with("failed to pull") && short.ends_with(": no such host"),
+            "{short}"
+        );
+        for character in ["x", "ж", "✗", "😀"] {
+            let text = character.repeat(2000);
+            let short = shortened(&text, 1024);
+            assert!(short.len() <= 1024 && short.len() > 1000, "{character}: {}", short.len());
+            let fits = &text[..text.floor_char_boundary(1000)];
+            assert_eq!(shortened(fits, 1024), fits);
+        }
+    }
+
+    #[test]
+    fn the_last_message_of_a_log_is_its_cause() {
+        let json = r#"{"level":"ERROR","message":"the member did not start","error":"no space"}"#;
+        assert_eq!(last_message(&format!("{json}\nannulus: `foo` is not a level\n")), "`foo` is not a level");
+        assert_eq!(last_message(json), "the member did not start: no space");
+        assert_eq!(
+            last_message("thread panicked\nindex out of bounds\nnote: run with RUST_BACKTRACE=1\n"),
+            "index out of bounds"
+        );
+        assert_eq!(last_message("\n"), "");
+    }
+}
