@@ -37,6 +37,7 @@ mod node;
 mod output;
 mod plan;
 mod progress;
+mod recover;
 mod ring;
 mod several;
 mod sidecar;

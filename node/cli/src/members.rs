@@ -35,6 +35,7 @@ pub(crate) async fn run(arguments: args::Members) -> Result<(), Failure> {
         }
         Some(MembersVerb::Remove(remove)) => self::remove(remove).await,
         Some(MembersVerb::Replicas(replicas)) => self::replicas(replicas).await,
+        Some(MembersVerb::Recover(recover)) => crate::recover::run(&recover).await,
     }
 }
 
@@ -376,7 +377,7 @@ fn explained(problem: &Problem) -> String {
         ),
         "member-holds-replicas" => "Without --now its replicas move away first, and then it is removed.".to_owned(),
         "format-level" => "`annulus history` shows when the level rises.".to_owned(),
-        "quorum-at-risk" => "Bring all members back first: `annulus status` shows who is missing.".to_owned(),
+        "quorum-at-risk" => "Start the members that `annulus status` lists as not alive. If their data is lost, run `annulus members recover`.".to_owned(),
         IN_PROGRESS => "Try again in a moment.".to_owned(),
         "map-changed" => "Somebody else changes the members too; try again.".to_owned(),
         "unknown-member" => "`annulus members` lists them.".to_owned(),

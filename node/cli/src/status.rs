@@ -170,7 +170,10 @@ fn write_text(out: &mut dyn Write, ring: &Ring, health: &[Health]) -> io::Result
         )?;
     }
     let last_copies = last_copies(ring, health);
-    for line in last_copies.into_iter().chain(full_disks(ring, health)).chain(ring.replica_advice()) {
+    let remedy = (leaderless > 0).then(|| {
+        "A partition needs a majority of its members. If their data is permanently lost, run `annulus members recover`.".to_owned()
+    });
+    for line in last_copies.into_iter().chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice()) {
         writeln!(out, "\n{line}")?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use serde_json::Value;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A shell that talks to one store.
-struct Shell(String);
+pub(crate) struct Shell(pub(crate) String);
 
 /// What a command came to.
 struct Said {
@@ -31,19 +31,19 @@ impl Shell {
     }
 
     /// What a command writes that is done.
-    fn done(&self, arguments: &str) -> String {
+    pub(crate) fn done(&self, arguments: &str) -> String {
         let said = self.run(arguments);
         assert_eq!(said.code, Some(0), "annulus {arguments}: {} {}", said.out, said.err);
         said.out
     }
 
-    fn json(&self, arguments: &str) -> Value {
+    pub(crate) fn json(&self, arguments: &str) -> Value {
         let out = self.done(&format!("{arguments} -o json"));
         serde_json::from_str(&out).unwrap_or_else(|error| panic!("annulus {arguments} -o json: {error}: {out}"))
     }
 
     /// What a command says that ends with this code.
-    fn fails(&self, arguments: &str, code: i32) -> String {
+    pub(crate) fn fails(&self, arguments: &str, code: i32) -> String {
         let said = self.run(arguments);
         assert_eq!(said.code, Some(code), "annulus {arguments}: {} {}", said.out, said.err);
         said.err

@@ -7,6 +7,7 @@
 //! - [`planned_stops`]: members that are stopped and started again are missed by nobody.
 //! - [`pods`]: members without zones, behind names, on volumes that a file system was just made on.
 //! - [`releases`]: members of two releases in one ring, if `ANNULUS_OLDER_BIN` is set.
+//! - [`recovery`]: a majority of the members is permanently lost.
 //! - [`refusals`]: what is refused, and that it changes nothing.
 //! - [`command_line`]: the verbs for all of it.
 //! - [`served_load`]: the load that runs as a pod in a cluster.
@@ -22,6 +23,7 @@ mod kills;
 mod lives;
 mod planned_stops;
 mod pods;
+mod recovery;
 mod refusals;
 mod releases;
 mod served_load;

@@ -30,6 +30,8 @@ pub(crate) enum MembersVerb {
     Remove(Remove),
     /// Change the number of replicas of each key
     Replicas(Replicas),
+    /// Continue with the copies that are left after a majority of members is permanently lost
+    Recover(Recover),
 }
 
 /// How to make a change of the members.
@@ -102,4 +104,30 @@ pub(crate) struct Replicas {
     pub(crate) count: u32,
     #[command(flatten)]
     pub(crate) change: Change,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    #[command(flatten)]
+    pub(crate) confirm: Confirm,
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+}
+
+/// Options of a recovery, also on Kubernetes.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The command lists the lost members and the copies that are left, and then asks for a confirmation. A recovery can lose \
+                  acknowledged writes, and can't be undone. If the members can return with their data, start them instead."
+)]
+pub(crate) struct Confirm {
+    /// Only show what is left
+    #[arg(long, conflicts_with = "give_up")]
+    pub(crate) dry_run: bool,
+    /// Confirm without a question: the names of all lost members, separated by commas, or `none`
+    #[arg(long, value_name = "NAME,…")]
+    pub(crate) give_up: Option<String>,
+    /// How to write the result
+    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
+    pub(crate) output: Format,
 }

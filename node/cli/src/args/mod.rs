@@ -21,7 +21,7 @@ use tokio::time::sleep;
 pub(crate) use bench::{Bench, Operation};
 pub(crate) use data::{Delete, Get, Put, Scan};
 pub(crate) use lock::{Elect, Holding, Lock, Locks, Tied};
-pub(crate) use members::{Add, Change, Members, MembersVerb, Named, Remove, Replicas};
+pub(crate) use members::{Add, Change, Confirm, Members, MembersVerb, Named, Recover, Remove, Replicas};
 pub(crate) use run::{Dev, Node};
 pub(crate) use several::{ExitCodes, Export, Import, Touch};
 pub(crate) use txn::{KeyValue, Steps, Txn, Txns};

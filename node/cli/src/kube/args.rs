@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::args::Confirm;
 use crate::input;
 use crate::output::Format;
 
@@ -60,6 +61,8 @@ pub(crate) enum Verb {
     Resume(Which),
     /// Show the pods with a sidecar and their locks, and the pods whose sidecar is missing
     Sidecars(Sidecars),
+    /// Continue with the copies that are left after a majority of volumes is permanently lost
+    Recover(Recover),
     /// Write all that helps to find out what is wrong into a file
     Report(Report),
 }
@@ -108,6 +111,14 @@ pub(crate) struct Sidecars {
     /// How to write the result
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    #[command(flatten)]
+    pub(crate) which: Which,
+    #[command(flatten)]
+    pub(crate) confirm: Confirm,
 }
 
 #[derive(Debug, Args)]

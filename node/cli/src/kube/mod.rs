@@ -6,10 +6,11 @@
 //!  drain, undrain ──▶ an annotation of it ─┐
 //!  pause, resume  ──▶ a field of its spec ─┴─▶ the operator acts
 //!  sidecars       ◀── pods that have one or ask for one, and what each sidecar responds
+//!  recover        ──▶ a member, because the operator never decides to lose data
 //!  report         ◀── everything that helps, in one file
 //! ```
 //!
-//! What it never does: change a member or a pod itself, which is for the operator; read a Secret.
+//! What it never does: change a pod itself, which is for the operator; read a Secret.
 
 pub(crate) mod args;
 mod checks;
@@ -21,6 +22,7 @@ mod operator;
 mod pause;
 mod plan;
 mod proxy;
+mod recover;
 mod redact;
 mod report;
 mod sidecars;
@@ -46,6 +48,7 @@ pub(crate) async fn run(kube: Kube) -> Result<(), Failure> {
         Verb::Pause(which) => pause::run(&server, &which, true).await,
         Verb::Resume(which) => pause::run(&server, &which, false).await,
         Verb::Sidecars(which) => sidecars::run(&server, &which).await,
+        Verb::Recover(recover) => recover::run(&server, &recover).await,
         Verb::Report(report) => report::run(&server, &report).await,
     }
 }

@@ -2,6 +2,8 @@
 
 use annulus_client::admin::Plan;
 use annulus_crds::storage_cluster::MemberStatus;
+use bytes::Bytes;
+use http::{Method, StatusCode};
 use kube::Error;
 
 use super::connect::{Asked, Server, within};
@@ -18,10 +20,26 @@ pub(super) async fn get(server: &Server, pod: &str, path: &str) -> Result<String
 
 /// What a pod answers at this path of one of its ports.
 pub(super) async fn get_at(server: &Server, pod: &str, port: u16, path: &str) -> Result<String, Asked> {
-    let namespace = &server.namespace;
-    let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:{port}/proxy/{path}");
+    let path = through_api_server(server, pod, port, path);
     let request = http::Request::get(path).body(Vec::new()).map_err(|error| Asked::Refused(Error::HttpError(error)))?;
     within(server.client.request_text(request)).await
+}
+
+/// Sends a request to the admin port of a member. Returns status and body, also of an error. The caller limits the time.
+pub(super) async fn send(
+    server: &Server,
+    pod: &str,
+    method: Method,
+    path: &str,
+    body: Vec<u8>,
+) -> Result<(StatusCode, Bytes), Error> {
+    let request = http::Request::builder().method(method).uri(through_api_server(server, pod, ADMIN_PORT, path));
+    let response = server.client.send(request.body(body.into()).map_err(Error::HttpError)?).await?;
+    Ok((response.status(), response.into_body().collect_bytes().await?))
+}
+
+fn through_api_server(server: &Server, pod: &str, port: u16, path: &str) -> String {
+    format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy/{path}", server.namespace)
 }
 
 /// The store's own plan, from the first of its members that tells it; else why the last one did not.

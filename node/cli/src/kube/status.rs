@@ -170,12 +170,8 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     let mut lines = corrections(cluster, checks);
     let title = if lines.is_empty() { &name } else { "status" };
     let phase = if status.phase.is_empty() { "Unknown" } else { &status.phase };
-    let ready = format!("{} of {} members are ready", status.ready_replicas, cluster.replicas);
-    let more = match i64::from(status.replicas) - cluster.replicas {
-        0 => String::new(),
-        _ => format!(" ({} are there)", status.replicas),
-    };
-    lines.push(format!("{title}: {phase}, {ready}{more}"));
+    let ready = ready_of(status.ready_replicas.into(), status.replicas.into(), cluster.replicas);
+    lines.push(format!("{title}: {phase}, {ready}"));
     lines.push(ring(status));
     if let Some(image) = &status.image {
         lines.push(format!("image: {image}"));
@@ -197,6 +193,13 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     lines
 }
 
+/// The number of ready members. While a store shrinks, more members exist than the spec wants.
+fn ready_of(ready: i64, existing: i64, wanted: i64) -> String {
+    let existing = existing.max(ready);
+    let wanted = if existing == wanted { String::new() } else { format!(" (the spec wants {wanted})") };
+    format!("{ready} of {existing} members are ready{wanted}")
+}
+
 /// Results of the checks that the status lacks, and the reason why it is old. Empty: the status is right.
 pub(super) fn corrections(cluster: &Cluster, checks: &Checks) -> Vec<String> {
     let is_stopped = matches!(checks.operator, Operator::Stopped { .. });
@@ -204,7 +207,7 @@ pub(super) fn corrections(cluster: &Cluster, checks: &Checks) -> Vec<String> {
         return Vec::new();
     }
     let ready = match checks.ready() {
-        Some(ready) => format!("{ready} of {} members are ready", cluster.replicas),
+        Some(ready) => ready_of(ready as i64, checks.members.len() as i64, cluster.replicas),
         None => "the state of its members is not known".to_owned(),
     };
     let mut lines = vec![format!("{}/{}: {ready}", cluster.namespace, cluster.name)];
@@ -247,7 +250,7 @@ fn ring(status: &StorageClusterStatus) -> String {
     let ring = match status.ring.as_str() {
         "Balanced" => "balanced",
         "Moving" => "moving",
-        _ => "unknown, no member tells",
+        _ => "unknown, no member reports it",
     };
     format!("ring: {ring}{epoch}{left}")
 }
@@ -312,6 +315,7 @@ fn wrong(condition: &Condition) -> Option<String> {
         ("QuorumAtRisk", "True") if condition.reason == "QuorumLost" => "quorum lost",
         ("QuorumAtRisk", "True") => "quorum at risk",
         ("DiskPressure", "True") => "a disk is nearly full",
+        ("ZonesBalanced", "False") => "zones are uneven",
         ("ScaleDownBlocked", "True") => "can't become smaller",
         ("Progressing", "False") if condition.reason == "Failed" => "the operator's last step failed",
         ("Progressing", "False") if condition.reason == "InvalidSpec" => "part of the spec has no effect",
@@ -331,7 +335,9 @@ fn members(cluster: &Cluster, checks: &BTreeMap<String, MemberCheck>) -> Vec<Str
     let row = |member: &MemberStatus| {
         let is_ready = checks.get(&member.name).map_or(member.ready, |check| check.ready);
         let unheard = member.unheard_since.as_ref().map(|since| format!("not heard since {since}"));
-        let message = [Some(member.message.clone()).filter(|message| !message.is_empty()), unheard];
+        let checked = checks.get(&member.name).map(|check| &check.reason);
+        let reason = [Some(&member.message), checked].into_iter().flatten().find(|reason| !reason.is_empty());
+        let message = [reason.cloned(), unheard];
         let mut cells = vec![
             member.name.clone(),
             or_dash(&member.zone),
@@ -407,6 +413,11 @@ mod tests {
     }
 
     #[test]
+    fn no_more_members_are_ready_than_exist() {
+        assert_eq!(ready_of(5, 5, 3), "5 of 5 members are ready (the spec wants 3)");
+    }
+
+    #[test]
     fn a_store_that_is_well_is_told_in_a_few_lines() {
         let cluster = cluster("demo", |object| object["status"] = well());
         assert_screen(
@@ -457,7 +468,7 @@ mod tests {
         assert_screen(
             &cluster,
             "
-            shop/demo: Scaling, 2 of 4 members are ready (3 are there)
+            shop/demo: Scaling, 2 of 3 members are ready (the spec wants 4)
             ring: moving, epoch 41: 12 moves left, about 171.66 MiB to copy
             image: registry.example/annulus:1.2.0
             waits for: MemberNotReady (demo-b): demo-b does not answer; look at its log

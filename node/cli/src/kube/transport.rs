@@ -116,6 +116,12 @@ pub(super) fn named_proxy(kubeconfig: &Kubeconfig, context: Option<&str>) -> Opt
     cluster.proxy_url.clone().filter(|url| !url.is_empty())
 }
 
+/// The error leaves out user and password.
+fn invalid_proxy(setting: &str, url: &str) -> String {
+    let url = url.rsplit_once('@').map_or(url.to_owned(), |(_, host)| format!("…@{host}"));
+    format!("{setting} is `{url}`, which is no URL of a proxy")
+}
+
 /// The proxy for an API server: the one that the kubeconfig names, else that of the environment.
 pub(super) fn proxy(
     server: &Uri,
@@ -124,7 +130,7 @@ pub(super) fn proxy(
 ) -> Result<Option<Intercept>, String> {
     let find = |url: &str, excluded: &str| Matcher::builder().all(url).no(excluded).build().intercept(server);
     if let Some(url) = named {
-        return find(url, "").map(Some).ok_or_else(|| format!("proxy-url is `{url}`, which is no URL of a proxy"));
+        return find(url, "").map(Some).ok_or_else(|| invalid_proxy("proxy-url", url));
     }
     let either = |name: &str| {
         let set = |name: &str| variable(name).filter(|value| !value.trim().is_empty());
@@ -133,7 +139,7 @@ pub(super) fn proxy(
     let name = if server.scheme_str() == Some("http") { "HTTP_PROXY" } else { "HTTPS_PROXY" };
     let Some(url) = either(name).filter(|_| !is_local(server)) else { return Ok(None) };
     if find(&url, "").is_none() {
-        return Err(format!("{name} is `{url}`, which is no URL of a proxy"));
+        return Err(invalid_proxy(name, &url));
     }
     Ok(find(&url, &excluded(&either("NO_PROXY").unwrap_or_default(), server)))
 }
