@@ -25,8 +25,8 @@ async fn what_is_missing_is_named_with_the_remedy_and_what_is_mended_goes_on() {
     place.create(1, &json!({"podTemplate": {"nodeSelector": {NOWHERE: "true"}}})).await;
     class.create(1, &json!({"storage": {"storageClassName": MISSING_CLASS}})).await;
 
-    said(&image, "ImageUnavailable", &["can't get its image", "correct spec.image"]).await;
-    said(&place, "Unschedulable", &["can't be placed"]).await;
+    said(&image, "ImageUnavailable", &["can't pull its image", "correct spec.image"]).await;
+    said(&place, "Unschedulable", &["no node accepts pod"]).await;
     said(&class, "VolumeNotBound", &[&format!("storage class {MISSING_CLASS}, which does not exist")]).await;
 
     image.change(&json!({"image": IMAGE})).await;

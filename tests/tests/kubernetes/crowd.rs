@@ -29,7 +29,7 @@ const NOTICED_TARGET: Duration = Duration::from_secs(1);
 const NOTICED_BOUND: Duration = Duration::from_secs(10);
 
 #[tokio::test]
-async fn many_clusters_take_little_of_their_operator_and_it_asks_nothing_when_they_are_settled() {
+async fn many_clusters_take_little_of_their_operator_and_of_the_api_server() {
     let Some(scenario) = Scenario::begin("crowd").await else { return };
     let (count, members) = (from_environment("ANNULUS_E2E_CLUSTERS", 4), from_environment("ANNULUS_E2E_MEMBERS", 1));
     let names: Vec<String> = (0..count).map(|number| format!("c{number}")).collect();
@@ -39,7 +39,7 @@ async fn many_clusters_take_little_of_their_operator_and_it_asks_nothing_when_th
     for cluster in &clusters {
         cluster.until_settled(usize::try_from(members).expect("so many fit"), patience).await;
     }
-    watch(&scenario, &format!("{count} clusters of {members}")).await;
+    watch(&scenario, count, &format!("{count} clusters of {members}")).await;
     notice(&clusters[0]).await;
     scenario.end().await;
 }
@@ -94,20 +94,34 @@ async fn sample(scenario: &Scenario) -> Result<Sample, String> {
     })
 }
 
-/// Nothing is asked of the API server but what is watched, and the lease.
-async fn watch(scenario: &Scenario, what: &str) {
+/// Requests between two samples, except those that are due once per minute: each cluster's time of the last check, and the search for pods
+/// without a sidecar.
+fn unexpected(before: &Sample, after: &Sample, clusters: u32) -> Vec<String> {
+    let regular = [("patch", "storageclusters/status", clusters), ("list", "pods", 1), ("get", "namespaces", 1)];
+    let excess = after.requests.iter().filter_map(|(name, count)| {
+        let has = |label: &str, value: &str| name.contains(&format!("{label}=\"{value}\""));
+        let allowed = regular.iter().find(|(verb, resource, _)| has("verb", verb) && has("resource", resource));
+        let sent = count - before.requests.get(name).copied().unwrap_or_default();
+        (sent > f64::from(allowed.map_or(0, |(.., most)| *most))).then(|| format!("{sent} of {name}"))
+    });
+    excess.collect()
+}
+
+/// Measures a settled operator.
+async fn watch(scenario: &Scenario, clusters: u32, what: &str) {
     // What was done last is still told, and heard of.
     until("the operator is quiet", PATIENCE, async || {
         let before = sample(scenario).await?;
         sleep(Duration::from_secs(5)).await;
         let after = sample(scenario).await?;
-        holds(before.requests == after.requests, || format!("{:?} became {:?}", before.requests, after.requests))
+        let requests = unexpected(&before, &after, 0);
+        holds(requests.is_empty(), || requests.join(", "))
     })
     .await;
     let before = sample(scenario).await.expect("the operator tells");
     sleep(WINDOW).await;
     let after = sample(scenario).await.expect("the operator tells");
-    assert_eq!(before.requests, after.requests, "{what}: a settled operator only watches, and renews its lease");
+    assert_eq!(unexpected(&before, &after, clusters), Vec::<String>::new(), "{what}");
     let cpu = (after.cpu_seconds - before.cpu_seconds) / (after.at - before.at).as_secs_f64();
     let memory = after.memory_bytes;
     tell(format!(

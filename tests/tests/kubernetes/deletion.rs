@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use crate::cluster::{Cluster, PATIENCE};
+use crate::reports::has_event;
 use crate::scenario::Scenario;
 use crate::wait::{holds, until};
 
@@ -29,11 +30,19 @@ async fn volumes_stay_or_go_as_the_spec_says_and_a_namespace_goes_with_a_store_i
         .await;
     }
 
-    // Another of the same name is another store: it takes nothing of the first's, and harms nothing.
+    // Created again, the store continues with its volume.
     kept.create(1, &json!({"volumeRetention": {"whenDeleted": "Retain"}})).await;
     kept.until_settled(1, PATIENCE).await;
-    assert_eq!(kept.value("key").await, None, "a new cluster is a new store");
-    assert!(volumes_of(&kept, 2).await.is_superset(&volumes), "the first's volume is left alone");
+    assert_eq!(kept.value("key").await.as_deref(), Some("of the first"));
+    has_event(&kept, &["of an earlier StorageCluster of this name continues"]).await;
+    assert_eq!(volumes_of(&kept, 1).await, volumes);
+    kept.delete().await;
+
+    // Unless the spec asks for a new store. The volume of the first is left alone.
+    kept.create(1, &json!({"volumeRetention": {"whenDeleted": "Retain", "adopt": "Never"}})).await;
+    kept.until_settled(1, PATIENCE).await;
+    assert_eq!(kept.value("key").await, None, "it is a new store");
+    assert!(volumes_of(&kept, 2).await.is_superset(&volumes), "the volume of the first is left alone");
 
     // With a store in it that runs.
     scenario.end().await;

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, PATIENCE, list, text};
+use crate::cluster::{Cluster, PATIENCE, condition, list, text};
 use crate::kubernetes::{skip, that_can_run};
 use crate::load::Load;
 use crate::nodes::{Fault, Nodes, PROGRAM};
+use crate::reports::has_event;
 use crate::scenario::Scenario;
 use crate::wait::{holds, until};
 
@@ -82,22 +83,10 @@ async fn lose_a_disk(tough: &Cluster<'_>, load: &Load<'_>, nodes: &Nodes) {
     let resource = tough.resource().await.expect("the resource can be read");
     let id = text(member(&resource, &name), "/id").to_owned();
     let scenario = tough.scenario;
-    let claim = scenario.get(&format!("persistentvolumeclaims/{name}")).await.expect("the claim can be read");
-    let volume = format!("/api/v1/persistentvolumes/{}", text(&claim, "/spec/volumeName"));
-    let volume = scenario.kubernetes.get(&volume).await.expect("the volume can be read");
-    let folder = [text(&volume, "/spec/hostPath/path"), text(&volume, "/spec/local/path")].concat();
-    if folder.is_empty() {
-        return skip("volumes of this storage class are no folders of a node, and none can be emptied");
+    if !empty_volumes(tough, nodes, &[(name.clone(), node)]).await {
+        return;
     }
-    // Nobody may write to it any more when it is emptied.
-    tough.change(&json!({"paused": true})).await;
-    tough.until("it is paused", PATIENCE, |resource| text(resource, "/status/phase") == "Paused").await;
-    let words = ["delete", "pod", &name, "--wait=false", "--namespace", &scenario.namespace];
-    scenario.kubernetes.kubectl(&words, "").await;
-    let path = format!("/api/v1/namespaces/{}/pods/{name}", scenario.namespace);
-    until("the pod goes", PATIENCE, async || scenario.kubernetes.is_gone(&path).await).await;
-    nodes.empty(&node, &folder).await;
-    tough.change(&json!({"paused": false})).await;
+    has_event(tough, &[&name, "its volume was empty"]).await;
     tough
         .until("the member begins anew", NODE_PATIENCE, |resource| {
             let now = text(member(resource, &name), "/id");
@@ -115,7 +104,7 @@ async fn lose_a_node(tough: &Cluster<'_>, load: &Load<'_>, nodes: &mut Nodes) {
     let (name, node) = victim(tough).await;
     let kubernetes = &tough.scenario.kubernetes;
     let path = format!("/api/v1/nodes/{node}");
-    let labels = kubernetes.get(&path).await.expect("the node can be read")["metadata"]["labels"].take();
+    let before = kubernetes.get(&path).await.expect("the node can be read");
     tough.change(&json!({"replacement": {"afterSeconds": 10}})).await;
     tough.until_settled(3, PATIENCE).await;
     nodes.act(Fault::Kill, &node).await;
@@ -131,9 +120,45 @@ async fn lose_a_node(tough: &Cluster<'_>, load: &Load<'_>, nodes: &mut Nodes) {
     tough.scenario.tell("a member whose node is gone was replaced", began);
     load.phase("a member whose node is gone was replaced").await;
 
-    // For whoever uses the cluster next: it comes back as a new node, without what others had written on it.
+    // Later tests need the node. If it registered itself, it would get another range for its pods than its network plugin uses.
+    let spec = &before["spec"];
+    let restored = json!({
+        "apiVersion": "v1", "kind": "Node", "metadata": {"name": node, "labels": before["metadata"]["labels"]},
+        "spec": {"podCIDR": spec["podCIDR"], "podCIDRs": spec["podCIDRs"], "providerID": spec["providerID"]},
+    });
+    kubernetes.kubectl(&["create", "-f", "-"], &restored.to_string()).await;
     nodes.act(Fault::Start, &node).await;
-    until("the node is back", NODE_PATIENCE, async || kubernetes.get(&path).await).await;
-    let patch = json!({"metadata": {"labels": labels}}).to_string();
-    kubernetes.kubectl(&["patch", "node", &node, "--type", "merge", "--patch", &patch], "").await;
+    until("the node is back", NODE_PATIENCE, async || {
+        let now = kubernetes.get(&path).await?;
+        holds(condition(&now, "Ready").0 == "True", || now["status"].to_string())
+    })
+    .await;
+}
+
+/// Restarts these members, each given with its node, with empty volumes. Returns false if this cluster does not allow it.
+pub(crate) async fn empty_volumes(cluster: &Cluster<'_>, nodes: &Nodes, members: &[(String, String)]) -> bool {
+    let scenario = cluster.scenario;
+    let mut folders = Vec::new();
+    for (name, _) in members {
+        let claim = scenario.get(&format!("persistentvolumeclaims/{name}")).await.expect("the claim can be read");
+        let volume = format!("/api/v1/persistentvolumes/{}", text(&claim, "/spec/volumeName"));
+        let volume = scenario.kubernetes.get(&volume).await.expect("the volume can be read");
+        folders.push([text(&volume, "/spec/hostPath/path"), text(&volume, "/spec/local/path")].concat());
+    }
+    if folders.iter().any(String::is_empty) {
+        skip("volumes of this storage class are no folders of a node, and none can be emptied");
+        return false;
+    }
+    // No pod may write to a volume while it is emptied.
+    cluster.change(&json!({"paused": true})).await;
+    cluster.until("it is paused", PATIENCE, |resource| text(resource, "/status/phase") == "Paused").await;
+    for ((name, node), folder) in members.iter().zip(folders) {
+        let words = ["delete", "pod", name, "--wait=false", "--namespace", &scenario.namespace];
+        scenario.kubernetes.kubectl(&words, "").await;
+        let path = format!("/api/v1/namespaces/{}/pods/{name}", scenario.namespace);
+        until("the pod goes", PATIENCE, async || scenario.kubernetes.is_gone(&path).await).await;
+        nodes.empty(node, &folder).await;
+    }
+    cluster.change(&json!({"paused": false})).await;
+    true
 }

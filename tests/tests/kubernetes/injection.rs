@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::application::{SIDECAR, inject, template};
 use crate::cluster::{Cluster, PATIENCE, list, merge, number, text};
 use crate::kubernetes::SYSTEM;
+use crate::reports::{plugin, shows};
 use crate::scenario::Scenario;
 use crate::sidecars::until_counted;
 use crate::wait::{holds, until};
@@ -227,10 +228,13 @@ async fn operator_is_away(store: &Cluster<'_>) {
     })
     .await;
     let began = Instant::now();
-    scenario.create(&pod("meanwhile", &["--times", "1"], &inject("demo"))).await;
+    let mut meanwhile = pod("meanwhile", &["--times", "1"], &inject("demo"));
+    merge(&mut meanwhile, &json!({"spec": {"restartPolicy": "Always"}}));
+    scenario.create(&meanwhile).await;
     let made = scenario.get("pods/meanwhile").await.expect("it was just made");
     assert!(!has_sidecar(&made), "nobody was there to give it one");
     scenario.tell("a pod was made without the operator", began);
+    shows(store, &["What follows is old"]).await;
     scenario.kubernetes.kubectl(&scale("--replicas=1"), "").await;
     until("pods get sidecars again", PATIENCE, async || {
         let words = [
@@ -255,4 +259,9 @@ async fn operator_is_away(store: &Cluster<'_>) {
     })
     .await;
     until_counted(store, 1).await;
+    let listed = plugin(store, &["sidecars"]).await;
+    assert!(listed.contains("meanwhile") && listed.contains("Delete the pod"), "{listed}");
+    store
+        .until("the missing sidecar is counted", PATIENCE, |resource| resource["status"]["sidecars"]["missing"] == 1)
+        .await;
 }

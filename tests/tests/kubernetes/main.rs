@@ -12,6 +12,9 @@
 //! - [`faults`]: nodes are killed, frozen, cut off, and gone for good.
 //! - [`refusals`]: what the API server refuses, and what it says.
 //! - [`broken`]: images, nodes and storage classes that are not there; neighbours, and what only looks like ours.
+//! - [`reports`]: status and events name the cause of each fault, also after the operator's node was lost.
+//! - [`recovery`]: two of three volumes are lost.
+//! - [`zones`]: members return to a zone that was not available.
 //! - [`deletion`]: what stays and what goes.
 //! - [`sidecars`]: applications with the store on their localhost, whose locks end with their pods; [`injection`]: what becomes of pods
 //!   that ask for a sidecar.
@@ -27,7 +30,8 @@
 //! `CI=true` that is a failure. A cluster that is not on this machine is only used when `ANNULUS_E2E_SERVER` has its URL. Its nodes
 //! need the images `annulus/node:dev`, `annulus/node:dev2` (the same under another tag), `annulus/operator:dev` and
 //! `annulus/load:dev`. Where the nodes are not kind's, `ANNULUS_E2E_NODES` names a program that is called with `kill`, `start`,
-//! `freeze`, `thaw`, `cut` or `heal` and the name of a node, with `empty`, a node and a folder, and with `crash`, a node, a pod's UID and words of a command line; without it [`faults`] is skipped.
+//! `freeze`, `thaw`, `cut` or `heal` and the name of a node, with `empty`, a node and a folder, with `mount`, a node, a folder and a size,
+//! and with `crash`, a node, a pod's UID and words of a command line; without it [`faults`] is skipped.
 //!
 //! The tests run one at a time, each in a namespace of its own, which is deleted at its end.
 
@@ -44,8 +48,11 @@ mod life;
 mod load;
 mod nodes;
 mod operators;
+mod recovery;
 mod refusals;
 mod releases;
+mod reports;
 mod scenario;
 mod sidecars;
 mod wait;
+mod zones;

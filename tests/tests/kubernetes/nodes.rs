@@ -98,6 +98,16 @@ impl Nodes {
         self.run(&words).await.unwrap_or_else(|failed| panic!("{failed}"));
     }
 
+    /// Mounts a small, empty file system, which lasts until the node restarts.
+    pub(crate) async fn mount(&self, node: &str, folder: &str, size: &str) {
+        let mount = format!("mkdir -p {folder} && mount -t tmpfs -o size={size},mode=777 tmpfs {folder}");
+        let words = match &self.way {
+            Way::Kind => words(&["docker", "exec", node, "sh", "-c", &mount]),
+            Way::Program(program) => words(&[program, "mount", node, folder, size]),
+        };
+        self.run(&words).await.unwrap_or_else(|failed| panic!("{failed}"));
+    }
+
     /// Kills a process of a pod, as it would crash: the one whose command line has these words in it.
     pub(crate) async fn crash(&self, node: &str, pod_uid: &str, command: &str) {
         let words = match &self.way {

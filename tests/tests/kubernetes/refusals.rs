@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_tests::processes::tell;
 use serde_json::{Value, json};
 
-use crate::cluster::{merge, small};
+use crate::cluster::{PATIENCE, merge, small};
 use crate::scenario::Scenario;
 use crate::wait::{holds, until};
 
@@ -17,6 +17,7 @@ async fn what_could_never_work_is_refused_with_the_reason() {
     let Some(scenario) = Scenario::begin("refusals").await else { return };
     new_ones(&scenario).await;
     changes(&scenario).await;
+    sizes(&scenario).await;
     protected(&scenario).await;
     scenario.end().await;
 }
@@ -56,7 +57,6 @@ async fn changes(scenario: &Scenario) {
         (json!({"replicas": 2}), "replicas is below replicationFactor"),
         (json!({"replicationFactor": 5}), "replicas is below replicationFactor"),
         (json!({"partitions": 32}), "partitions can't be changed"),
-        (json!({"storage": {"size": "64Mi"}}), "storage.size can't shrink"),
         (json!({"storage": {"storageClassName": "another"}}), "storage.storageClassName can't be changed"),
     ];
     for (change, reason) in refused {
@@ -69,6 +69,19 @@ async fn changes(scenario: &Scenario) {
     assert!(told.contains("replicas is below replicationFactor"), "{told}");
     fixed.change(&json!({"storage": {"size": "1Gi"}})).await;
     fixed.delete().await;
+}
+
+/// A size that was too large can be reduced, but not below that of the volume.
+async fn sizes(scenario: &Scenario) {
+    let sized = scenario.cluster("sized");
+    sized.create(1, &json!({})).await;
+    let resource = sized.until_settled(1, PATIENCE).await;
+    // Paused, so that no volume grows.
+    sized.change(&json!({"paused": true, "storage": {"size": "1Ti"}})).await;
+    let refused = sized.try_change(&json!({"storage": {"size": "64Mi"}})).await.expect_err("volumes can't shrink");
+    assert!(refused.text.contains("storage.size can't shrink below status.volumeSize"), "{refused}");
+    sized.change(&json!({"paused": false, "storage": {"size": resource["status"]["volumeSize"]}})).await;
+    sized.until_settled(1, PATIENCE).await;
 }
 
 /// A protected cluster can't be deleted, and the answer says how to lift that.
