@@ -38,28 +38,7 @@ pub fn settle(spec: &mut StorageClusterSpec, members: &BTreeMap<String, Member>,
         );
         spec.replication_factor = factor;
     }
-    if let Store::Known(told) = store {
-        let partitions = i32::try_from(told.ring.partitions()).unwrap_or(i32::MAX);
-        if spec.partitions != partitions {
-            report(
-                "spec.partitions",
-                format!(
-                    "the store has {partitions}, which can't be changed, so the operator uses {partitions}. To correct the spec, delete the \
-                     StorageCluster with volumeRetention.whenDeleted: Retain, and create it again"
-                ),
-            );
-            spec.partitions = partitions;
-        }
-    } else {
-        let is_power = u32::try_from(spec.partitions).is_ok_and(u32::is_power_of_two);
-        if !is_power || spec.partitions > 4096 {
-            report(
-                "spec.partitions",
-                format!("{} is no power of two from 1 to 4096; it counts as 128", spec.partitions),
-            );
-            spec.partitions = 128;
-        }
-    }
+    partitions(spec, store, &mut report);
     // More replicas never make more members.
     let is_above = spec.replicas < spec.replication_factor && factor < spec.replication_factor;
     if is_above && matches!(store, Store::Known(_)) {
@@ -111,6 +90,31 @@ pub fn names(observed: &Observed) -> Option<Problem> {
     let message =
         format!("the cluster has no member {name:?}, and never had one; its members are {}", members.join(", "));
     Some(Problem { field, message, blocks_scale_down: false })
+}
+
+fn partitions(spec: &mut StorageClusterSpec, store: &Store, report: &mut impl FnMut(&'static str, String)) {
+    if let Store::Known(told) = store {
+        let partitions = i32::try_from(told.ring.partitions()).unwrap_or(i32::MAX);
+        if spec.partitions != partitions {
+            report(
+                "spec.partitions",
+                format!(
+                    "the store has {partitions}, which can't be changed, so the operator uses {partitions}. To correct the spec, delete the \
+                     StorageCluster with volumeRetention.whenDeleted: Retain, and create it again"
+                ),
+            );
+            spec.partitions = partitions;
+        }
+    } else {
+        let is_power = u32::try_from(spec.partitions).is_ok_and(u32::is_power_of_two);
+        if !is_power || spec.partitions > 4096 {
+            report(
+                "spec.partitions",
+                format!("{} is no power of two from 1 to 4096; it counts as 128", spec.partitions),
+            );
+            spec.partitions = 128;
+        }
+    }
 }
 
 fn storage(
