@@ -9,6 +9,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use annulus_access::VersionedPolicy;
 use annulus_types::id::MemberId;
 use annulus_types::member::MemberState;
 use bytes::Bytes;
@@ -245,6 +246,11 @@ struct Epoch {
     epoch: u64,
 }
 
+#[derive(Deserialize)]
+struct PolicyVersion {
+    version: u64,
+}
+
 impl Admin {
     pub(crate) fn new(transport: Transport, addresses: Vec<Authority>, deadline: Duration) -> Self {
         Self { transport, addresses: Arc::new(Mutex::new(addresses)), fence: None, deadline }
@@ -342,6 +348,30 @@ impl Admin {
         read(&self.run(self.message(Method::POST, "/admin/v1/recovery".to_owned(), body)?, Safety::Once).await?)
     }
 
+    /// The security policy.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Refused`] with status 404 if the member's release has no policy.
+    pub async fn policy(&self) -> Result<VersionedPolicy> {
+        self.ask("/admin/v1/policy".to_owned()).await
+    }
+
+    /// Replaces the security policy if the store still has `policy.version`. Returns the new version. Members apply it shortly after that.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Conflict`] if the store has another version (`policy-changed`), or if members are not ready for the
+    /// change (`update-unfinished`, `tls-step-waits`).
+    pub async fn put_policy(&self, policy: &VersionedPolicy) -> Result<u64> {
+        let message = self.message(
+            Method::PUT,
+            "/admin/v1/policy".to_owned(),
+            serde_json::to_vec(policy).expect("plain fields"),
+        )?;
+        Ok(read::<PolicyVersion>(&self.run(message, Safety::Guarded).await?)?.version)
+    }
+
     async fn change(&self, method: Method, member: &str, rest: &str, safety: Safety) -> Result<u64> {
         let member = percent_encode(member.as_bytes(), SEGMENT);
         let message = self.message(method, format!("/admin/v1/members/{member}{rest}"), Vec::new())?;
@@ -375,15 +405,18 @@ impl Admin {
         let mut course = Course { last: "no time was left to ask".to_owned(), ..Course::default() };
         let mut share = if safety.repeatable() { self.deadline / ATTEMPT_SHARE } else { self.deadline };
         loop {
+            let mut only_tls_failed = true;
             for address in self.addresses() {
                 let limit = deadline.min(Instant::now() + share);
                 course.attempts += 1;
-                let reason = match judge(safety, self.transport.send(&address, &message, limit).await) {
+                let verdict = judge(safety, self.transport.send(&address, &message, limit).await);
+                only_tls_failed &= matches!(verdict, Verdict::TlsFailed(_));
+                let reason = match verdict {
                     Verdict::Answered(answer) => {
                         self.prefer(&address);
                         return course.settle(safety, answer);
                     }
-                    Verdict::Elsewhere(reason) | Verdict::NotSent(reason) => reason,
+                    Verdict::Elsewhere(reason) | Verdict::NotSent(reason) | Verdict::TlsFailed(reason) => reason,
                     Verdict::Later { reason, trouble, .. } => {
                         course.busy = trouble == Trouble::Overloaded;
                         course.explained = Some(format!("{address}: {reason}"));
@@ -402,7 +435,7 @@ impl Admin {
                     return Err(course.give_up());
                 }
             }
-            if Instant::now() + ROUND_WAIT >= deadline {
+            if only_tls_failed || Instant::now() + ROUND_WAIT >= deadline {
                 return Err(course.give_up());
             }
             sleep(ROUND_WAIT).await;

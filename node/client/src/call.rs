@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::answer_memory::AnswerMemory;
 use crate::directory::{Directory, Place, Table};
 use crate::transport::{Answer, CLUSTER, Failure, Message, Transport};
-use crate::verdict::{Doubt, Safety, Trouble, Verdict, judge, settles};
+use crate::verdict::{Doubt, MAX_TLS_ROUNDS, Safety, Trouble, Verdict, judge, settles};
 use crate::{Error, missing_leader};
 
 /// The first wait between two rounds of attempts; each next one is twice as long.
@@ -61,6 +61,10 @@ struct Course {
     waits: u32,
     /// Who has been asked since the last wait.
     asked: Vec<Authority>,
+    /// Failed TLS handshakes since the last wait.
+    tls_failures: usize,
+    /// Consecutive rounds in which every handshake failed.
+    tls_rounds: u32,
     /// Who was taken for the key's leader when somebody was asked last.
     leader: Option<Authority>,
     /// Why an earlier attempt may have happened.
@@ -134,6 +138,7 @@ impl Call<'_> {
         let Unanswered { error, cause } = unanswered;
         let missing = || missing_leader::explain(&*directory.current()?, &directory.reach, self.place);
         let error = match error {
+            error if error.is_tls_failure() => error,
             Error::Unavailable { overloaded: false, attempts, reason } => {
                 Error::Unavailable { overloaded: false, attempts, reason: missing().unwrap_or(reason) }
             }
@@ -182,6 +187,7 @@ impl Call<'_> {
                     course.note(&address, &reason, Trouble::Away);
                     self.after_loss(directory, &table, &mut course, address).await?
                 }
+                Verdict::TlsFailed(reason) => course.after_tls_failure(directory, address, &reason),
                 Verdict::NotSent(reason) => {
                     course.note(&address, &reason, Trouble::OpenFiles);
                     Next::Wait(None)
@@ -344,6 +350,8 @@ impl Course {
             attempts: 0,
             waits: 0,
             asked: Vec::new(),
+            tls_failures: 0,
+            tls_rounds: 0,
             leader: None,
             doubt: None,
             last: "no time was left to ask".to_owned(),
@@ -364,6 +372,14 @@ impl Course {
         self.refusal = None;
     }
 
+    fn after_tls_failure(&mut self, directory: &Directory, address: Authority, reason: &str) -> Next {
+        directory.reach.mark_down(&address);
+        self.note(&address, reason, Trouble::Away);
+        self.tls_failures += 1;
+        self.asked.push(address);
+        Next::Ask
+    }
+
     /// When the next round of attempts begins. Gives up at once if too little time would be left for it.
     fn next_round(&mut self, after: Option<Duration>) -> Result<Instant, Box<GaveUp>> {
         let longest = (FIRST_WAIT * 2_u32.pow(self.waits.min(10))).min(LONGEST_WAIT);
@@ -372,7 +388,9 @@ impl Course {
         // Those that met are asked to wait for the same time, and should not meet again after it.
         let wait = if self.trouble == Trouble::Conflict { after + jittered } else { after.max(jittered) };
         let begin = Instant::now() + wait;
-        if begin >= self.last_round {
+        let only_tls_failed = std::mem::take(&mut self.tls_failures) >= self.asked.len().max(1);
+        self.tls_rounds = if only_tls_failed { self.tls_rounds + 1 } else { 0 };
+        if begin >= self.last_round || self.tls_rounds >= MAX_TLS_ROUNDS {
             return Err(self.give_up());
         }
         self.waits += 1;

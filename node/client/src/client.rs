@@ -53,6 +53,8 @@ pub struct Builder {
     endpoints: Vec<String>,
     deadline: Duration,
     max_attempts: u32,
+    #[cfg(feature = "tls")]
+    pub(crate) tls: crate::tls::Settings,
 }
 
 impl Builder {
@@ -72,29 +74,44 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidOption`] when there is no endpoint, or one is not `host:port`.
+    /// [`Error::InvalidOption`] when there is no endpoint, one is not `host:port`, an `http://` endpoint is combined with TLS, or a file
+    /// can't be used.
     pub fn build(self) -> Result<Client> {
-        let seeds = self.endpoints.iter().map(|text| endpoint(text)).collect::<Result<Vec<_>>>()?;
+        let transport = self.transport()?;
+        let seeds = self.endpoints.iter().map(|text| transport.address(text)).collect::<Result<Vec<_>>>()?;
         if seeds.is_empty() {
             return Err(invalid("endpoints", "", "name at least one node, such as 127.0.0.1:7070"));
         }
-        let transport = Transport::new();
         let directory = Directory::new(transport.clone(), seeds);
         let shared = Shared { transport, directory, deadline: self.deadline, max_attempts: self.max_attempts };
         Ok(Client { shared: Arc::new(shared) })
+    }
+
+    fn transport(&self) -> Result<Transport> {
+        #[cfg(feature = "tls")]
+        if !self.tls.is_empty() || self.endpoints.iter().any(|endpoint| endpoint.starts_with("https://")) {
+            return Ok(Transport::Tls(Arc::new(crate::tls::Https::new(self.tls.clone())?)));
+        }
+        Ok(Transport::plain())
     }
 }
 
 impl Client {
     /// Begins to make a client of the store that these endpoints (`host:port`, client port) belong to. One is enough;
-    /// more of them are asked when the first does not answer.
+    /// more of them are asked when the first does not answer. If one starts with `https://`, all connections use TLS.
     pub fn builder<I, S>(endpoints: I) -> Builder
     where
         I: IntoIterator<Item = S>,
         S: Into<String>,
     {
         let endpoints = endpoints.into_iter().map(Into::into).collect();
-        Builder { endpoints, deadline: Duration::from_secs(10), max_attempts: 64 }
+        Builder {
+            endpoints,
+            deadline: Duration::from_secs(10),
+            max_attempts: 64,
+            #[cfg(feature = "tls")]
+            tls: crate::tls::Settings::default(),
+        }
     }
 
     /// Puts a value under a key, whatever was there before.
@@ -319,6 +336,15 @@ impl Client {
         self.shared.directory.current().is_some()
     }
 
+    /// Whether its connections use TLS.
+    pub fn uses_tls(&self) -> bool {
+        self.shared.transport.uses_tls()
+    }
+
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.shared.transport.has_credentials()
+    }
+
     /// How long a call may take unless it says otherwise.
     pub(crate) fn deadline(&self) -> Duration {
         self.shared.deadline
@@ -385,7 +411,8 @@ impl Client {
     ///
     /// [`Error::InvalidOption`] when there is none, or one is not `host:port`.
     pub fn admin_at<'a>(&self, addresses: impl IntoIterator<Item = &'a str>) -> Result<Admin> {
-        let addresses = addresses.into_iter().map(endpoint).collect::<Result<Vec<_>>>()?;
+        let addresses =
+            addresses.into_iter().map(|text| self.shared.transport.address(text)).collect::<Result<Vec<_>>>()?;
         if addresses.is_empty() {
             return Err(invalid("admin addresses", "", "name at least one, such as 127.0.0.1:7170"));
         }
@@ -471,13 +498,10 @@ pub(crate) fn path_of(text: String) -> Result<PathAndQuery> {
     PathAndQuery::try_from(text).map_err(|error| invalid("prefix or cursor", "…", &error.to_string()))
 }
 
-/// Reads `host:port` and `http://host:port`.
+/// Reads `host:port`, `http://host:port` and `https://host:port`.
 pub(crate) fn endpoint(text: &str) -> Result<Authority> {
     let error = |reason: &str| invalid("endpoint", text, reason);
-    if text.starts_with("https://") {
-        return Err(error("TLS is not supported yet; give it as http://host:port or host:port"));
-    }
-    let rest = text.strip_prefix("http://").unwrap_or(text);
+    let rest = text.strip_prefix("http://").or(text.strip_prefix("https://")).unwrap_or(text);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     let authority: Authority = rest.parse().map_err(|_| error("it should be host:port, such as 127.0.0.1:7070"))?;
     match authority.port_u16() {
@@ -546,10 +570,10 @@ mod tests {
 
     #[test]
     fn an_endpoint_is_a_host_and_a_port() {
-        for text in ["127.0.0.1:7070", "http://node-1.annulus:7070", "http://[::1]:7070/"] {
+        for text in ["127.0.0.1:7070", "http://node-1.annulus:7070", "https://[::1]:7070/"] {
             assert!(endpoint(text).is_ok(), "{text}");
         }
-        for text in ["", "127.0.0.1", "https://a:1", "a:0", "a:99999", "http://a:1/path", "user@a:1", "a b:1"] {
+        for text in ["", "127.0.0.1", "ftp://a:1", "a:0", "a:99999", "http://a:1/path", "user@a:1", "a b:1"] {
             assert!(endpoint(text).is_err(), "{text}");
         }
     }

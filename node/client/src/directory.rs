@@ -6,15 +6,16 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use http::uri::{Authority, PathAndQuery};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::HeaderValue;
+use http::uri::Authority;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::error::WRONG_PORT;
+use crate::fetch::{Failures, NoRing, fetch};
 use crate::reach::Reach;
-use crate::transport::{Failure, Message, Transport};
+use crate::transport::Transport;
+use crate::verdict::MAX_TLS_ROUNDS;
 use crate::{ClusterId, Error, MemberId, Ring};
 
 /// How long the fetch of a ring may take at one address.
@@ -119,15 +120,19 @@ impl Directory {
 
     /// Asks the endpoints until one responds: members that start again are gone for a moment only.
     async fn discover_until(&self, deadline: Instant) -> Result<Arc<Table>, Error> {
+        let mut tls_rounds = 0;
         loop {
-            let discovered = self.discover(deadline).await;
-            let again_at = Instant::now() + DISCOVER_AGAIN_AFTER;
-            match &discovered {
-                Err(error @ Error::Unavailable { .. }) if !error.is_wrong_port() && again_at < deadline => {
-                    sleep_until(again_at).await;
-                }
-                _ => return discovered,
+            let mut failures = Failures::default();
+            if let Some(table) = self.discover(deadline, &mut failures).await? {
+                return Ok(table);
             }
+            tls_rounds = if failures.only_tls_failed() { tls_rounds + 1 } else { 0 };
+            let again_at = Instant::now() + if tls_rounds > 0 { FETCH_INTERVAL } else { DISCOVER_AGAIN_AFTER };
+            let error = failures.error();
+            if error.is_denied() || error.is_wrong_port() || tls_rounds >= MAX_TLS_ROUNDS || again_at >= deadline {
+                return Err(error);
+            }
+            sleep_until(again_at).await;
         }
     }
 
@@ -157,14 +162,14 @@ impl Directory {
         deadline: Instant,
         last: &mut Option<Instant>,
     ) -> Result<Option<Arc<Table>>, Error> {
-        let mut asked = Vec::new();
+        let (mut asked, mut denial) = (Vec::new(), None);
         let mut teller = self.teller.lock().unwrap_or_else(PoisonError::into_inner).take();
         loop {
             let address = match teller.take() {
                 Some(teller) => Some(teller),
                 None => self.choose(old, Place::AnyMember, &asked).await,
             };
-            let Some(address) = address else { return Ok(None) };
+            let Some(address) = address else { return denial.map_or(Ok(None), Err) };
             let limit = deadline.min(Instant::now() + FETCH_TIMEOUT);
             let fetched = fetch(&self.transport, &address, limit).await;
             *last = Some(Instant::now());
@@ -183,6 +188,8 @@ impl Directory {
                     self.reach.mark_up(&address);
                     return Ok(Some(self.install(ring)));
                 }
+                // Another member may have a newer policy.
+                Err(NoRing::Denied(problem)) => denial = Some(Error::Refused(problem)),
                 Err(_) if Instant::now() >= deadline => return Ok(None),
                 Err(_) => self.reach.mark_down(&address),
             }
@@ -191,10 +198,10 @@ impl Directory {
     }
 
     /// The first fetch: every endpoint is asked, so that endpoints of two clusters are found out.
-    async fn discover(&self, deadline: Instant) -> Result<Arc<Table>, Error> {
+    async fn discover(&self, deadline: Instant, failures: &mut Failures) -> Result<Option<Arc<Table>>, Error> {
         let mut last = self.fetching.lock().await;
         if let Some(table) = self.current() {
-            return Ok(table);
+            return Ok(Some(table));
         }
         let began = Instant::now();
         let mut fetches = JoinSet::new();
@@ -204,7 +211,6 @@ impl Directory {
             fetches.spawn(async move { (fetch(&transport, &seed, limit).await, seed) });
         }
         let mut newest: Option<(Authority, Ring)> = None;
-        let mut failures = Vec::new();
         // Each fetch has a deadline of its own, which a ring on a slow line can exceed.
         let mut until = None;
         loop {
@@ -215,8 +221,11 @@ impl Directory {
             let Some(Ok((fetched, seed))) = next else { break };
             let ring = match fetched {
                 Ok(ring) => ring,
-                Err(reason) => {
-                    failures.push(format!("{seed}: {reason}"));
+                Err(failure) => {
+                    if matches!(failure, NoRing::Denied(_)) {
+                        until.get_or_insert(Instant::now() + GRACE);
+                    }
+                    failures.push(seed, failure);
                     continue;
                 }
             };
@@ -233,11 +242,7 @@ impl Directory {
             }
         }
         *last = Some(Instant::now());
-        match newest {
-            Some((_, ring)) => Ok(self.install(ring)),
-            None if failures.is_empty() => Err(unavailable("no endpoint answered in time".to_owned(), &self.seeds)),
-            None => Err(unavailable(failures.join("; "), &self.seeds)),
-        }
+        Ok(newest.map(|(_, ring)| self.install(ring)))
     }
 
     /// Waits until another store is found where this one was: it was made anew, or its addresses are another's by now.
@@ -365,46 +370,10 @@ fn rotated<T>(list: &[T], turn: usize) -> impl Iterator<Item = &T> {
     from.iter().chain(before)
 }
 
-/// Asks one address for its ring. Returns why it has none.
-pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: Instant) -> Result<Ring, String> {
-    let message = Message {
-        method: Method::GET,
-        path: PathAndQuery::from_static("/v1/ring"),
-        headers: HeaderMap::new(),
-        body: bytes::Bytes::new(),
-    };
-    let answer = match transport.send(address, &message, deadline).await {
-        // A member may have exited at this moment. The next connection is refused then.
-        Err(Failure::Broken(_)) => transport.send(address, &message, deadline).await,
-        sent => sent,
-    };
-    let answer = answer.map_err(|failure| match failure {
-        Failure::Broken(_) => format!("{WRONG_PORT}: it does not respond to HTTP"),
-        failure => failure.to_string(),
-    })?;
-    let problem = answer.problem();
-    match answer.status {
-        StatusCode::OK => serde_json::from_slice(&answer.body)
-            .map_err(|_| format!("{WRONG_PORT}: its response to GET /v1/ring does not describe a store")),
-        // A proxy responds with these if the store does not.
-        status if status.is_server_error() => Err(problem.to_string()),
-        status if problem.r#type.is_empty() => {
-            Err(format!("{WRONG_PORT}: another server responds there (HTTP status {})", status.as_u16()))
-        }
-        _ if problem.kind() == "unknown-path" => Err(format!("{WRONG_PORT}: it is another port of Annulus")),
-        _ => Err(problem.to_string()),
-    }
-}
-
 /// Names the two in the order in which they were given.
 fn two_clusters(seeds: &[Authority], a: (&Authority, ClusterId), b: (&Authority, ClusterId)) -> Error {
     let place = |address: &Authority| seeds.iter().position(|seed| seed == address);
     let (first, second) = if place(a.0) <= place(b.0) { (a, b) } else { (b, a) };
     let named = |(address, cluster): (&Authority, ClusterId)| Box::new((address.to_string(), cluster));
     Error::TwoClusters { first: named(first), second: named(second) }
-}
-
-fn unavailable(reason: String, seeds: &[Authority]) -> Error {
-    let attempts = u32::try_from(seeds.len()).unwrap_or(u32::MAX);
-    Error::Unavailable { reason, overloaded: false, attempts }
 }

@@ -112,6 +112,16 @@ impl Error {
         matches!(self, Self::Unavailable { reason, .. } if reason.contains(WRONG_PORT))
     }
 
+    /// Whether a TLS handshake failed: one side rejected a certificate, or the port does not use TLS.
+    pub fn is_tls_failure(&self) -> bool {
+        matches!(self, Self::Unavailable { reason, .. } if reason.contains(TLS_FAILED))
+    }
+
+    /// Whether the store denied access (see [`Problem::is_denied`]).
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Self::Refused(problem) if problem.is_denied())
+    }
+
     /// Whether the store was reached, but partitions have no leader: too few of their members respond, or an election is in progress.
     pub fn has_no_leader(&self) -> bool {
         let (Self::Unavailable { reason, .. } | Self::OutcomeUnknown { reason }) = self else { return false };
@@ -149,6 +159,8 @@ impl Error {
 const NO_CONNECTION: &str = "no connection (";
 /// What the reason says if an endpoint is something else.
 pub(crate) const WRONG_PORT: &str = "not an Annulus client port";
+/// Start of the reason if a TLS handshake failed.
+pub(crate) const TLS_FAILED: &str = "TLS failed: ";
 /// What the reason says if a disk is full.
 const DISK_FULL: &str = "HTTP status 507";
 /// What the reason says if partitions have no leader.
@@ -189,6 +201,12 @@ impl Problem {
                 Self { status, detail: text, ..Self::default() }
             }
         }
+    }
+
+    /// Whether credentials are missing or invalid (`unauthenticated`), no rule allows the request (`forbidden`), or the port needs https
+    /// (`tls-required`).
+    pub fn is_denied(&self) -> bool {
+        matches!(self.kind(), "unauthenticated" | "forbidden" | "tls-required")
     }
 
     /// The last segment of the type: `outcome-unknown` of `https://annulus.dev/problems/outcome-unknown`.

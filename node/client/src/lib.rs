@@ -22,7 +22,8 @@
 //! A [`Sidecar`](sidecar::Sidecar) is all of that for an application that has no client, on its localhost.
 //!
 //! What it never does: repeat a write that may have happened already, unless the repetition cannot write twice (see
-//! [`PutOptions`]); report a write of unknown fate as failed; talk to two clusters at once; wait past a deadline.
+//! [`PutOptions`]); report a write of unknown fate as failed; talk to two clusters at once; wait past a deadline; send a token
+//! without TLS; fall back from TLS to plain HTTP.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), annulus_client::Error> {
@@ -35,7 +36,7 @@
 //! ```
 
 #![cfg_attr(
-    not(all(feature = "admin", feature = "sidecar")),
+    not(all(feature = "admin", feature = "sidecar", feature = "tls")),
     allow(dead_code, unused_imports, reason = "only these features use some of the functions that the others share")
 )]
 
@@ -48,6 +49,7 @@ mod call;
 mod client;
 mod directory;
 mod error;
+mod fetch;
 pub mod lock;
 mod long_body;
 mod missing_leader;
@@ -62,6 +64,8 @@ mod several;
 #[cfg(feature = "sidecar")]
 pub mod sidecar;
 mod text;
+#[cfg(feature = "tls")]
+mod tls;
 mod transfer;
 mod transport;
 pub mod txn;

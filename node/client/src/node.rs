@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use annulus_access::MemberSecurity;
 use annulus_types::id::{ClusterId, MemberId};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -12,7 +13,6 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::client::endpoint;
 use crate::options::ttl_text;
 use crate::transport::{Answer, Failure, Message, Transport};
 use crate::{Error, Result, Ring, wire};
@@ -75,6 +75,13 @@ pub struct Status {
     /// Everything else that it tells.
     #[serde(flatten)]
     pub other: serde_json::Map<String, serde_json::Value>,
+}
+
+impl Status {
+    /// Its security settings and certificates; `None` if its release does not report them.
+    pub fn security(&self) -> Option<MemberSecurity> {
+        MemberSecurity::deserialize(self.other.get("security")?).ok()
+    }
 }
 
 /// Space on the disk of a member.
@@ -205,7 +212,7 @@ impl Nodes {
     }
 
     async fn change_eviction(&self, admin_address: &str, method: Method, query: &str) -> Result<Answer> {
-        let to = endpoint(admin_address)?;
+        let to = self.transport.address(admin_address)?;
         let path = format!("/admin/v1/leaders/evict{query}");
         let path = PathAndQuery::try_from(path).expect("a path with at most a duration");
         let message = Message { method, path, headers: HeaderMap::new(), body: Bytes::new() };
@@ -226,7 +233,7 @@ impl Nodes {
     }
 
     async fn send(&self, address: &str, message: Message, within: Duration) -> Result<Answer> {
-        let to = endpoint(address)?;
+        let to = self.transport.address(address)?;
         let sent = self.transport.send(&to, &message, Instant::now() + within).await;
         sent.map_err(|failure| unavailable(address, &failure))
     }

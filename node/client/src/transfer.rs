@@ -27,7 +27,7 @@ const BUFFERED_BYTES: usize = 16 * PART_BYTES + 2 * SEND_BUFFER_BYTES;
 const SLOW_LINE: usize = 32 * 1024;
 
 /// The body of a request.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Upload {
     rest: Bytes,
     progress: Progress,

@@ -10,14 +10,16 @@ use annulus_net::names::Resolver;
 use annulus_net::open_files;
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client as HyperClient;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::{Connect, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::Instant;
 
 use crate::answer_memory::{AnswerMemory, MemoryLimit, Unread};
+use crate::client::{endpoint, invalid};
+use crate::error::TLS_FAILED;
 use crate::long_body::{LongBody, READ_BUFFER_BYTES};
 use crate::options::ttl_text;
 use crate::transfer::{Download, Interrupted, SEND_BUFFER_BYTES, Upload};
@@ -36,10 +38,12 @@ pub(crate) const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
 /// Says which store a request is for: another one at the same address refuses it.
 pub(crate) const CLUSTER: HeaderName = HeaderName::from_static("annulus-cluster");
 
-/// Sends requests.
+/// Sends requests: either all with TLS, or all without it.
 #[derive(Debug, Clone)]
-pub(crate) struct Transport {
-    http: HyperClient<HttpConnector<Resolver>, Upload>,
+pub(crate) enum Transport {
+    Plain(HyperClient<HttpConnector<Resolver>, Upload>),
+    #[cfg(feature = "tls")]
+    Tls(std::sync::Arc<crate::tls::Https>),
 }
 
 /// What is sent, whoever it goes to.
@@ -74,6 +78,9 @@ pub(crate) enum Failure {
     /// There was no connection: nothing was sent.
     #[error("no connection ({0})")]
     Connect(String),
+    /// The handshake failed: the member has read no request.
+    #[error("{TLS_FAILED}{0}")]
+    Tls(String),
     /// The connection broke after bytes may have been sent.
     #[error("{0}")]
     Broken(String),
@@ -85,19 +92,64 @@ pub(crate) enum Failure {
     OpenFiles(String),
 }
 
+pub(crate) fn tcp_connector() -> HttpConnector<Resolver> {
+    let mut connector = HttpConnector::new_with_resolver(Resolver { within: CONNECT_TIMEOUT });
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    connector.set_send_buffer_size(Some(SEND_BUFFER_BYTES));
+    connector
+}
+
+pub(crate) fn pool<C: Connect + Clone>(connector: C) -> HyperClient<C, Upload> {
+    HyperClient::builder(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .http1_max_buf_size(READ_BUFFER_BYTES)
+        .build(connector)
+}
+
 impl Transport {
-    pub(crate) fn new() -> Self {
-        let mut connector = HttpConnector::new_with_resolver(Resolver { within: CONNECT_TIMEOUT });
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        connector.set_send_buffer_size(Some(SEND_BUFFER_BYTES));
-        let http = HyperClient::builder(TokioExecutor::new())
-            .timer(TokioTimer::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .http1_max_buf_size(READ_BUFFER_BYTES)
-            .build(connector);
-        Self { http }
+    pub(crate) fn plain() -> Self {
+        Self::Plain(pool(tcp_connector()))
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        !matches!(self, Self::Plain(_))
+    }
+
+    pub(crate) fn has_credentials(&self) -> bool {
+        match self {
+            Self::Plain(_) => false,
+            #[cfg(feature = "tls")]
+            Self::Tls(https) => https.has_credentials(),
+        }
+    }
+
+    /// Reads `host:port`, with or without a scheme. A scheme must be that of this transport.
+    pub(crate) fn address(&self, text: &str) -> crate::Result<Authority> {
+        let reason = match self.uses_tls() {
+            true if text.starts_with("http://") => {
+                "plain HTTP can't be combined with a token, a certificate, a CA or https endpoints; write https://"
+            }
+            false if text.starts_with("https://") && cfg!(feature = "tls") => {
+                "the other endpoints use plain HTTP; write https:// for all of them"
+            }
+            false if text.starts_with("https://") => "https needs the feature `tls` of annulus-client",
+            _ => return endpoint(text),
+        };
+        Err(invalid("endpoint", text, reason))
+    }
+
+    async fn request(&self, request: Request<Upload>) -> Result<Response<Incoming>, Failure> {
+        match self {
+            Self::Plain(pool) => pool.request(request).await.map_err(|error| failure(&error)),
+            // In a box, so that it does not enlarge the futures of plain requests.
+            #[cfg(feature = "tls")]
+            Self::Tls(https) => Box::pin(https.send(request))
+                .await
+                .map_err(|error| crate::tls::handshake_failure(&error).map_or_else(|| failure(&error), Failure::Tls)),
+        }
     }
 
     /// Sends a message and reads the whole response. `deadline` is for the connection and the start of the response. It is later if the
@@ -119,9 +171,8 @@ impl Transport {
         let sent = BootInstant::now();
         let patience = deadline.saturating_duration_since(Instant::now());
         let progress = request.body().progress();
-        let response = match progress.wait(self.http.request(request), patience).await {
-            Some(Ok(response)) => response,
-            Some(Err(error)) => return Err(failure(&error)),
+        let response = match progress.wait(self.request(request), patience).await {
+            Some(response) => response?,
             None => return Err(Failure::NoReply(format!("no response within {}", ttl_text(patience)))),
         };
         let (parts, body) = response.into_parts();
@@ -160,6 +211,7 @@ fn failure(error: &hyper_util::client::legacy::Error) -> Failure {
 }
 
 fn request(to: &Authority, message: &Message, cluster: Option<&HeaderValue>) -> Result<Request<Upload>, Failure> {
+    // The scheme is not sent. The connector of the pool decides about TLS.
     let uri = Uri::builder().scheme(Scheme::HTTP).authority(to.clone()).path_and_query(message.path.clone());
     let uri = uri.build().map_err(|error| Failure::Connect(error.to_string()))?;
     let mut request = Request::new(Upload::new(message.body.clone()));
@@ -196,6 +248,11 @@ impl Answer {
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let seconds: u64 = self.headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
         Some(Duration::from_secs(seconds))
+    }
+
+    /// Whether the member rejected the client, before it looked at the request (see [`Problem::is_denied`]).
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(self.status.as_u16(), 400 | 401 | 403) && self.problem().is_denied()
     }
 
     /// The problem that this answer tells.

@@ -8,6 +8,7 @@
 //! | 507 | answered | answered: nothing was changed, and waiting a moment will not free the disk |
 //! | 409 `txn-conflict` | wait | wait: others were in the transaction's way, and nothing was changed |
 //! | no connection | elsewhere | elsewhere: nothing was sent |
+//! | failed TLS handshake | elsewhere, but not for long | the same: the member has read nothing |
 //! | too many open files here | wait | wait: nothing was sent |
 //! | 504, other 5xx, broken connection, no answer in time | elsewhere | unknown |
 
@@ -17,6 +18,9 @@ use annulus_types::UnknownCause;
 use http::StatusCode;
 
 use crate::transport::{Answer, Failure};
+
+/// A call ends after this many rounds in which every handshake failed. One is not enough, because several members can be behind one address.
+pub(crate) const MAX_TLS_ROUNDS: u32 = 6;
 
 /// What a call does, as far as repeating it goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +68,8 @@ pub(crate) enum Verdict {
     Answered(Answer),
     /// Nothing was changed; ask another member.
     Elsewhere(String),
+    /// Nothing was changed. Another member may have a valid certificate, but waiting does not help.
+    TlsFailed(String),
     /// Nothing was changed; ask again later, at the earliest after what the node said.
     Later {
         /// What the node answered.
@@ -97,6 +103,7 @@ pub(crate) fn judge(safety: Safety, ended: Result<Answer, Failure>) -> Verdict {
     let answer = match ended {
         Err(Failure::OpenFiles(reason)) => return Verdict::NotSent(reason),
         Err(failure @ Failure::Connect(_)) => return Verdict::Elsewhere(failure.to_string()),
+        Err(failure @ Failure::Tls(_)) => return Verdict::TlsFailed(failure.to_string()),
         Err(failure @ Failure::Broken(_)) => return doubtful(failure.to_string(), UnknownCause::ConnectionLost),
         Err(failure @ Failure::NoReply(_)) => return doubtful(failure.to_string(), UnknownCause::NoReply),
         Ok(answer) => answer,
@@ -159,7 +166,7 @@ mod tests {
     fn name(verdict: &Verdict) -> &'static str {
         match verdict {
             Verdict::Answered(_) => "answered",
-            Verdict::Elsewhere(_) => "elsewhere",
+            Verdict::Elsewhere(_) | Verdict::TlsFailed(_) => "elsewhere",
             Verdict::Later { trouble: Trouble::Away, .. } => "later",
             Verdict::Later { trouble: Trouble::Overloaded, .. } => "overloaded",
             Verdict::Later { trouble: Trouble::Conflict, .. } => "conflict",

@@ -262,6 +262,11 @@ enum Asking {
     Again(Unanswered),
 }
 
+fn still_queued(denial: &Error) -> Unanswered {
+    let reason = format!("an earlier request may still get the lock, and its repetition was {denial}");
+    Unanswered { error: Error::OutcomeUnknown { reason }, cause: Some(UnknownCause::NoReply) }
+}
+
 impl Wish {
     fn new(request: Request) -> Result<Self> {
         let Request { client, name, owner, description, mode, ttl, wait, idempotency_key, deadline, grace } = request;
@@ -297,7 +302,7 @@ impl Wish {
 
     /// Asks until there is an answer or no time is left.
     async fn granted(&self) -> std::result::Result<Granted, Refused> {
-        let mut doubt = None;
+        let (mut doubt, mut has_waited) = (None, false);
         let mut older: Option<Pin<Box<_>>> = None;
         let mut older_until = BootInstant::now();
         loop {
@@ -319,17 +324,25 @@ impl Wish {
             };
             match ended {
                 Some(Asking::Granted(granted)) => return Ok(granted),
+                // This does not show the outcome of earlier requests, which can still get the lock.
+                Some(Asking::Over(refused)) if refused.unanswered.error.is_denied() => {
+                    let doubt = doubt.or_else(|| has_waited.then(|| still_queued(&refused.unanswered.error)));
+                    return Err(doubt.map_or(refused, Refused::from));
+                }
                 Some(Asking::Over(refused)) => return Err(refused),
                 Some(Asking::Again(unanswered)) => {
                     if let Error::OutcomeUnknown { .. } = unanswered.error {
                         doubt.get_or_insert_with(|| unanswered.clone());
                     }
-                    if self.no_time_left() || self.client.max_attempts() == 1 {
+                    // A client in the queue keeps its place while certificates are corrected.
+                    let is_misconfigured = unanswered.error.is_tls_failure() && doubt.is_none() && !has_waited;
+                    if is_misconfigured || self.no_time_left() || self.client.max_attempts() == 1 {
                         return Err(doubt.unwrap_or(unanswered).into());
                     }
                     sleep(PAUSE).await;
                 }
                 None => {
+                    has_waited = true;
                     (older, older_until) = (Some(newest), BootInstant::now() + self.deadline / OLDER_SHARE);
                 }
             }

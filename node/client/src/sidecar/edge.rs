@@ -144,6 +144,7 @@ impl Edge {
         loop {
             match directory.table(until).await {
                 Ok(_) => return Ok(()),
+                Err(error) if error.is_tls_failure() => return Err(error.into()),
                 Err(Error::Unavailable { .. }) if Instant::now() + FIND_INTERVAL < until => sleep(FIND_INTERVAL).await,
                 Err(error) => return Err(error.into()),
             }

@@ -18,7 +18,7 @@
 //! Processes of one pod that are to exclude each other name owners.
 //!
 //! What it never does: repeat a write that could then happen twice; say of a lock that it is held when it is not; listen for
-//! the application on anything but loopback.
+//! the application on anything but loopback; forward the application's `Authorization`.
 
 mod edge;
 mod limits;

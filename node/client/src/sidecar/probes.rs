@@ -53,6 +53,23 @@ async fn probe(edge: &Edge) -> Result<(), String> {
     if edge.reached_within(FRESH) {
         return Ok(());
     }
+    if edge.client.has_credentials() {
+        check_ring(edge).await?
+    } else {
+        read_key(edge).await?
+    }
+    edge.reached();
+    Ok(())
+}
+
+/// Every subject with a rule may read the ring, but few may read the key of the probe.
+async fn check_ring(edge: &Edge) -> Result<(), String> {
+    let ring = edge.client.fresh_ring().await.map_err(|error| error.to_string())?;
+    let partition = ring.partition_of(PROBE_KEY);
+    if ring.is_leaderless(partition) { Err(format!("partition {} has no leader", partition.0)) } else { Ok(()) }
+}
+
+async fn read_key(edge: &Edge) -> Result<(), String> {
     let path = PathAndQuery::from_static(PROBE_PATH);
     let call = Call {
         place: Place::Leader(PROBE_KEY),
@@ -68,7 +85,6 @@ async fn probe(edge: &Edge) -> Result<(), String> {
     if ![StatusCode::OK, StatusCode::NOT_FOUND].contains(&answer.status) {
         return Err(format!("a leader answered: {}", answer.problem()));
     }
-    edge.reached();
     Ok(())
 }
 

@@ -99,7 +99,7 @@ impl Sending<'_> {
             _ => None,
         };
         let is_get = matches!(self.message.method, Method::GET | Method::HEAD);
-        let mut message = Some(self.message);
+        let (mut message, mut doubt) = (Some(self.message), None::<Unanswered>);
         loop {
             let time = until.saturating_duration_since(Instant::now());
             let again = (!is_get && self.safety.repeatable()).then(|| message.clone()).flatten();
@@ -113,7 +113,10 @@ impl Sending<'_> {
                 max_attempts: edge.client.max_attempts(),
                 room: room.clone(),
             };
-            let answer = edge.client.relay(call).await?;
+            let answer = edge.client.relay(call).await.map_err(|error| doubt.take().unwrap_or(error))?;
+            if let Some(doubt) = doubt.take_if(|_| answer.is_denied()) {
+                return Err(doubt);
+            }
             // Of what is no GET the client takes a status for an answer, although its body broke off.
             if is_get || is_whole(&answer) {
                 return Ok(answer);
@@ -123,6 +126,7 @@ impl Sending<'_> {
                 return Err(unread(self.safety, &answer));
             }
             message = again;
+            doubt = (self.safety != Safety::Read).then(|| unread(self.safety, &answer));
             sleep(PAUSE).await;
         }
     }
@@ -285,6 +289,8 @@ pub(super) fn message(parts: Parts, body: Bytes) -> Result<Message, Problem> {
     })?;
     strip(&mut headers);
     headers.remove(header::CONTENT_LENGTH);
+    // The sidecar uses only its own identity, and its connection may be plain.
+    headers.remove(header::AUTHORIZATION);
     Ok(Message { method, path, headers, body })
 }
 
@@ -324,7 +330,7 @@ pub(super) fn response(answer: Answer) -> Response {
 
 /// Takes note of a leader that has answered.
 pub(super) fn note(edge: &Edge, answer: &Answer) {
-    if !answer.status.is_server_error() && answer.status != StatusCode::TOO_MANY_REQUESTS {
+    if !answer.status.is_server_error() && answer.status != StatusCode::TOO_MANY_REQUESTS && !answer.is_denied() {
         edge.reached();
     }
 }

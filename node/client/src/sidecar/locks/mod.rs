@@ -242,7 +242,9 @@ impl Locks {
                 let message = Message { method, path, headers, body: bytes::Bytes::new() };
                 match locks.client.run(Place::Leader(name.bytes()), message, Safety::Idempotent, None).await {
                     // Whoever does not hold it any more has nothing to give up.
-                    Ok(answer) if answer.status.is_success() || answer.status.is_client_error() => {
+                    Ok(answer)
+                        if answer.status.is_success() || answer.status.is_client_error() && !answer.is_denied() =>
+                    {
                         locks.with(|keeper, _| keeper.released(&name, token));
                     }
                     Ok(answer) => tracing::warn!(status = answer.status.as_u16(), "a lock could not be given up"),

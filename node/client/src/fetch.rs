@@ -1,0 +1,89 @@
+//! Fetches the ring from one address, and classifies the failures.
+
+use http::uri::{Authority, PathAndQuery};
+use http::{HeaderMap, Method, StatusCode};
+use tokio::time::Instant;
+
+use crate::error::WRONG_PORT;
+use crate::transport::{Failure, Message, Transport};
+use crate::{Error, Problem, Ring};
+
+/// Why an address returned no ring.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoRing {
+    #[error("{0}")]
+    Denied(Box<Problem>),
+    #[error("{WRONG_PORT}: {0}")]
+    WrongPort(String),
+    #[error("{0}")]
+    NoResponse(Failure),
+    #[error("{0}")]
+    Unavailable(Box<Problem>),
+}
+
+/// Asks one address for its ring.
+pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: Instant) -> Result<Ring, NoRing> {
+    let message = Message {
+        method: Method::GET,
+        path: PathAndQuery::from_static("/v1/ring"),
+        headers: HeaderMap::new(),
+        body: bytes::Bytes::new(),
+    };
+    let answer = match transport.send(address, &message, deadline).await {
+        // A member may have exited at this moment. The next connection is refused then.
+        Err(Failure::Broken(_)) => transport.send(address, &message, deadline).await,
+        sent => sent,
+    };
+    let wrong_port = |reason: &str| NoRing::WrongPort(reason.to_owned());
+    let answer = answer.map_err(|failure| match failure {
+        // The alert that explains a rejected certificate can be lost when the connection is reset.
+        Failure::Broken(_) if transport.uses_tls() => NoRing::NoResponse(Failure::Tls(
+            "the connection was closed after the handshake; check the client certificate and the port".to_owned(),
+        )),
+        Failure::Broken(_) => wrong_port("it does not respond to HTTP"),
+        failure => NoRing::NoResponse(failure),
+    })?;
+    if answer.status == StatusCode::OK {
+        return serde_json::from_slice(&answer.body)
+            .map_err(|_| wrong_port("its response to GET /v1/ring does not describe a store"));
+    }
+    let problem = Box::new(answer.problem());
+    Err(match answer.status {
+        // A proxy responds with these if the store does not.
+        status if status.is_server_error() => NoRing::Unavailable(problem),
+        status if problem.r#type.is_empty() => {
+            wrong_port(&format!("another server responds there (HTTP status {})", status.as_u16()))
+        }
+        _ if problem.kind() == "unknown-path" => wrong_port("it is another port of Annulus"),
+        _ if problem.is_denied() => NoRing::Denied(problem),
+        _ => NoRing::Unavailable(problem),
+    })
+}
+
+/// The failures of several addresses.
+#[derive(Debug, Default)]
+pub(crate) struct Failures(Vec<(Authority, NoRing)>);
+
+impl Failures {
+    pub(crate) fn push(&mut self, address: Authority, failure: NoRing) {
+        self.0.push((address, failure));
+    }
+
+    pub(crate) fn only_tls_failed(&self) -> bool {
+        self.0.iter().all(|(_, failure)| matches!(failure, NoRing::NoResponse(Failure::Tls(_))))
+    }
+
+    /// The error of the first member that denied access.
+    fn denial(&self) -> Option<Error> {
+        self.0.iter().find_map(|(_, failure)| match failure {
+            NoRing::Denied(problem) => Some(Error::Refused(problem.clone())),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn error(&self) -> Error {
+        let reasons: Vec<String> = self.0.iter().map(|(address, failure)| format!("{address}: {failure}")).collect();
+        let attempts = u32::try_from(reasons.len()).unwrap_or(u32::MAX);
+        self.denial().unwrap_or_else(|| Error::Unavailable { reason: reasons.join("; "), overloaded: false, attempts })
+    }
+}

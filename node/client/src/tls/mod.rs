@@ -1,0 +1,135 @@
+//! Requests over TLS, with the client's credentials.
+//!
+//! Only this module has the token, and it makes no plain connections. So a token is never sent in plain text.
+
+mod connector;
+mod token;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use annulus_tls::{Connector, Options, Pem};
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request, Response};
+use hyper::body::Incoming;
+use hyper_util::client::legacy::connect::capture_connection;
+use hyper_util::client::legacy::{Client as HyperClient, Error as HyperError};
+
+use crate::client::invalid;
+use crate::transfer::Upload;
+use crate::transport::{pool, tcp_connector};
+use crate::{Builder, Result};
+pub(crate) use connector::handshake_failure;
+use connector::{ConnectedAt, HttpsConnector};
+use token::{Source, Token};
+
+/// A connection keeps the certificate of its handshake. It is replaced after this time, so that a renewed certificate takes effect.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(30);
+
+/// The TLS options of a [`Builder`].
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Settings {
+    connector: Option<Connector>,
+    files: Options,
+    token: Option<Source>,
+}
+
+/// Each of these options makes all connections use TLS, and an `http://` endpoint an error. Files are read again when they change. If a
+/// changed file can't be used, its previous content stays in use.
+impl Builder {
+    /// Trusts the CAs in this PEM file instead of the system's root certificates.
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tls.files.ca = Some(Pem::File(path.into()));
+        self
+    }
+
+    /// Authenticates with the certificate and the key in these PEM files.
+    pub fn client_certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        self.tls.files.identity = Some((Pem::File(certificate.into()), Pem::File(key.into())));
+        self
+    }
+
+    /// Authenticates with this token.
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.tls.token = Some(Source::Text(token.into()));
+        self
+    }
+
+    /// Authenticates with the token in this file, such as a projected token of a ServiceAccount.
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tls.token = Some(Source::File(path.into()));
+        self
+    }
+
+    /// Uses this connector instead of [`ca_file`](Self::ca_file) and [`client_certificate`](Self::client_certificate): for certificates in
+    /// memory, or a fixed server name.
+    pub fn tls(mut self, connector: Connector) -> Self {
+        self.tls.connector = Some(connector);
+        self
+    }
+}
+
+impl Settings {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.connector.is_none() && self.files == Options::default() && self.token.is_none()
+    }
+}
+
+/// A pool of TLS connections.
+#[derive(Debug)]
+pub(crate) struct Https {
+    pool: HyperClient<HttpsConnector, Upload>,
+    token: Option<Token>,
+    may_have_certificate: bool,
+}
+
+impl Https {
+    /// Reads all files.
+    pub(crate) fn new(Settings { connector, files, token }: Settings) -> Result<Self> {
+        let may_have_certificate = connector.is_some() || files.identity.is_some();
+        let tls = match connector {
+            Some(connector) if files == Options::default() => connector,
+            Some(_) => {
+                return Err(invalid("option", "tls", "it can't be combined with `ca_file` or `client_certificate`"));
+            }
+            None => Connector::new(files)
+                .map_err(|error| invalid("TLS file", error.file.trim_matches('`'), &error.reason))?,
+        };
+        let token = token.map(Token::new).transpose()?;
+        Ok(Self { pool: pool(HttpsConnector { tcp: tcp_connector(), tls }), token, may_have_certificate })
+    }
+
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.token.is_some() || self.may_have_certificate
+    }
+
+    /// Sends a request. If the token is rejected and its file has another one by now, sends the request once more.
+    pub(crate) async fn send(&self, request: Request<Upload>) -> std::result::Result<Response<Incoming>, HyperError> {
+        let Some(token) = &self.token else { return self.send_once(request, None).await };
+        let sent = token.header();
+        let response = self.send_once(request.clone(), Some(sent.clone())).await?;
+        if response.status() == http::StatusCode::UNAUTHORIZED
+            && let Some(newer) = token.newer_than(&sent)
+        {
+            return self.send_once(request, Some(newer)).await;
+        }
+        Ok(response)
+    }
+
+    async fn send_once(
+        &self,
+        mut request: Request<Upload>,
+        authorization: Option<HeaderValue>,
+    ) -> std::result::Result<Response<Incoming>, HyperError> {
+        request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value)));
+        let captured = self.may_have_certificate.then(|| capture_connection(&mut request));
+        let response = self.pool.request(request).await?;
+        if let Some(captured) = captured
+            && response.extensions().get().is_some_and(|ConnectedAt(at)| at.elapsed() >= MAX_CONNECTION_AGE)
+            && let Some(connection) = &*captured.connection_metadata()
+        {
+            connection.poison();
+        }
+        Ok(response)
+    }
+}
