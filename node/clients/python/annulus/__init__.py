@@ -11,6 +11,7 @@ print(store.get("greeting"))
 
 from ._client import Client
 from ._errors import (
+    AccessDenied,
     AnnulusError,
     ConditionFailed,
     Holder,
@@ -25,6 +26,7 @@ from ._transaction import Outcome, Transaction
 from ._wire import Item
 
 __all__ = [
+    "AccessDenied",
     "AnnulusError",
     "Client",
     "ConditionFailed",

@@ -3,6 +3,7 @@
 | the attempt ended with                         | what it means     | next                                     |
 | ---------------------------------------------- | ----------------- | ---------------------------------------- |
 | no connection                                  | not sent          | the next endpoint                        |
+| TLS handshake rejected                         | not sent          | the next endpoint; final after the last  |
 | connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, under the same name   |
 | 503, 429, 408, 507, 409 `txn-conflict`         | nothing changed   | a pause, then the next endpoint          |
 | anything else                                  | final             |                                          |
@@ -17,11 +18,13 @@ import json
 import random
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+from ._credentials import Credentials
 from ._errors import (
+    AccessDenied,
     AnnulusError,
     ConditionFailed,
     Holder,
@@ -31,7 +34,7 @@ from ._errors import (
     OutcomeUnknown,
     Unavailable,
 )
-from ._transport import Endpoint, NotSent, Response, ResponseLost, Transport
+from ._transport import Endpoint, NotSent, Response, ResponseLost, TlsRejected, Transport
 
 ATTEMPT_SHARE = 4
 """Number of attempts that fit into the timeout if their members hang."""
@@ -82,9 +85,12 @@ class Again(Exception):
 class _Trouble(Exception):
     """An attempt without a result."""
 
-    def __init__(self, reason: str, *, sent: bool = True, unknown: bool = False, pause: float | None = None) -> None:
+    def __init__(
+        self, reason: str, *, sent: bool = True, rejected: bool = False, unknown: bool = False, pause: float | None = None
+    ) -> None:
         super().__init__(reason)
         self.sent = sent
+        self.rejected = rejected
         self.unknown = unknown
         self.pause = pause
 
@@ -92,10 +98,10 @@ class _Trouble(Exception):
 class Calls:
     """Makes requests to the endpoints of one store."""
 
-    def __init__(self, endpoints: Sequence[Endpoint], timeout: float) -> None:
+    def __init__(self, endpoints: Sequence[Endpoint], timeout: float, credentials: Credentials) -> None:
         self.timeout = timeout
-        self.transport = Transport()
-        self._endpoints = list(endpoints)
+        self.transport = Transport(credentials)
+        self._endpoints = list(dict.fromkeys(endpoints))
         # Clients with the same list begin with different members.
         self._preferred = random.randrange(len(self._endpoints))
 
@@ -120,12 +126,10 @@ class Calls:
                 if trouble.pause is None and len(course.asked) < len(self._endpoints):
                     course.check_time(0)
                 else:
+                    course.check_tls()
                     course.pause(trouble.pause or 0)
             except AnnulusError as error:
-                if course.doubt and (request.effect is Effect.TRANSACTION or error.problem == "idempotency-forgotten"):
-                    raise OutcomeUnknown(
-                        f"the outcome is unknown: {course.doubt}; a repetition was rejected: {error}", error.problem, error.details
-                    ) from error
+                course.check_doubt(error)
                 raise
 
     def _attempt(self, endpoint: Endpoint, course: _Course) -> Response:
@@ -142,11 +146,11 @@ class Calls:
         try:
             return self.transport.send(endpoint, request.method, path, headers, body, until, max(until, course.deadline))
         except NotSent as error:
-            raise _Trouble(str(error), sent=False) from error
+            raise _Trouble(str(error), sent=False, rejected=isinstance(error, TlsRejected)) from error
         except ResponseLost as error:
             raise _Trouble(str(error), unknown=True) from error
 
-    def _choose(self, asked: list[Endpoint]) -> Endpoint:
+    def _choose(self, asked: Container[Endpoint]) -> Endpoint:
         """Returns the preferred endpoint, or the next one that was not asked since the last pause."""
         first = self._preferred
         ordered = self._endpoints[first:] + self._endpoints[:first]
@@ -165,8 +169,8 @@ class _Course:
         self.timeout = timeout
         self.began = time.monotonic()
         self.deadline = self.began + timeout + (request.waiting()[1] if request.waiting else 0)
-        self.asked: list[Endpoint] = []
-        """The endpoints that were asked since the last pause."""
+        self.asked: dict[Endpoint, _Trouble] = {}
+        """The endpoints that were asked since the last pause, with the results."""
         self.doubt = ""
         """Reason why an earlier attempt may have been done. Empty if none can have been."""
         self._last = ""
@@ -174,7 +178,7 @@ class _Course:
         self._pauses = 0
 
     def note(self, endpoint: Endpoint, trouble: _Trouble) -> None:
-        self.asked.append(endpoint)
+        self.asked[endpoint] = trouble
         self._last = f"{endpoint}: {trouble}"
         self._was_sent = self._was_sent or trouble.sent
         if trouble.unknown and self.request.effect is not Effect.READ:
@@ -188,6 +192,21 @@ class _Course:
         time.sleep(wait)
         self._pauses = min(self._pauses + 1, 10)
         self.asked.clear()
+
+    def check_tls(self) -> None:
+        """Raises the final error if a handshake of this round was rejected, and no other endpoint was reached."""
+        rejections = [f"{endpoint}: {trouble}" for endpoint, trouble in self.asked.items() if trouble.rejected]
+        if rejections and not any(trouble.sent for trouble in self.asked.values()):
+            error = AccessDenied(rejections[0])
+            self.check_doubt(error)
+            raise error
+
+    def check_doubt(self, error: AnnulusError) -> None:
+        """Raises `OutcomeUnknown` if an earlier attempt may have succeeded in spite of this rejection."""
+        is_unrelated = isinstance(error, AccessDenied) or error.problem == "idempotency-forgotten"
+        if self.doubt and (is_unrelated or self.request.effect is Effect.TRANSACTION):
+            text = f"the outcome is unknown: {self.doubt}; a repetition was rejected: {error}"
+            raise OutcomeUnknown(text, error.problem, error.details) from error
 
     def check_time(self, wait: float) -> None:
         """Raises the final error if there is no time for another attempt after `wait`."""
@@ -234,6 +253,9 @@ def refusal(response: Response) -> AnnulusError:
     except ValueError:
         problem = None
     if not isinstance(problem, dict) or not isinstance(problem.get("type"), str):
+        if response.status in (401, 403):
+            # The error page of a proxy can quote the token.
+            return AccessDenied(f"access was denied (HTTP status {response.status})")
         text = response.body[:200].decode("utf-8", "replace").strip()
         return InvalidRequest(f"not a response of an Annulus member (HTTP status {response.status}): {text}")
     return problem_error(response.status, problem, response.headers.get("ETag"))
@@ -244,6 +266,10 @@ def problem_error(status: int, problem: dict[str, Any], tag: str | None = None) 
     name = str(problem["type"]).rsplit("/", 1)[-1]
     text = str(problem.get("detail") or problem.get("title") or name)
     kinds: dict[str, type[AnnulusError]] = {
+        "unauthenticated": AccessDenied,
+        "forbidden": AccessDenied,
+        "tls-disabled": AccessDenied,
+        "tls-required": AccessDenied,
         "lock-not-held": LockLost,
         "stale-token": LockLost,
         "idempotency-forgotten": OutcomeUnknown,

@@ -11,6 +11,7 @@ from types import TracebackType
 from typing import Any, TypeVar
 
 from ._calls import Again, Calls, Effect, Request, problem_error
+from ._credentials import Credentials, File
 from ._errors import Unavailable
 from ._lock import Lock
 from ._transport import Endpoint, Response
@@ -32,11 +33,26 @@ class Client(Writes):
 
     `fence` makes all writes depend on a lock that another process holds. It has the form of `Lock.fence` and of `$ANNULUS_FENCE`, which
     `annulus lock` sets for its command. The store rejects `touch` then, because a remaining time cannot depend on a lock.
+
+    `ca` is the CA bundle that verifies members, in place of the system's root certificates. `token_file`, or `cert` with `cert_key`,
+    identifies this client. All four are paths of files, which are read again when they change. The defaults are `$ANNULUS_CA`,
+    `$ANNULUS_TOKEN_FILE`, `$ANNULUS_CERT` and `$ANNULUS_CERT_KEY`; an empty path turns off the default. With any of these files, or with an
+    `https://` endpoint, all endpoints use TLS.
     """
 
-    def __init__(self, *endpoints: str, timeout: float = 10.0, fence: str | None = None) -> None:
+    def __init__(
+        self,
+        *endpoints: str,
+        timeout: float = 10.0,
+        fence: str | None = None,
+        ca: File = None,
+        token_file: File = None,
+        cert: File = None,
+        cert_key: File = None,
+    ) -> None:
         named = endpoints or (os.environ.get("ANNULUS_ENDPOINT") or "127.0.0.1:7070").split(",")
-        self._calls = Calls([Endpoint.parse(text.strip()) for text in named], timeout)
+        named = [text.strip() for text in named]
+        self._calls = Calls([Endpoint.parse(text) for text in named], timeout, Credentials(named, ca, token_file, cert, cert_key))
         self._fence = fence
         self._closed = threading.Event()
 

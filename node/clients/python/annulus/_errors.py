@@ -38,7 +38,7 @@ class ConditionFailed(AnnulusError):
 
 
 class LockHeld(AnnulusError):
-    """Another client holds the lock, and the wait is over."""
+    """Another client holds the lock, and the wait is over. `holder` is `None` without the right `inspect`."""
 
     holder: Holder | None = None
 
@@ -49,6 +49,10 @@ class LockLost(AnnulusError):
 
 class InvalidRequest(AnnulusError):
     """The store rejected the request. Repeating it gives the same result. Nothing was changed."""
+
+
+class AccessDenied(InvalidRequest):
+    """The credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected. Nothing was changed."""
 
 
 class Unavailable(AnnulusError):

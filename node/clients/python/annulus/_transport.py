@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import http.client
 import os
+import re
 import socket
+import ssl
 import threading
 import time
 import weakref
@@ -13,16 +15,23 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from . import _clock
+from ._credentials import Credentials
 from ._errors import InvalidRequest
 
 MAX_IDLE = 16
 """Number of idle connections that are kept for each endpoint."""
 LONGEST_STALL = 5.0
 """A response is lost if nothing more of it arrives for this many seconds."""
+CERTIFICATE_ALERT = re.compile(r"ALERT_\w*(CERTIFICATE|UNKNOWN_CA|DECRYPT_ERROR)")
+"""Alerts that reject a client certificate. With TLS 1.3, they arrive after the request was sent, but the member has not read it."""
 
 
 class NotSent(Exception):
     """Raised if no connection could be made, so that no member has the request."""
+
+
+class TlsRejected(NotSent):
+    """One side rejected the TLS handshake."""
 
 
 class ResponseLost(Exception):
@@ -40,15 +49,15 @@ class Endpoint(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
-        """Reads `host:port` or `http://host:port`."""
-        if text.startswith("https://"):
-            raise InvalidRequest(f"the endpoint `{text}` is invalid: TLS is not supported; use http://host:port")
+        """Reads `host:port`, `http://host:port` or `https://host:port`."""
+        if "@" in text:
+            raise InvalidRequest("an endpoint cannot contain credentials; use `token_file`")
         try:
             parts = urlsplit(text if "://" in text else f"http://{text}")
-            valid = parts.scheme == "http" and parts.hostname and parts.port and parts.path in ("", "/")
+            valid = parts.scheme in ("http", "https") and parts.hostname and parts.port and parts.path in ("", "/")
         except ValueError:
             valid = False
-        if not valid or "@" in text or parts.query or parts.fragment:
+        if not valid or parts.query or parts.fragment:
             raise InvalidRequest(f"the endpoint `{text}` is invalid: it must be host:port, such as 127.0.0.1:7070")
         return cls(str(parts.hostname), int(parts.port or 0))
 
@@ -66,8 +75,27 @@ class Response:
 class _Connection(http.client.HTTPConnection):
     """A connection that tries all addresses of a name within one timeout, so that one lost machine does not use it up."""
 
+    def __init__(self, to: Endpoint, context: ssl.SSLContext | None) -> None:
+        super().__init__(to.host, to.port)
+        self.context = context
+
     def connect(self) -> None:
         until = time.monotonic() + (self.timeout or 0)
+        self._connect_tcp(until)
+        if self.context is None:
+            return
+        self.sock.settimeout(_left(until))
+        try:
+            self.sock = self.context.wrap_socket(self.sock, server_hostname=self.host)
+        except (ssl.SSLEOFError, ssl.SSLSyscallError, ssl.SSLZeroReturnError):
+            # The connection was closed, for example by a member that restarts.
+            raise
+        except ssl.SSLError as error:
+            if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"):
+                raise NotSent("the port responded without TLS: the member has no certificate, or too many connections") from error
+            raise TlsRejected(f"the TLS handshake failed ({error}); check the CA and the host name") from error
+
+    def _connect_tcp(self, until: float) -> None:
         addresses = socket.getaddrinfo(self.host, self.port, type=socket.SOCK_STREAM)
         for place, (family, kind, protocol, _, address) in enumerate(addresses):
             self.sock = socket.socket(family, kind, protocol)
@@ -85,8 +113,8 @@ class _Connection(http.client.HTTPConnection):
         """Returns whether the other side has kept the idle connection open."""
         try:
             self.sock.settimeout(0)
-            self.sock.recv(1, socket.MSG_PEEK)
-        except (BlockingIOError, InterruptedError):
+            self.sock.recv(1)
+        except (BlockingIOError, InterruptedError, ssl.SSLWantReadError):
             return True
         except OSError:
             return False
@@ -96,7 +124,8 @@ class _Connection(http.client.HTTPConnection):
 class Transport:
     """Idle connections, which all threads share. A forked process starts without any."""
 
-    def __init__(self) -> None:
+    def __init__(self, credentials: Credentials) -> None:
+        self._credentials = credentials
         self._lock = threading.Lock()
         self._idle: dict[Endpoint, list[_Connection]] = {}
         self._is_closed = False
@@ -121,6 +150,8 @@ class Transport:
 
     def send(self, to: Endpoint, method: str, path: str, headers: dict[str, str], body: bytes, until: float, body_until: float) -> Response:
         """Sends a request. The response must begin before `until` and be complete before `body_until`, both of `time.monotonic`."""
+        if self._credentials.token:
+            headers = {**headers, "Authorization": f"Bearer {self._credentials.token.current()}"}
         connection = self._take(to)
         try:
             response = self._exchange(connection, method, path, headers, body, until, body_until)
@@ -135,13 +166,14 @@ class Transport:
         return response
 
     def _take(self, to: Endpoint) -> _Connection:
+        context = self._credentials.context.current() if self._credentials.context else None
         while True:
             with self._lock:
                 idle = self._idle.get(to)
                 connection = idle.pop() if idle else None
             if connection is None:
-                return _Connection(to.host, to.port)
-            if connection.is_usable():
+                return _Connection(to, context)
+            if connection.context is context and connection.is_usable():
                 return connection
             connection.close()
 
@@ -175,14 +207,14 @@ class Transport:
             stream.settimeout(_left(until))
             try:
                 connection.request(method, path, body or None, headers)
-            except (BrokenPipeError, ConnectionResetError):
+            except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
                 # A member may reject a request before it has read all of it. Its response is there all the same.
                 if connection.sock is None:
                     raise
             stream.settimeout(_left(until))
             response = connection.getresponse()
             parts = []
-            while True:
+            while not response.isclosed():
                 stream.settimeout(min(_left(body_until), LONGEST_STALL))
                 part = response.read1(65536)
                 if not part:
@@ -195,6 +227,8 @@ class Transport:
         except socket.timeout as error:
             raise ResponseLost("no response in time") from error
         except (OSError, http.client.HTTPException) as error:
+            if isinstance(error, ssl.SSLError) and CERTIFICATE_ALERT.search(str(error)):
+                raise TlsRejected(f"the member rejected the client certificate ({error})") from error
             raise ResponseLost(f"the connection was lost ({error or type(error).__name__})") from error
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Literal, TypeVar
 
 from ._calls import Effect, Request, random_name
-from ._errors import InvalidRequest, OutcomeUnknown, Unavailable
+from ._errors import AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable
 from ._transaction import Transaction
 from ._transport import Response
 from ._wire import Data, key_path, segment, to_bytes, to_ms
@@ -69,7 +69,7 @@ class Writes(ABC):
             request = Request("DELETE", "/v1/kv", Effect.WRITE, f"prefix={segment(to_bytes(prefix))}")
             try:
                 count, more = self._call(request, _read_deleted, timeout)
-            except Unavailable as error:
+            except (AccessDenied, Unavailable) as error:
                 if not deleted:
                     raise
                 raise OutcomeUnknown(f"{deleted} keys were deleted, and others may be left: {error}") from error

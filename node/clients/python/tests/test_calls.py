@@ -148,7 +148,7 @@ class Errors(unittest.TestCase):
                 lambda: store.put("a", "1", timeout=0),
                 lambda: store.delete_prefix(""),
                 lambda: Client("127.0.0.1"),
-                lambda: Client("https://127.0.0.1:7070"),
+                lambda: Client("ftp://127.0.0.1:7070"),
                 lambda: Client("127.0.0.1:7070/path"),
                 lambda: Client("127.0.0.1:99999"),
             ):
