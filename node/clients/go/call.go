@@ -3,6 +3,7 @@ package annulus
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -82,8 +83,10 @@ type response struct {
 // lostRequest is a request without a response.
 type lostRequest struct {
 	// sent is whether the store may have received it.
-	sent   bool
-	reason error
+	sent bool
+	// isRejected is whether one side rejected the TLS handshake.
+	isRejected bool
+	reason     error
 }
 
 func (e *lostRequest) Error() string { return e.reason.Error() }
@@ -105,17 +108,19 @@ func (s *servers) host(number int64) string {
 
 // sender sends operations to a store.
 type sender struct {
-	http    *http.Transport
+	*connector
 	servers *servers
 	// timeout limits an operation with all of its requests.
 	timeout time.Duration
 }
 
-// newTransport returns a transport for plain HTTP without a proxy.
-func newTransport() *http.Transport {
+// newTransport returns a transport for HTTP/1.1 without a proxy.
+func newTransport(config *tls.Config) *http.Transport {
 	dialer := &net.Dialer{Timeout: connectTimeout}
 	return &http.Transport{
 		DialContext:         dialer.DialContext,
+		TLSClientConfig:     config,
+		TLSHandshakeTimeout: connectTimeout,
 		DisableCompression:  true,
 		IdleConnTimeout:     idleTimeout,
 		MaxIdleConnsPerHost: 64,
@@ -128,7 +133,7 @@ func (s *sender) send(ctx context.Context, op *operation, host string, limit, st
 	defer cancel()
 	var connected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
-	target := "http://" + host + op.path + "?timeout=" + durationText(min(storeTime-min(storeTime/5, 500*time.Millisecond), time.Minute))
+	target := s.scheme + host + op.path + "?timeout=" + durationText(min(storeTime-min(storeTime/5, 500*time.Millisecond), time.Minute))
 	if op.query != "" {
 		target += "&" + op.query
 	}
@@ -139,8 +144,14 @@ func (s *sender) send(ctx context.Context, op *operation, host string, limit, st
 	for name, value := range op.header {
 		request.Header[name] = []string{value}
 	}
+	if token := s.token(); token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
 	sent := now()
-	answer, err := s.http.RoundTrip(request)
+	answer, err := s.transport().RoundTrip(request)
+	if rejection := tlsRejection(err, connected.Load()); rejection != nil {
+		return nil, &lostRequest{isRejected: true, reason: rejection}
+	}
 	if err != nil {
 		return nil, &lostRequest{sent: connected.Load(), reason: explained(ctx, err)}
 	}
@@ -160,6 +171,8 @@ func explained(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return errors.New("no response in time")
+	case errors.As(err, new(tls.RecordHeaderError)):
+		return errors.New("the port responded without TLS: the member has no certificate, or too many connections")
 	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		return errors.New("the connection was closed before the response")
 	}
@@ -205,6 +218,31 @@ func (op *operation) judge(answer *response, err error) (verdict, error) {
 	return unknown, errors.New(answer.problem().Detail)
 }
 
+// unsentAttempts are the latest attempts in a row that reached no member.
+type unsentAttempts struct {
+	count     int
+	rejection error
+}
+
+// note adds an attempt. It reports whether all endpoints have failed, at least one of them with a rejected TLS handshake.
+func (u *unsentAttempts) note(reason error, endpoints int) bool {
+	var lost *lostRequest
+	if !errors.As(reason, &lost) || lost.sent {
+		*u = unsentAttempts{}
+		return false
+	}
+	u.count++
+	if lost.isRejected {
+		u.rejection = reason
+	}
+	return u.rejection != nil && u.count >= endpoints
+}
+
+// denial is the error of an operation that ends with these attempts.
+func (u *unsentAttempts) denial(op *operation) error {
+	return &Error{Operation: op.title, Kind: ErrAccessDenied, Detail: u.rejection.Error()}
+}
+
 // pause is the time before endpoints are asked again.
 type pause struct{ longest time.Duration }
 
@@ -248,6 +286,7 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 	number, asked := s.servers.current.Load(), 0
 	var pause pause
 	var doubt error
+	var unreached unsentAttempts
 	for {
 		age := now() - began
 		if _, isNamed := op.header[idempotencyKey]; isNamed && doubt != nil {
@@ -264,6 +303,9 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 		case done:
 			return nil
 		case refused:
+			if errors.Is(reason, ErrAccessDenied) {
+				return withDoubt(reason, doubt)
+			}
 			if doubt != nil && !op.settles(answer) {
 				return op.gaveUp(ctx, doubt, reason)
 			}
@@ -272,6 +314,9 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 		reason = fmt.Errorf("%s: %w", host, reason)
 		if verdict == unknown && op.effect != reading && doubt == nil {
 			doubt = reason
+		}
+		if unreached.note(reason, len(s.servers.hosts)) {
+			return withDoubt(unreached.denial(op), doubt)
 		}
 		s.servers.leave(number)
 		number++
@@ -289,6 +334,16 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 // settles reports whether a rejected repetition means that the first request was not done either.
 func (op *operation) settles(answer *response) bool {
 	return op.effect != transactional || answer.status == http.StatusBadRequest || answer.status == http.StatusRequestEntityTooLarge
+}
+
+// withDoubt turns denied access into an unknown outcome if an earlier request may have been done. It leaves other errors unchanged.
+func withDoubt(err, doubt error) error {
+	var denied *Error
+	if doubt == nil || !errors.As(err, &denied) || denied.Kind != ErrAccessDenied {
+		return err
+	}
+	detail := fmt.Sprintf("%v; a repetition was rejected: %s", doubt, denied.Detail)
+	return &Error{Operation: denied.Operation, Kind: ErrOutcomeUnknown, Problem: denied.Problem, Detail: detail}
 }
 
 // gaveUp is the error of an operation that ended without an outcome. The doubt is the reason why an earlier request may have been done.

@@ -167,7 +167,7 @@ func TestEndpointsAreAddresses(t *testing.T) {
 	if client, err = New("http://a:1/"); err != nil || client.sender.servers.hosts[0] != "a:1" {
 		t.Errorf("%v", err)
 	}
-	for _, wrong := range []string{"a", "a:", ":1", "https://a:1", "a:1/path", ""} {
+	for _, wrong := range []string{"a", "a:", ":1", "ftp://a:1", "a:1/path", ""} {
 		if _, err := New(wrong); !errors.Is(err, ErrInvalidRequest) {
 			t.Errorf("%q: %v", wrong, err)
 		}

@@ -40,8 +40,13 @@ type Item struct {
 // New returns a client of the store that these endpoints belong to, such as "127.0.0.1:7070". One member is enough. The client uses the
 // next one if it fails. Without endpoints, the client uses those in $ANNULUS_ENDPOINT, separated by commas, or else 127.0.0.1:7070.
 //
-// Nothing is sent before the first operation.
+// The client uses [CredentialsFromEnv]. With an "https://" endpoint, all endpoints use TLS. Nothing is sent before the first operation.
 func New(endpoints ...string) (*Client, error) {
+	return NewWithCredentials(CredentialsFromEnv(), endpoints...)
+}
+
+// NewWithCredentials is like [New], with these credentials in place of those in the environment.
+func NewWithCredentials(credentials Credentials, endpoints ...string) (*Client, error) {
 	if len(endpoints) == 0 {
 		for _, endpoint := range strings.Split(os.Getenv("ANNULUS_ENDPOINT"), ",") {
 			if endpoint = strings.TrimSpace(endpoint); endpoint != "" {
@@ -54,13 +59,23 @@ func New(endpoints ...string) (*Client, error) {
 	}
 	servers := &servers{}
 	for _, endpoint := range endpoints {
-		host := strings.TrimSuffix(strings.TrimPrefix(endpoint, "http://"), "/")
-		if name, port, err := net.SplitHostPort(host); err != nil || name == "" || port == "" || strings.ContainsAny(host, "/?#@ ") {
+		if strings.Contains(endpoint, "@") {
+			return nil, invalid("new client", "an endpoint cannot contain credentials; use a token file")
+		}
+		host, isHTTPS := strings.CutPrefix(strings.TrimSuffix(endpoint, "/"), "https://")
+		if !isHTTPS {
+			host = strings.TrimPrefix(host, "http://")
+		}
+		if name, port, err := net.SplitHostPort(host); err != nil || name == "" || port == "" || strings.ContainsAny(host, "/?# ") {
 			return nil, invalid("new client", "the endpoint %q must be host:port, such as %s", endpoint, defaultEndpoint)
 		}
 		servers.hosts = append(servers.hosts, host)
 	}
-	return &Client{writes{sender: &sender{http: newTransport(), servers: servers, timeout: defaultTimeout}}}, nil
+	connector, err := newConnector(credentials, endpoints)
+	if err != nil {
+		return nil, invalid("new client", "%v", err)
+	}
+	return &Client{writes{sender: &sender{connector: connector, servers: servers, timeout: defaultTimeout}}}, nil
 }
 
 // WithTimeout returns a client that uses the same connections with another timeout. The timeout limits each operation with all of its
@@ -79,7 +94,7 @@ func (c *Client) WithFence(fence string) *Client {
 
 // Close closes connections that are not in use. The client can still be used.
 func (c *Client) Close() {
-	c.sender.http.CloseIdleConnections()
+	c.sender.transport().CloseIdleConnections()
 }
 
 // Get returns a key with its value. It fails with [ErrKeyNotFound] if the key does not exist.

@@ -20,6 +20,9 @@ var (
 	ErrLockLost = errors.New("the lock is lost")
 	// ErrInvalidRequest means that the store rejects the request. Repeating it does not help.
 	ErrInvalidRequest = errors.New("the request is invalid")
+	// ErrAccessDenied means that the credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected.
+	// Nothing was changed.
+	ErrAccessDenied = errors.New("access is denied")
 	// ErrOutcomeUnknown means that the write may have been done or not.
 	ErrOutcomeUnknown = errors.New("the outcome is unknown")
 	// ErrUnavailable means that the store could not handle the request in time, or not before its update is finished. Nothing was changed.
@@ -38,7 +41,7 @@ type Error struct {
 	Detail string
 	// CurrentVersion is the version that the key has, if the kind is [ErrConditionFailed]. It is 0 if the key does not exist.
 	CurrentVersion uint64
-	// Holder is the client that holds the lock, if the kind is [ErrLockHeld].
+	// Holder is the client that holds the lock, if the kind is [ErrLockHeld]. It is nil without the right `inspect`.
 	Holder *Holder
 
 	// causes are the errors of the context, if that ended the operation.
@@ -93,6 +96,8 @@ var kinds = map[string]error{
 	"lock-not-held":         ErrLockLost,
 	"stale-token":           ErrLockLost,
 	"idempotency-forgotten": ErrOutcomeUnknown,
+	"tls-disabled":          ErrAccessDenied,
+	"tls-required":          ErrAccessDenied,
 	"update-unfinished":     ErrUnavailable,
 }
 
@@ -100,7 +105,9 @@ var kinds = map[string]error{
 func refusal(operation string, answer *response) *Error {
 	problem := answer.problem()
 	kind, found := kinds[problem.name()]
-	if !found {
+	if answer.status == http.StatusUnauthorized || answer.status == http.StatusForbidden {
+		kind = ErrAccessDenied
+	} else if !found {
 		kind = ErrInvalidRequest
 	}
 	return &Error{

@@ -23,13 +23,14 @@ const liveLimit = 60 * time.Second
 
 // liveStore is a store of three members on this machine.
 type liveStore struct {
-	data      string
-	endpoints []string
+	data        string
+	endpoints   []string
+	credentials Credentials
 }
 
 // startStore starts a store with the program in $ANNULUS_BIN, and skips the test if there is none. The store ends with the test. The context
 // ends shortly before the limit of a test, so that there is time to report errors.
-func startStore(t *testing.T) (*liveStore, context.Context) {
+func startStore(t *testing.T, flags ...string) (*liveStore, context.Context) {
 	t.Helper()
 	program := os.Getenv("ANNULUS_BIN")
 	if program == "" {
@@ -41,6 +42,7 @@ func startStore(t *testing.T) (*liveStore, context.Context) {
 		store.endpoints = append(store.endpoints, fmt.Sprintf("127.0.0.1:%d", port+member))
 	}
 	command := exec.Command(program, "dev", "--data", store.data, "--client-port", fmt.Sprint(port))
+	command.Args = append(command.Args, flags...)
 	for _, variable := range os.Environ() {
 		if !strings.HasPrefix(variable, "ANNULUS_") {
 			command.Env = append(command.Env, variable)
@@ -81,6 +83,18 @@ func startStore(t *testing.T) (*liveStore, context.Context) {
 // await waits until the store accepts writes.
 func (s *liveStore) await(ctx context.Context, t *testing.T) {
 	t.Helper()
+	until(ctx, t, "dev.json is written", func() bool {
+		var dev struct {
+			CA        string `json:"ca"`
+			TokenFile string `json:"token_file"`
+		}
+		text, err := os.ReadFile(filepath.Join(s.data, "dev.json"))
+		if err != nil || json.Unmarshal(text, &dev) != nil {
+			return false
+		}
+		s.credentials = Credentials{CA: dev.CA, TokenFile: dev.TokenFile}
+		return true
+	})
 	for {
 		_, err := s.client(t).Put(ctx, "ready", nil)
 		if err == nil {
@@ -113,7 +127,7 @@ func (s *liveStore) stop(command *exec.Cmd, ended <-chan struct{}) {
 // client returns a client that knows all members.
 func (s *liveStore) client(t *testing.T) *Client {
 	t.Helper()
-	client, err := New(s.endpoints...)
+	client, err := NewWithCredentials(s.credentials, s.endpoints...)
 	if err != nil {
 		t.Fatal(err)
 	}

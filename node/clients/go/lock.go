@@ -259,15 +259,16 @@ func (w *wish) operation(wait time.Duration) *operation {
 // acquire repeats the request until the lock is held or the wait is over.
 func (w *wish) acquire(ctx context.Context) (*Lock, error) {
 	var (
-		began   = now()
-		timeout = w.sender.timeout
-		limit   = min(timeout/attemptShare, longestAttempt)
-		servers = w.sender.servers
-		number  = servers.current.Load()
-		asked   int
-		isThere bool
-		doubt   error
-		pause   pause
+		began     = now()
+		timeout   = w.sender.timeout
+		limit     = min(timeout/attemptShare, longestAttempt)
+		servers   = w.sender.servers
+		number    = servers.current.Load()
+		asked     int
+		isThere   bool
+		doubt     error
+		pause     pause
+		unreached unsentAttempts
 	)
 	for {
 		left := max(w.wait-(now()-began), 0)
@@ -289,11 +290,14 @@ func (w *wish) acquire(ctx context.Context) (*Lock, error) {
 		case verdict == done:
 			reason = errors.New("the lease was over before the response arrived")
 		case verdict == refused && (left == 0 || !errors.Is(reason, ErrLockHeld)):
-			return nil, reason
+			return nil, withDoubt(reason, doubt)
 		}
 		reason = fmt.Errorf("%s: %w", host, reason)
 		if verdict == unknown {
 			doubt = reason
+		}
+		if unreached.note(reason, len(servers.hosts)) {
+			return nil, withDoubt(unreached.denial(op), doubt)
 		}
 		number++
 		asked++
