@@ -4,6 +4,7 @@
  * | the attempt ended with                         | what it means     | next                                     |
  * | ---------------------------------------------- | ----------------- | ---------------------------------------- |
  * | no connection                                  | not sent          | the next endpoint                        |
+ * | TLS handshake rejected                         | not sent          | the next endpoint; final after the last  |
  * | connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, under the same name   |
  * | 503, 429, 408, 507, 409 `txn-conflict`         | nothing changed   | a pause, then the next endpoint          |
  * | anything else                                  | final             |                                          |
@@ -15,8 +16,8 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
-import { NotSent, ResponseLost, Transport } from './transport.js';
+import { AccessDenied, AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
+import { NotSent, ResponseLost, TlsRejected, Transport } from './transport.js';
 
 /** @typedef {import('./transport.js').Endpoint} Endpoint */
 /** @typedef {import('./transport.js').Response} Response */
@@ -29,6 +30,8 @@ const FIRST_PAUSE_MS = 10;
 const LONGEST_PAUSE_MS = 500;
 /** A request that waits for a lock is repeated after this time, in case its member hangs. Its place in the queue is kept. */
 const LONGEST_WAIT_MS = 20_000;
+/** Problems that a member reports before it looks for an earlier attempt. */
+const DENIALS = ['unauthenticated', 'forbidden', 'tls-disabled', 'tls-required'];
 
 /**
  * A request that can be repeated.
@@ -62,11 +65,12 @@ export class Again extends Error {}
 class Trouble extends Error {
   /**
    * @param {string} reason
-   * @param {{ isSent?: boolean, isUnknown?: boolean, pauseMs?: number }} what
+   * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, pauseMs?: number }} what
    */
-  constructor(reason, { isSent = true, isUnknown = false, pauseMs }) {
+  constructor(reason, { isSent = true, isRejected = false, isUnknown = false, pauseMs }) {
     super(reason);
     this.isSent = isSent;
+    this.isRejected = isRejected;
     this.isUnknown = isUnknown;
     this.pauseMs = pauseMs;
   }
@@ -85,10 +89,11 @@ export class Calls {
   /**
    * @param {Endpoint[]} endpoints
    * @param {number} timeoutMs
+   * @param {import('./credentials.js').Credentials} credentials
    */
-  constructor(endpoints, timeoutMs) {
+  constructor(endpoints, timeoutMs, credentials) {
     this.timeoutMs = timeoutMs;
-    this.transport = new Transport();
+    this.transport = new Transport(credentials);
     this.#endpoints = endpoints;
     // Clients with the same list begin with different members.
     this.#preferred = Math.floor(Math.random() * endpoints.length);
@@ -119,6 +124,7 @@ export class Calls {
           this.#avoid(endpoint);
           course.note(endpoint, error);
           const isRoundOver = error.pauseMs !== undefined || course.asked.size >= this.#endpoints.length;
+          if (isRoundOver) course.checkTls();
           await course.pause(isRoundOver, error.pauseMs, signal);
         } else if (error instanceof AnnulusError && course.doubt) {
           throw course.settle(error);
@@ -147,7 +153,7 @@ export class Calls {
     try {
       return await this.transport.send(endpoint, message, Math.min(waitMs, LONGEST_WAIT_MS) + share, signal);
     } catch (error) {
-      if (error instanceof NotSent) throw new Trouble(error.message, { isSent: false });
+      if (error instanceof NotSent) throw new Trouble(error.message, { isSent: false, isRejected: error instanceof TlsRejected });
       if (error instanceof ResponseLost) throw new Trouble(error.message, { isUnknown: true });
       throw error;
     }
@@ -155,7 +161,7 @@ export class Calls {
 
   /**
    * Returns the preferred endpoint, or the next one that was not asked since the last pause.
-   * @param {Set<Endpoint>} asked
+   * @param {Map<Endpoint, Trouble>} asked
    */
   #choose(asked) {
     const ordered = [...this.#endpoints.slice(this.#preferred), ...this.#endpoints.slice(0, this.#preferred)];
@@ -184,10 +190,10 @@ class Course {
     this.began = performance.now();
     this.deadline = this.began + timeoutMs + (request.waiting?.().waitMs ?? 0);
     /**
-     * The endpoints that were asked since the last pause.
-     * @type {Set<Endpoint>}
+     * The endpoints that were asked since the last pause, with the results.
+     * @type {Map<Endpoint, Trouble>}
      */
-    this.asked = new Set();
+    this.asked = new Map();
     /** Reason why an earlier attempt may have been done. Empty if none can have been. */
     this.doubt = '';
   }
@@ -197,7 +203,7 @@ class Course {
    * @param {Trouble} trouble
    */
   note(endpoint, trouble) {
-    this.asked.add(endpoint);
+    this.asked.set(endpoint, trouble);
     this.#last = `${endpoint.text}: ${trouble.message}`;
     this.#isSent ||= trouble.isSent;
     if (trouble.isUnknown && this.request.effect !== 'read') this.doubt ||= this.#last;
@@ -222,12 +228,23 @@ class Course {
     this.asked.clear();
   }
 
+  /** Throws the final error if a handshake of this round was rejected, and no other endpoint was reached. */
+  checkTls() {
+    const round = [...this.asked];
+    const rejection = round.find(([, { isRejected }]) => isRejected);
+    if (!rejection || round.some(([, { isSent }]) => isSent)) return;
+    const [endpoint, trouble] = rejection;
+    const error = new AccessDenied(`${endpoint.text}: ${trouble.message}`);
+    throw this.doubt ? this.settle(error) : error;
+  }
+
   /**
    * Returns the error for a rejection that came after an attempt with an unknown outcome.
    * @param {AnnulusError} error
    */
   settle(error) {
-    if (this.request.effect !== 'transaction' && error.problem !== 'idempotency-forgotten') return error;
+    const isUnrelated = error instanceof AccessDenied || error.problem === 'idempotency-forgotten';
+    if (this.request.effect !== 'transaction' && !isUnrelated) return error;
     const { problem, details, message } = error;
     const text = `the outcome is unknown: ${this.doubt}; a repetition was rejected: ${message}`;
     return new OutcomeUnknown(text, { problem, details, cause: error });
@@ -280,6 +297,8 @@ function refusal({ status, headers, body }) {
     // The text below quotes it.
   }
   if (typeof problem?.type !== 'string') {
+    // The error page of a proxy can quote the token.
+    if (status === 401 || status === 403) return new AccessDenied(`access was denied (HTTP status ${status})`);
     const text = body.toString('utf8', 0, 200).trim();
     return new InvalidRequest(`not a response of an Annulus member (HTTP status ${status}): ${text}`);
   }
@@ -306,6 +325,7 @@ export function problemError(status, details, tag = '') {
     held.holder = details.holder ? { owner, description, token } : null;
     return held;
   }
+  if (DENIALS.includes(problem)) return new AccessDenied(text, { problem, details });
   if (problem === 'lock-not-held' || problem === 'stale-token') return new LockLost(text, { problem, details });
   return new InvalidRequest(text, { problem, details });
 }

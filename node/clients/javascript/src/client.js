@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Again, Calls, problemError } from './calls.js';
+import { readCredentials } from './credentials.js';
 import { Unavailable } from './errors.js';
 import { acquireLock } from './lock.js';
 import { parseEndpoint } from './transport.js';
@@ -12,6 +13,7 @@ import { Writes, versionOf } from './writes.js';
 /** @typedef {import('./wire.js').Data} Data */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./calls.js').Request} Request */
+/** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
 /** @typedef {import('./transport.js').Response} Response */
 /** @typedef {import('./lock.js').Lock} Lock */
 /** @typedef {import('./lock.js').LockOptions} LockOptions */
@@ -34,16 +36,17 @@ export class Client extends Writes {
   /**
    * `endpoints` are addresses of members or of a sidecar, such as `127.0.0.1:7070`. Without any, `$ANNULUS_ENDPOINT` has them, separated by
    * commas, and the default is `127.0.0.1:7070`. Name several members, so that the client continues when one is lost. The last argument can be
-   * options.
-   * @param {...(string | ClientOptions)} endpoints
+   * options. With an `https://` endpoint, all endpoints use TLS.
+   * @param {...(string | (ClientOptions & CredentialOptions))} endpoints
    */
   constructor(...endpoints) {
     super();
-    /** @type {ClientOptions} */
-    const { timeoutMs = 10_000, fence } = Object.assign({}, ...endpoints.filter((each) => typeof each !== 'string'));
+    /** @type {ClientOptions & CredentialOptions} */
+    const { timeoutMs = 10_000, fence, ...files } = Object.assign({}, ...endpoints.filter((each) => typeof each !== 'string'));
     const given = endpoints.filter((each) => typeof each === 'string');
     const named = given.length > 0 ? given : (process.env.ANNULUS_ENDPOINT || '127.0.0.1:7070').split(',');
-    this.#calls = new Calls(named.map((text) => parseEndpoint(text.trim())), timeoutMs);
+    const trimmed = named.map((text) => text.trim());
+    this.#calls = new Calls(trimmed.map(parseEndpoint), timeoutMs, readCredentials(trimmed, files));
     this.#fence = fence;
   }
 

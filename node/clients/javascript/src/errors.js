@@ -28,7 +28,7 @@ export class ConditionFailed extends AnnulusError {
 /** Another client holds the lock, and the wait is over. */
 export class LockHeld extends AnnulusError {
   /**
-   * The client that holds the lock.
+   * The client that holds the lock, or `null` without the right `inspect`.
    * @type {{ owner: string, description: string, token: number } | null}
    */
   holder = null;
@@ -39,6 +39,9 @@ export class LockLost extends AnnulusError {}
 
 /** The store rejected the request. Repeating it gives the same result. Nothing was changed. */
 export class InvalidRequest extends AnnulusError {}
+
+/** The credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected. Nothing was changed. */
+export class AccessDenied extends InvalidRequest {}
 
 /** The store did not do it within the timeout. Nothing was changed. */
 export class Unavailable extends AnnulusError {}

@@ -12,12 +12,13 @@
  */
 
 export { Client } from './client.js';
-export { AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
+export { AccessDenied, AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
 export { Lock } from './lock.js';
 export { Outcome, Transaction } from './transaction.js';
 export { Item } from './wire.js';
 
 /** @typedef {import('./client.js').ClientOptions} ClientOptions */
+/** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./lock.js').LockOptions} LockOptions */
 /** @typedef {import('./writes.js').PutOptions} PutOptions */

@@ -1,15 +1,22 @@
 /** Connections to the endpoints. Sends requests, and never repeats one. */
 
 import http from 'node:http';
+import https from 'node:https';
+import tls from 'node:tls';
 
 import { now } from './clock.js';
 import { InvalidRequest } from './errors.js';
 
 /** A response is lost if nothing more of it arrives for this many milliseconds. */
 const LONGEST_STALL_MS = 5000;
+/** Alerts that reject a client certificate. With TLS 1.3, they arrive after the request was sent, but the member has not read it. */
+const CERTIFICATE_ALERT = /ALERT_\w*(CERTIFICATE|UNKNOWN_CA|DECRYPT_ERROR)/;
 
 /** Thrown if no connection could be made, so that no member has the request. */
 export class NotSent extends Error {}
+
+/** One side rejected the TLS handshake. */
+export class TlsRejected extends NotSent {}
 
 /** The request was sent, at least in part, and no complete response came. */
 export class ResponseLost extends Error {}
@@ -29,15 +36,13 @@ export class ResponseLost extends Error {}
  */
 
 /**
- * Reads `host:port` or `http://host:port`.
+ * Reads `host:port`, `http://host:port` or `https://host:port`.
  * @param {string} text
  * @returns {Endpoint}
  */
 export function parseEndpoint(text) {
-  if (text.startsWith('https://')) {
-    throw new InvalidRequest(`the endpoint \`${text}\` is invalid: TLS is not supported; use http://host:port`);
-  }
-  const [, name, port] = /^(?:http:\/\/)?(\[[0-9a-fA-F:.]+\]|[^[\]/:@?#\s]+):([0-9]{1,5})\/?$/.exec(text) ?? [];
+  if (text.includes('@')) throw new InvalidRequest('an endpoint cannot contain credentials; use `tokenFile`');
+  const [, name, port] = /^(?:https?:\/\/)?(\[[0-9a-fA-F:.]+\]|[^[\]/:@?#\s]+):([0-9]{1,5})\/?$/.exec(text) ?? [];
   if (name === undefined || Number(port) < 1 || Number(port) > 65535) {
     throw new InvalidRequest(`the endpoint \`${text}\` is invalid: it must be host:port, such as 127.0.0.1:7070`);
   }
@@ -47,6 +52,33 @@ export function parseEndpoint(text) {
 /** Connections that are kept open between requests. An idle one does not keep the process running. */
 export class Transport {
   #agent = new http.Agent({ keepAlive: true, maxFreeSockets: 16 });
+  #credentials;
+  /** @type {tls.SecureContext | undefined} */
+  #context;
+
+  /** @param {import('./credentials.js').Credentials} credentials */
+  constructor(credentials) {
+    this.#credentials = credentials;
+  }
+
+  /**
+   * Starts a request with the current credentials. A changed certificate needs new connections.
+   * @param {http.RequestOptions} options
+   */
+  #request(options) {
+    const secureContext = this.#credentials.context?.();
+    if (!secureContext) return http.request({ ...options, agent: this.#agent });
+    if (secureContext !== this.#context) {
+      const agent = new https.Agent({ keepAlive: true, secureContext, rejectUnauthorized: true });
+      agent.maxFreeSockets = this.#agent.maxFreeSockets;
+      this.close();
+      this.#agent = agent;
+      this.#context = secureContext;
+    }
+    const request = https.request({ ...options, agent: this.#agent });
+    if (this.#credentials.token) request.setHeader('Authorization', `Bearer ${this.#credentials.token()}`);
+    return request;
+  }
 
   /** Closes the idle connections, and from now on each connection after its request. */
   close() {
@@ -69,22 +101,26 @@ export class Transport {
       const { host, port } = to;
       const sized = method === 'GET' ? headers : { ...headers, 'Content-Length': String(body.length) };
       const sent = now();
-      const request = http.request({ agent: this.#agent, host, port, method, path, headers: sized, signal });
+      const request = this.#request({ host, port, method, path, headers: sized, signal });
       let isConnected = false;
-      /** @param {string} reason */
-      const fail = (reason) => {
+      /**
+       * @param {string} reason
+       * @param {NotSent} [notSent]
+       */
+      const fail = (reason, notSent) => {
         clearTimeout(timer);
-        reject(isConnected ? new ResponseLost(reason) : new NotSent(`no connection (${reason})`));
+        reject(notSent ?? (isConnected ? new ResponseLost(reason) : new NotSent(`no connection (${reason})`)));
         request.destroy();
       };
       let timer = setTimeout(() => fail('no response in time'), limitMs);
       request.on('socket', (socket) => {
-        if (socket.connecting) socket.once('connect', () => (isConnected = true));
+        if (socket.connecting) socket.once(socket instanceof tls.TLSSocket ? 'secureConnect' : 'connect', () => (isConnected = true));
         else isConnected = true;
       });
-      request.on('error', (error) => fail(`the connection was lost: ${error.message}`));
+      request.on('error', (error) => fail(`the connection was lost: ${error.message}`, handshakeError(error, request.socket, isConnected)));
       request.on('response', (response) => {
         const status = response.statusCode ?? 0;
+        const { socket } = response;
         /** @type {Buffer[]} */
         const parts = [];
         const progress = () => {
@@ -101,10 +137,26 @@ export class Transport {
           clearTimeout(timer);
           resolve({ status, headers: response.headers, body: Buffer.concat(parts), sent });
           // After an error, another connection may lead to another member behind the same address.
-          if (status >= 400 && ![404, 409, 412, 423].includes(status)) request.destroy();
+          if (status >= 400 && ![404, 409, 412, 423].includes(status)) socket.destroy();
         });
       });
       request.end(body);
     });
   }
+}
+
+/**
+ * Returns the error of a failed TLS handshake, or nothing if the connection was only closed.
+ * @param {NodeJS.ErrnoException} error
+ * @param {import('node:net').Socket | null} socket
+ * @param {boolean} isConnected
+ */
+function handshakeError({ code = '', message }, socket, isConnected) {
+  if (CERTIFICATE_ALERT.test(code)) return new TlsRejected(`the member rejected the client certificate (${code})`);
+  if (isConnected || !(socket instanceof tls.TLSSocket)) return undefined;
+  if (/wrong version number|packet length too long|record layer failure/.test(message)) {
+    return new NotSent('the port responded without TLS: the member has no certificate, or too many connections');
+  }
+  if (!socket.authorizationError && !/^(EPROTO$|ERR_SSL_)/.test(code)) return undefined;
+  return new TlsRejected(`the TLS handshake failed (${message.trim()}); check the CA and the host name`);
 }

@@ -1,7 +1,7 @@
 /** Operations that write. A client offers them, and a lock offers the same under its token. */
 
 import { randomName } from './calls.js';
-import { InvalidRequest, OutcomeUnknown, Unavailable } from './errors.js';
+import { AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable } from './errors.js';
 import { Transaction } from './transaction.js';
 import { keyPath, segment, toBytes, toMs, whole } from './wire.js';
 
@@ -85,7 +85,7 @@ export class Writes {
         deleted += page.deleted;
         more = page.more;
       } catch (error) {
-        if (!(error instanceof Unavailable) || deleted === 0) throw error;
+        if (!(error instanceof Unavailable || error instanceof AccessDenied) || deleted === 0) throw error;
         throw new OutcomeUnknown(`${deleted} keys were deleted, and others may be left: ${error.message}`, { cause: error });
       }
     }

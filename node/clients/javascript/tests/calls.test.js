@@ -151,7 +151,7 @@ test('invalid arguments are rejected without a request', async (t) => {
   await assert.rejects(store.increment('a', 0.5), InvalidRequest);
   // @ts-expect-error: a number is no value
   await assert.rejects(store.put('a', 1), TypeError);
-  for (const endpoint of ['127.0.0.1', 'https://127.0.0.1:7070', '127.0.0.1:7070/path', '127.0.0.1:99999', 'a@b:1']) {
+  for (const endpoint of ['127.0.0.1', 'ftp://127.0.0.1:7070', '127.0.0.1:7070/path', '127.0.0.1:99999', 'a@b:1']) {
     assert.throws(() => new Client(endpoint), InvalidRequest);
   }
   assert.ok(new Client('http://[::1]:7070/', 'store.example:7070'));

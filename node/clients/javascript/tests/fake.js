@@ -2,6 +2,7 @@
 
 import { once } from 'node:events';
 import http from 'node:http';
+import https from 'node:https';
 
 /**
  * A response. Without a status, the connection is closed instead, or with `hang` stays open without a response.
@@ -46,10 +47,16 @@ export class Fake {
   received = [];
   #taken = 0;
   #replies;
-  #server = http.createServer((request, response) => void this.#answer(request, response));
+  /** @type {http.Server} */
+  #server;
 
-  /** @param {Reply[]} replies */
-  constructor(replies) {
+  /**
+   * @param {Reply[]} replies
+   * @param {https.ServerOptions} [tls]
+   */
+  constructor(replies, tls) {
+    this.#server = tls ? https.createServer(tls) : http.createServer();
+    this.#server.on('request', (request, response) => void this.#answer(request, response));
     this.#replies = replies;
   }
 
@@ -59,14 +66,18 @@ export class Fake {
    * @param {...Reply} replies
    */
   static async start(test, ...replies) {
-    const fake = new Fake(replies);
-    fake.#server.listen(0, '127.0.0.1');
-    await once(fake.#server, 'listening');
+    return new Fake(replies).listen(test);
+  }
+
+  /** @param {{ after: (work: () => void) => void }} test */
+  async listen(test) {
+    this.#server.listen(0, '127.0.0.1');
+    await once(this.#server, 'listening');
     test.after(() => {
-      fake.#server.close();
-      fake.#server.closeAllConnections();
+      this.#server.close();
+      this.#server.closeAllConnections();
     });
-    return fake;
+    return this;
   }
 
   get endpoint() {

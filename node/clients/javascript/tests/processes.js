@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, openSync } from 'node:fs';
+import { closeSync, existsSync, openSync } from 'node:fs';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Client } from 'annulus-client';
 
-const binary = process.env.ANNULUS_BIN ?? '';
+export const binary = process.env.ANNULUS_BIN ?? '';
 /** Options of a test that needs a real store. */
 export const live = { skip: binary ? false : 'ANNULUS_BIN does not name the program `annulus`', timeout: 60_000 };
 
@@ -27,15 +27,18 @@ export class Store {
   #folder;
   #process;
   #end;
+  /** The files of a store with TLS. */
+  credentials = { ca: '', tokenFile: '' };
 
   /**
    * @param {string} folder
    * @param {number} port
+   * @param {string[]} flags
    */
-  constructor(folder, port) {
+  constructor(folder, port, flags) {
     this.#folder = folder;
     this.endpoints = Array.from({ length: MEMBERS }, (_, place) => `127.0.0.1:${port + place}`);
-    const command = [binary, 'dev', '--data', folder, '--client-port', `${port}`, '--members', `${MEMBERS}`];
+    const command = [binary, 'dev', '--data', folder, '--client-port', `${port}`, '--members', `${MEMBERS}`, ...flags];
     const output = openSync(join(folder, 'output'), 'w');
     this.#process = spawn('sh', ['-c', STOP_WITH_STDIN, 'sh', ...command], { stdio: ['pipe', output, output] });
     this.#end = once(this.#process, 'exit');
@@ -45,12 +48,17 @@ export class Store {
   /**
    * Starts a store, which ends with the test.
    * @param {{ after: (work: () => Promise<void>) => void }} test
+   * @param {...string} flags
    */
-  static async start(test) {
-    const store = new Store(await mkdtemp(join(tmpdir(), 'annulus-')), await freePort());
+  static async start(test, ...flags) {
+    const store = new Store(await mkdtemp(join(tmpdir(), 'annulus-')), await freePort(), flags);
     test.after(() => store.#stop());
     try {
-      await new Client(...store.endpoints, { timeoutMs: PATIENCE_MS }).get('a');
+      const dev = join(store.#folder, 'dev.json');
+      await waitFor(async () => existsSync(dev));
+      const { ca = '', token_file: tokenFile = '' } = JSON.parse(await readFile(dev, 'utf8'));
+      store.credentials = { ca, tokenFile };
+      await new Client(...store.endpoints, { ...store.credentials, timeoutMs: PATIENCE_MS }).get('a');
       await waitFor(async () => (await store.#pids()).length === MEMBERS);
     } catch (error) {
       const output = await readFile(join(store.#folder, 'output'), 'utf8');

@@ -4,6 +4,7 @@
  * | the attempt ended with                         | what it means     | next                                     |
  * | ---------------------------------------------- | ----------------- | ---------------------------------------- |
  * | no connection                                  | not sent          | the next endpoint                        |
+ * | TLS handshake rejected                         | not sent          | the next endpoint; final after the last  |
  * | connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, under the same name   |
  * | 503, 429, 408, 507, 409 `txn-conflict`         | nothing changed   | a pause, then the next endpoint          |
  * | anything else                                  | final             |                                          |
@@ -72,8 +73,9 @@ export declare class Calls {
     /**
      * @param {Endpoint[]} endpoints
      * @param {number} timeoutMs
+     * @param {import('./credentials.js').Credentials} credentials
      */
-    constructor(endpoints: Endpoint[], timeoutMs: number);
+    constructor(endpoints: Endpoint[], timeoutMs: number, credentials: import('./credentials.js').Credentials);
     /**
      * Makes a request and returns what `read` makes of its response.
      *

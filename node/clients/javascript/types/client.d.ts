@@ -4,6 +4,7 @@ import { Writes } from './writes.js';
 export type Data = import('./wire.js').Data;
 export type CallOptions = import('./calls.js').CallOptions;
 export type Request = import('./calls.js').Request;
+export type CredentialOptions = import('./credentials.js').CredentialOptions;
 export type Response = import('./transport.js').Response;
 export type Lock = import('./lock.js').Lock;
 export type LockOptions = import('./lock.js').LockOptions;
@@ -29,10 +30,10 @@ export declare class Client extends Writes {
     /**
      * `endpoints` are addresses of members or of a sidecar, such as `127.0.0.1:7070`. Without any, `$ANNULUS_ENDPOINT` has them, separated by
      * commas, and the default is `127.0.0.1:7070`. Name several members, so that the client continues when one is lost. The last argument can be
-     * options.
-     * @param {...(string | ClientOptions)} endpoints
+     * options. With an `https://` endpoint, all endpoints use TLS.
+     * @param {...(string | (ClientOptions & CredentialOptions))} endpoints
      */
-    constructor(...endpoints: (string | ClientOptions)[]);
+    constructor(...endpoints: (string | (ClientOptions & CredentialOptions))[]);
     /**
      * Returns a key with its value, or `null` if it does not exist.
      * @param {Data} key

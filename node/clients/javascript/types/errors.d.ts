@@ -26,7 +26,7 @@ export declare class ConditionFailed extends AnnulusError {
 /** Another client holds the lock, and the wait is over. */
 export declare class LockHeld extends AnnulusError {
     /**
-     * The client that holds the lock.
+     * The client that holds the lock, or `null` without the right `inspect`.
      * @type {{ owner: string, description: string, token: number } | null}
      */
     holder: {
@@ -40,6 +40,9 @@ export declare class LockLost extends AnnulusError {
 }
 /** The store rejected the request. Repeating it gives the same result. Nothing was changed. */
 export declare class InvalidRequest extends AnnulusError {
+}
+/** The credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected. Nothing was changed. */
+export declare class AccessDenied extends InvalidRequest {
 }
 /** The store did not do it within the timeout. Nothing was changed. */
 export declare class Unavailable extends AnnulusError {

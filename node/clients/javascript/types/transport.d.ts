@@ -3,6 +3,9 @@ import http from 'node:http';
 /** Thrown if no connection could be made, so that no member has the request. */
 export declare class NotSent extends Error {
 }
+/** One side rejected the TLS handshake. */
+export declare class TlsRejected extends NotSent {
+}
 /** The request was sent, at least in part, and no complete response came. */
 export declare class ResponseLost extends Error {
 }
@@ -30,7 +33,7 @@ export type Response = {
  * @property {import('./clock.js').Moment} sent
  */
 /**
- * Reads `host:port` or `http://host:port`.
+ * Reads `host:port`, `http://host:port` or `https://host:port`.
  * @param {string} text
  * @returns {Endpoint}
  */
@@ -38,6 +41,8 @@ export declare function parseEndpoint(text: string): Endpoint;
 /** Connections that are kept open between requests. An idle one does not keep the process running. */
 export declare class Transport {
     #private;
+    /** @param {import('./credentials.js').Credentials} credentials */
+    constructor(credentials: import('./credentials.js').Credentials);
     /** Closes the idle connections, and from now on each connection after its request. */
     close(): void;
     /**
