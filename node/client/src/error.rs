@@ -203,10 +203,10 @@ impl Problem {
         }
     }
 
-    /// Whether credentials are missing or invalid (`unauthenticated`), no rule allows the request (`forbidden`), or the port needs https
-    /// (`tls-required`).
+    /// Whether credentials are missing or invalid (`unauthenticated`), no rule allows the request (`forbidden`), or the port needs the other
+    /// scheme (`tls-required`, `tls-disabled`).
     pub fn is_denied(&self) -> bool {
-        matches!(self.kind(), "unauthenticated" | "forbidden" | "tls-required")
+        matches!(self.kind(), "unauthenticated" | "forbidden" | "tls-required" | "tls-disabled")
     }
 
     /// The last segment of the type: `outcome-unknown` of `https://annulus.dev/problems/outcome-unknown`.

@@ -74,6 +74,10 @@ mod uncounted;
 mod verdict;
 mod wire;
 
+#[cfg(feature = "admin")]
+pub use annulus_access;
+#[cfg(feature = "tls")]
+pub use annulus_tls;
 pub use annulus_types::id::{ClusterId, MemberId, PartitionId};
 pub use annulus_types::key::{Consistency, MAX_TTL_MS};
 pub use annulus_types::member::MemberState;

@@ -250,7 +250,7 @@ impl Answer {
         Some(Duration::from_secs(seconds))
     }
 
-    /// Whether the member rejected the client, before it looked at the request (see [`Problem::is_denied`]).
+    /// Whether the member denied access (see [`Problem::is_denied`]).
     pub(crate) fn is_denied(&self) -> bool {
         matches!(self.status.as_u16(), 400 | 401 | 403) && self.problem().is_denied()
     }

@@ -89,7 +89,7 @@ impl Edge {
         let (parts, body) = request.into_parts();
         let route = Route::of(port, parts.uri.path());
         let result = match exchange.fault() {
-            None => self.answer(port, route, parts, body).await,
+            None => self.answer(port, connection, route, parts, body).await,
             Some(fault) => Err(Problem::from(fault)),
         };
         if let Err(problem) = &result {
@@ -100,7 +100,14 @@ impl Edge {
         response
     }
 
-    async fn answer(&self, port: Port, route: Route, parts: Parts, body: Incoming) -> Result<Response, Problem> {
+    async fn answer(
+        &self,
+        port: Port,
+        connection: &Connection,
+        route: Route,
+        parts: Parts,
+        body: Incoming,
+    ) -> Result<Response, Problem> {
         check_host(&parts)?;
         if route == Route::Unknown {
             return Err(unknown_path(port, parts.uri.path()));
@@ -121,7 +128,7 @@ impl Edge {
             (Route::Health, _) => Ok(probes::health()),
             (Route::Ready, _) => probes::ready(self).await,
             (Route::Metrics, _) => probes::metrics(self),
-            (Route::Kept, _) => probes::kept(self),
+            (Route::Kept, _) => probes::kept(self, connection.source()),
             (Route::OpenApi, _) => openapi::answer(self, parts).await,
             (Route::Lock, &Method::POST) => locks::acquire(self, parts, body).await,
             (Route::LockRenew, _) => locks::renew_one(self, parts, body).await,

@@ -57,6 +57,10 @@ fn extend(description: &mut Value, timeout_by_default: Duration) {
     if let Some(Value::String(about)) = description.pointer_mut("/info/description") {
         *about = format!("{ABOUT} {about}");
     }
+    // The application needs no credentials.
+    if let Some(security) = description.get_mut("security") {
+        *security = json!([]);
+    }
     if let Some(paths) = description.get_mut("paths").and_then(Value::as_object_mut) {
         paths.retain(|path, _| Route::of(Port::Sidecar, path) != Route::Unknown);
         for operation in paths.values_mut().filter_map(Value::as_object_mut).flat_map(|path| path.values_mut()) {

@@ -1,5 +1,6 @@
 //! `/healthz`, `/readyz`, `/metrics` and `/sidecar/locks`.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use annulus_http::metrics::CONTENT_TYPE;
@@ -120,7 +121,8 @@ struct KeptLock {
 }
 
 /// The locks that are kept, in the order of their names.
-pub(super) fn kept(edge: &Edge) -> Result<Response, Problem> {
+pub(super) fn kept(edge: &Edge, source: Option<SocketAddr>) -> Result<Response, Problem> {
+    check_caller(edge.client.has_credentials(), source)?;
     let locks = edge.locks.shown().into_iter().map(|shown| {
         let name = BytesAsText::new(shown.grant.name.bytes());
         let (text, base64) = if name.base64 { (None, Some(name.text)) } else { (Some(name.text), None) };
@@ -143,4 +145,29 @@ pub(super) fn kept(edge: &Edge) -> Result<Response, Problem> {
     };
     let body = serde_json::to_vec(&kept).map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
     Ok(content("application/json", Bytes::from(body)))
+}
+
+/// Other pods reach the status port. In a store with access rules, they must not learn names and tokens of locks there.
+fn check_caller(has_credentials: bool, source: Option<SocketAddr>) -> Result<(), Problem> {
+    if has_credentials && source.is_some_and(|source| !source.ip().to_canonical().is_loopback()) {
+        let detail =
+            "a sidecar with credentials shows its locks only on a loopback address; use `kubectl port-forward`";
+        return Err(Problem::new(Kind::Forbidden, detail));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sidecar_with_credentials_shows_locks_only_to_loopback() {
+        for (source, is_local) in
+            [("127.0.0.1:1", true), ("[::1]:1", true), ("[::ffff:127.0.0.1]:1", true), ("192.0.2.1:1", false)]
+        {
+            let source = Some(source.parse().unwrap());
+            assert_eq!([true, false].map(|credentials| check_caller(credentials, source).is_ok()), [is_local, true]);
+        }
+    }
 }

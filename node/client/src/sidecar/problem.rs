@@ -1,6 +1,7 @@
 //! Problems that a sidecar reports itself. Those of the store are forwarded unchanged.
 
 pub(super) use annulus_http::{Kind, Problem};
+use http::header::{HeaderValue, WWW_AUTHENTICATE};
 
 use crate::Error;
 use crate::call::Unanswered;
@@ -13,6 +14,16 @@ pub(super) fn unanswered(unanswered: Unanswered, remedy: &str) -> Problem {
     }
     let problem = Problem::new(Kind::OutcomeUnknown, format!("{error}; {remedy}"));
     cause.into_iter().fold(problem, |problem, cause| problem.because(cause.name()))
+}
+
+/// The store has denied the sidecar's own request for the ring, so that of the application was not sent.
+fn denied(problem: &crate::Problem) -> Problem {
+    let kind = Kind::ALL.iter().copied().find(|kind| kind.slug() == problem.kind()).unwrap_or(Kind::Forbidden);
+    let denied = Problem::new(kind, format!("the store rejected the sidecar: {}", problem.detail));
+    match kind {
+        Kind::Unauthenticated => denied.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"annulus\"")),
+        _ => denied,
+    }
 }
 
 impl From<Unanswered> for Problem {
@@ -29,6 +40,11 @@ impl From<Error> for Problem {
             Error::Unavailable { overloaded: true, .. } => {
                 Problem::temporary(Kind::Overloaded, format!("{detail}; nothing was changed"))
             }
+            Error::Refused(problem) if problem.is_denied() => denied(&problem),
+            error if error.is_tls_failure() => Problem::temporary(
+                Kind::NotReady,
+                format!("{detail}; check the sidecar's --ca and --cert; nothing was changed"),
+            ),
             Error::Unavailable { .. } => Problem::temporary(Kind::NoLeader, format!("{detail}; nothing was changed")),
             Error::TxnConflict { .. } => {
                 Problem::temporary(Kind::TxnConflict, format!("{detail}; nothing was changed"))

@@ -7,4 +7,5 @@ mod fake;
 mod locks;
 mod sidecar;
 mod sidecar_long;
+mod tls;
 mod txns;

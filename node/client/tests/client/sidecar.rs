@@ -27,7 +27,7 @@ pub(crate) async fn sidecar(fake: &Fake) -> SocketAddr {
 }
 
 /// Sends bytes, and what comes back until the connection ends.
-async fn send(at: SocketAddr, request: &str) -> String {
+pub(crate) async fn send(at: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(at).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();

@@ -230,6 +230,10 @@ async fn respond(shared: Arc<Mutex<Shared>>, request: Request<Incoming>) -> Resu
             }
             return Ok(Response::new(whole(plan)));
         }
+        // `annulus status` sends this together with its probes, so it must not take their turns.
+        if parts.uri.path() == "/admin/v1/status" && !matches!(shared.script.front(), Some(Turn::Json(..))) {
+            return Ok(Response::builder().status(404).body(whole("")).unwrap());
+        }
         let headers = parts.headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
         let (path, timeout) = without_timeout(parts.uri.path_and_query().unwrap().as_str());
         shared.seen.push(Seen { method: parts.method.to_string(), path, timeout, headers: headers.collect(), body });
