@@ -16,7 +16,7 @@ use std::fmt::Display;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use annulus_client::Error;
+use annulus_client::{Error, Problem};
 
 use crate::args::ExitCodes;
 
@@ -86,6 +86,18 @@ impl From<io::Error> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match &error {
+            Error::InvalidOption { what: "endpoint", reason, .. } if reason.starts_with("plain HTTP") => {
+                Self::Usage(format!(
+                    "{error}\n  For plain HTTP, leave out --ca, --token-file and --cert, and unset their variables, such as ANNULUS_CA."
+                ))
+            }
+            Error::Refused(problem) if problem.is_denied() => {
+                Self::Refused(format!("{error}\n  {}", access_remedy(problem)))
+            }
+            Error::Unavailable { .. } if error.is_tls_failure() => Self::Unavailable(format!(
+                "{error}\n  Nothing was changed. --ca or ANNULUS_CA names the store's CA. For a store without TLS, use neither https:// nor \
+                 --ca, --token-file, --cert or their variables."
+            )),
             Error::InvalidKey(_) | Error::InvalidOption { .. } | Error::TwoClusters { .. } => {
                 Self::Usage(error.to_string())
             }
@@ -128,5 +140,21 @@ impl From<Error> for Failure {
                 "{error}\n  Does the endpoint belong to an Annulus node, and is it its client port (7070 by default)?"
             )),
         }
+    }
+}
+
+fn access_remedy(problem: &Problem) -> &'static str {
+    match problem.kind() {
+        "unauthenticated" => {
+            "Name a valid token with --token-file or ANNULUS_TOKEN_FILE, or a certificate with --cert and --cert-key."
+        }
+        "forbidden" if problem.detail.contains("`system:operator`") => {
+            "The admin certificate has no rights on keys and locks. Use the token or the certificate of a user."
+        }
+        "forbidden" => {
+            "An administrator can list the rules with `annulus access list`, and add one with `annulus access apply`."
+        }
+        "tls-disabled" => "Use neither https:// nor --ca, --token-file, --cert or their variables.",
+        _ => "Use an https:// endpoint, and name the store's CA with --ca or ANNULUS_CA.",
     }
 }

@@ -1,6 +1,7 @@
 //! `annulus`, the one binary: it starts stores (`dev`, `node`), brings one to an application's localhost (`sidecar`), talks to them (`put`, `get`, `delete`, `scan`, `touch`, `export`,
 //! `import`, `txn`, `txns`, `ring`, `status`, `bench`), runs commands under their locks (`lock`, `elect`, `locks`), and changes who their members are
-//! (`members`, `plan`, `history`). Installed as `kubectl-annulus` it is a plugin of kubectl, with the verbs that are at `kube`
+//! (`members`, `plan`, `history`). `certs`, `access` and `security` protect a store.
+//! Installed as `kubectl-annulus` it is a plugin of kubectl, with the verbs that are at `kube`
 //! otherwise.
 //!
 //! Values go to stdout as they are, everything said about them to stderr. How a command ended is told by its exit code
@@ -17,8 +18,10 @@ macro_rules! eprintln {
     }};
 }
 
+mod access;
 mod args;
 mod bench;
+mod certs;
 mod data;
 mod dev;
 mod exit;
@@ -31,16 +34,20 @@ mod kube;
 #[cfg(any(test, not(feature = "kube")))]
 mod kube_left_out;
 mod lock;
+mod manifest;
 mod manual;
 mod members;
 mod node;
 mod output;
 mod plan;
+mod policy;
 mod progress;
 mod recover;
 mod ring;
+mod security;
 mod several;
 mod sidecar;
+mod staged_file;
 mod status;
 mod txn;
 
@@ -89,6 +96,9 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Plan(plan) => block_on(plan::run(plan)),
         Command::History(history) => block_on(history::run(history)),
         Command::Status(status) => block_on(status::run(status)),
+        Command::Certs(certs) => certs::run(&certs),
+        Command::Access(access) => block_on(access::run(access)),
+        Command::Security(security) => block_on(security::run(security)),
         Command::Kube(kube) => block_on(kube::run(*kube)),
         Command::Bench(bench) => bench::run(bench),
         Command::Completions { shell } => Ok(std::io::stdout().lock().write_all(&manual::completions(shell))?),

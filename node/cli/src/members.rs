@@ -155,6 +155,7 @@ fn spec(address: &str, status: Status, cluster: ClusterId, weight: Option<u32>) 
 fn not_asked(address: &str, error: Error) -> Failure {
     let hint = "Is the node running, and is that its admin port (7170 by default)? Nothing was changed.";
     match Failure::from(error.clone()) {
+        failure if error.is_denied() || error.is_tls_failure() => failure,
         Failure::Usage(told) => Failure::Usage(told),
         _ => Failure::Unavailable(format!("the node at {address} can't be asked who it is: {error}\n  {hint}")),
     }

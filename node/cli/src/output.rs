@@ -1,7 +1,8 @@
 //! Writing to people and to programs.
 
 use std::io::{self, IsTerminal};
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use annulus_client::BytesAsText;
 use anstyle::{AnsiColor, Style};
@@ -84,6 +85,20 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
+/// Seconds since 1970 as a time in RFC 3339.
+pub(crate) fn date(time_s: i64) -> String {
+    const END_OF_9999_S: i64 = 253_402_300_799;
+    let since = Duration::from_secs(time_s.clamp(0, END_OF_9999_S).cast_unsigned());
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + since).to_string()
+}
+
+/// A path that can be pasted into a shell.
+pub(crate) fn shell_word(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = text.chars().all(|character| character.is_alphanumeric() || "/._-@".contains(character));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Lines of cells, each column as wide as its widest cell. Columns named in `right` are numbers.
 pub(crate) fn table(head: &[&str], right: &[usize], rows: &[Vec<String>]) -> Vec<String> {
     let head: Vec<String> = head.iter().map(|cell| (*cell).to_owned()).collect();
@@ -91,8 +106,10 @@ pub(crate) fn table(head: &[&str], right: &[usize], rows: &[Vec<String>]) -> Vec
         let cells = std::iter::once(&head).chain(rows).filter_map(|row| row.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
+    let columns = rows.iter().map(Vec::len).fold(head.len(), usize::max);
+    let widths: Vec<usize> = (0..columns).map(width).collect();
     let line = |row: &Vec<String>| {
-        let cell = |(column, cell): (usize, &String)| match width(column) {
+        let cell = |(column, cell): (usize, &String)| match widths[column] {
             width if right.contains(&column) => format!("{cell:>width$}"),
             width => format!("{cell:<width$}"),
         };

@@ -68,11 +68,18 @@ async fn coordinator(client: &Client) -> Result<Admin, Failure> {
     for member in &ring.members {
         let (nodes, id, address) = (client.nodes(), member.id, member.admin_address.clone());
         asked.spawn(async move {
-            let status = nodes.status(address.as_ref()?).await.ok().filter(|status| status.id == id)?;
-            Some((status.epoch, address?))
+            let address = address?;
+            match nodes.status(&address).await {
+                Ok(status) => (status.id == id).then_some(Ok((status.epoch, address))),
+                Err(error) => (error.is_denied() || error.is_tls_failure()).then_some(Err(error)),
+            }
         });
     }
-    let Some((_, address)) = asked.join_all().await.into_iter().flatten().max() else {
+    let results: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
+    let Some((_, address)) = results.iter().flatten().max() else {
+        if let Some(Err(rejected)) = results.first() {
+            return Err(rejected.clone().into());
+        }
         return Err(Failure::Unavailable(
             "no member responds at its admin address; run the command on the machine of a member. Nothing was changed."
                 .to_owned(),

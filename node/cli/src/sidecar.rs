@@ -12,6 +12,7 @@ use clap::Args;
 use rustix::system::uname;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::args::Credentials;
 use crate::exit::Failure;
 use crate::input;
 use crate::output::Format;
@@ -33,10 +34,12 @@ pub(crate) struct Arguments {
     /// A Unix socket where it finds the store besides
     #[arg(long, env = "ANNULUS_SIDECAR_UNIX_SOCKET", value_name = "PATH")]
     unix_socket: Option<PathBuf>,
-    /// Client addresses (HOST:PORT) of some nodes of the store, separated by commas; one is enough
+    /// Client addresses (HOST:PORT or https://HOST:PORT) of some nodes of the store, separated by commas; one is enough
     #[arg(long, short, env = "ANNULUS_ENDPOINT", value_delimiter = ',', required_unless_present = "check")]
     #[arg(value_name = "HOST:PORT,…")]
     endpoint: Vec<String>,
+    #[command(flatten)]
+    credentials: Credentials,
     /// Where /healthz, /readyz, /metrics and /sidecar/locks are for others (`[::]:PORT`: on every address, of both kinds); it takes no
     /// requests for the store
     #[arg(long, env = "ANNULUS_SIDECAR_STATUS_LISTEN", value_name = "ADDRESS:PORT", value_parser = address)]
@@ -98,8 +101,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         return Err(Failure::Usage(format!("--endpoint {listen} is this sidecar itself; name nodes of the store")));
     }
     // Only the timeout of a request limits its attempts.
-    let endpoints = arguments.endpoint.iter().map(|endpoint| endpoint.trim());
-    let client = Client::builder(endpoints).max_attempts(u32::MAX).build()?;
+    let client = arguments.credentials.builder(&arguments.endpoint).max_attempts(u32::MAX).build()?;
     let config = Config {
         listen,
         unix_socket: arguments.unix_socket,

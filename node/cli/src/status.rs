@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use annulus_client::node::{Disk, Nodes};
 use annulus_client::{Client, MemberId, Ring, state_text};
+use annulus_tls::unix_time;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::exit::Failure;
 use crate::output::{self, Format};
+use crate::security::Reports;
 use crate::{args, plan, ring};
 
 /// A disk is reported from this percentage on, as by the condition `DiskPressure` of a StorageCluster.
@@ -47,13 +49,13 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     let mut ring = Ring::clone(&*client.ring().await?);
     let nodes = client.nodes();
-    let health = ask(&nodes, &ring).await;
+    let (health, security) = tokio::join!(ask(&nodes, &ring), Reports::collect(&nodes, &ring));
     replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_PATIENCE)).await;
     learn_leaders(&nodes, &mut ring, &health).await;
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
-        Format::Json => write_json(&mut out, &ring, &health)?,
-        Format::Text => write_text(&mut out, &ring, &health)?,
+        Format::Json => write_json(&mut out, &ring, &health, &security)?,
+        Format::Text => write_text(&mut out, &ring, &health, &security)?,
     }
     out.flush()?;
     judge(&ring)
@@ -144,7 +146,7 @@ async fn is_ready(nodes: &Nodes, address: &str) -> bool {
     }
 }
 
-fn write_text(out: &mut dyn Write, ring: &Ring, health: &[Health]) -> io::Result<()> {
+fn write_text(out: &mut dyn Write, ring: &Ring, health: &[Health], security: &Reports) -> io::Result<()> {
     let partitions = ring.partitions();
     let (leaderless, unknown) = (ring.leaderless(), ring.unknown_leaders());
     let led = partitions as usize - leaderless - unknown;
@@ -173,7 +175,8 @@ fn write_text(out: &mut dyn Write, ring: &Ring, health: &[Health]) -> io::Result
     let remedy = (leaderless > 0).then(|| {
         "A partition needs a majority of its members. If their data is permanently lost, run `annulus members recover`.".to_owned()
     });
-    for line in last_copies.into_iter().chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice()) {
+    let advice = last_copies.into_iter().chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice());
+    for line in advice.chain(security.summary()).chain(security.warnings(0, unix_time())) {
         writeln!(out, "\n{line}")?;
     }
     Ok(())
@@ -209,7 +212,7 @@ fn full_disks(ring: &Ring, health: &[Health]) -> Option<String> {
     })
 }
 
-fn write_json(out: &mut dyn Write, ring: &Ring, health: &[Health]) -> io::Result<()> {
+fn write_json(out: &mut dyn Write, ring: &Ring, health: &[Health], security: &Reports) -> io::Result<()> {
     let members = ring::by_name(ring).into_iter().zip(health).map(|(member, health)| {
         json!({
             "id": member.id.to_string(), "name": member.name, "zone": member.zone, "state": state_text(member.state),
@@ -223,6 +226,7 @@ fn write_json(out: &mut dyn Write, ring: &Ring, health: &[Health]) -> io::Result
         "leaderless": ring.leaderless(), "unknown_leaders": ring.unknown_leaders(),
         "replication_factor": ring.replication_factor, "resizing": ring.resizing(), "replica_advice": ring.replica_advice(),
         "members": members.collect::<Vec<_>>(),
+        "security": {"members": security.to_json(), "warnings": security.warnings(0, unix_time())},
     });
     writeln!(out, "{status}")
 }
@@ -257,8 +261,8 @@ mod tests {
             let disk = Some(Disk { free_bytes, total_bytes });
             let health = [Health { alive: true, ready: true, disk }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health).unwrap();
-            write_json(&mut json, &ring, &health).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default()).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default()).unwrap();
             let text = String::from_utf8(text).unwrap();
             assert_eq!(text.contains("Disks are full or nearly full"), reported.is_some(), "{text}");
             assert!(text.contains(reported.unwrap_or_default()), "{text}");
@@ -301,8 +305,8 @@ mod tests {
             let ring = ring(&leaders);
             let health = [Health { alive: true, ready: true, disk: None }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health).unwrap();
-            write_json(&mut json, &ring, &health).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default()).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default()).unwrap();
             assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));

@@ -1,10 +1,12 @@
 //! The command line's grammar and its help.
 
 mod bench;
+mod credentials;
 mod data;
 mod lock;
 mod members;
 mod run;
+mod security;
 mod several;
 mod txn;
 
@@ -12,17 +14,21 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use annulus_client::Client;
+use annulus_client::{Builder, Client};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 pub(crate) use bench::{Bench, Operation};
+pub(crate) use credentials::Credentials;
 pub(crate) use data::{Delete, Get, Put, Scan};
 pub(crate) use lock::{Elect, Holding, Lock, Locks, Tied};
 pub(crate) use members::{Add, Change, Confirm, Members, MembersVerb, Named, Recover, Remove, Replicas};
 pub(crate) use run::{Dev, Node};
+pub(crate) use security::{
+    Access, Apply, Certs, Check, CreateToken, DeleteRules, RevokeTokens, Security, SecurityVerb, Settings, Show, Tokens,
+};
 pub(crate) use several::{ExitCodes, Export, Import, Touch};
 pub(crate) use txn::{KeyValue, Steps, Txn, Txns};
 
@@ -96,38 +102,30 @@ const OTHER_VERBS: [(&str, &str); 9] = [
     ("restore", "import"),
 ];
 
-/// Moves `--endpoint` and `--timeout` behind the command if they are before it, where clap does not know them. One behind the command takes the
+/// The long name of an option of [`Connect`].
+fn connection_option(argument: &OsStr) -> Option<&'static str> {
+    let name = argument.to_str()?.split('=').next()?;
+    let name = if name.starts_with("-e") { "--endpoint" } else { name };
+    ["--endpoint", "--timeout", "--ca", "--token-file", "--cert", "--cert-key"].into_iter().find(|known| *known == name)
+}
+
+/// Moves the options of [`Connect`] behind the command if they are before it, where clap does not know them. One behind the command takes the
 /// place of one before it.
 fn connection_last(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let mut count = 0;
-    while let Some(option) = arguments.get(1 + count).and_then(|argument| argument.to_str()) {
-        count += match option {
-            "--endpoint" | "-e" | "--timeout" => 2,
-            _ if option.starts_with("--endpoint=") || option.starts_with("--timeout=") => 1,
-            _ => break,
-        };
+    let (mut options, mut command) = (Vec::new(), 1);
+    while let Some(name) = arguments.get(command).and_then(|argument| connection_option(argument)) {
+        let length = if arguments[command] == name || arguments[command] == "-e" { 2 } else { 1 };
+        options.push((name, command..command + length));
+        command += length;
     }
-    if count == 0 || arguments.len() <= 1 + count {
+    if command >= arguments.len() {
         return arguments;
     }
-    let options: Vec<OsString> = arguments.drain(1..=count).collect();
-    let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
-    let is_endpoint = |option: &OsString| {
-        option.to_str().is_some_and(|option| option.starts_with("-e") || option.starts_with("--endpoint"))
-    };
-    let is_timeout = |option: &OsString| option.to_str().is_some_and(|option| option.starts_with("--timeout"));
-    let (has_endpoint, has_timeout) =
-        (arguments[1..end].iter().any(is_endpoint), arguments[1..end].iter().any(is_timeout));
-    let (mut kept, mut options) = (Vec::new(), options.into_iter());
-    while let Some(option) = options.next() {
-        let is_replaced = has_endpoint && is_endpoint(&option) || has_timeout && is_timeout(&option);
-        let value = if option.to_string_lossy().contains('=') { None } else { options.next() };
-        if !is_replaced {
-            kept.push(option);
-            kept.extend(value);
-        }
-    }
-    arguments.splice(end..end, kept);
+    let end = (command..arguments.len()).find(|at| arguments[*at] == "--").unwrap_or(arguments.len());
+    options.retain(|(name, _)| !arguments[command..end].iter().any(|later| connection_option(later) == Some(name)));
+    let moved: Vec<OsString> = options.into_iter().flat_map(|(_, range)| arguments[range].to_vec()).collect();
+    arguments.splice(end..end, moved);
+    arguments.drain(1..command);
     arguments
 }
 
@@ -199,6 +197,13 @@ pub(crate) enum Command {
     History(History),
     /// Show how the store and its members are
     Status(Status),
+    /// Create or renew a CA and the certificates of members and users
+    Certs(Certs),
+    /// Manage access rules and tokens
+    #[command(subcommand)]
+    Access(Access),
+    /// Show or change whether the store requires TLS and credentials
+    Security(Security),
     /// Show and steer stores in a Kubernetes cluster; the same as `kubectl annulus`
     Kube(Box<Kube>),
     /// Measure throughput and latency with a closed loop of clients
@@ -234,13 +239,15 @@ impl Command {
 /// Where the store is, and how long to wait for it.
 #[derive(Debug, Args)]
 pub(crate) struct Connect {
-    /// Client addresses (HOST:PORT) of some nodes, separated by commas; one is enough
+    /// Client addresses (HOST:PORT or https://HOST:PORT) of some nodes, separated by commas; one is enough
     #[arg(long, short, env = "ANNULUS_ENDPOINT", value_delimiter = ',', default_value = "127.0.0.1:7070")]
     #[arg(value_name = "HOST:PORT,…")]
     pub(crate) endpoint: Vec<String>,
     /// How long to try, all in all
     #[arg(long, default_value = "10s", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) credentials: Credentials,
 }
 
 impl Connect {
@@ -265,8 +272,11 @@ impl Connect {
 
     /// The client of that store, for commands that report themselves what they wait for.
     pub(crate) fn silent_client(&self) -> Result<Client, Failure> {
-        let endpoints = self.endpoint.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
-        Ok(Client::builder(endpoints).deadline(self.timeout).build()?)
+        Ok(self.builder().build()?)
+    }
+
+    pub(crate) fn builder(&self) -> Builder {
+        self.credentials.builder(&self.endpoint).deadline(self.timeout)
     }
 }
 
@@ -450,6 +460,8 @@ mod tests {
         let Ok(Command::Lock(lock)) = parse("--endpoint a:1 lock l -- sh -c x") else { panic!() };
         assert_eq!((lock.holding.connect.endpoint, lock.holding.command.len()), (vec!["a:1".to_owned()], 3));
         assert!(parse("--endpoint a:1 members drain node-1").is_ok());
+        assert!(parse("--ca a --token-file=b --cert c --cert-key d access token list --ca e").is_ok());
+        assert!(parse("get k --cert c").is_err());
         assert!(parse("--endpoint").is_err() && parse("--endpoint a:1").is_err());
     }
 

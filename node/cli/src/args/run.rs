@@ -35,7 +35,11 @@ pub(crate) struct Dev {
     /// The first member's client port
     #[arg(long, default_value_t = 7070, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) client_port: u16,
-    /// Leave a member that died dead
+    /// Require TLS and credentials, and apply the StorageAccess documents of --file. DIR/tls gets a CA and an administrator's token. This
+    /// can't be reverted for the same DIR
+    #[arg(long)]
+    pub(crate) tls: bool,
+    /// Do not restart members that exit
     #[arg(long)]
     pub(crate) no_restart: bool,
     /// The binary that members run [default: this one]
@@ -70,6 +74,30 @@ pub(crate) struct Node {
     /// The zone it runs in
     #[arg(long)]
     pub(crate) zone: Option<String>,
+    /// Its certificate (PEM). The three TLS files are read again when they change
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// The key of its certificate
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// The CAs of members, the operator and users
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// The DNS name that only the certificates of members have [default: member.annulus.internal]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) tls_member_name: Option<String>,
+    /// For a new store: Open, or Authenticated, which also requires TLS on all ports. `annulus security` changes an existing store
+    #[arg(long, value_name = "MODE")]
+    pub(crate) clients: Option<String>,
+    /// For a new store: TLS on the client port is Off, Optional or Required
+    #[arg(long, value_name = "MODE")]
+    pub(crate) tls_clients: Option<String>,
+    /// For a new store: TLS on the peer and admin ports is Off or Required
+    #[arg(long, value_name = "MODE")]
+    pub(crate) tls_members: Option<String>,
+    /// Append rejected requests and admin actions to this file, as JSON lines; - is stdout
+    #[arg(long, value_name = "FILE")]
+    pub(crate) audit_log: Option<PathBuf>,
     /// How to write the log
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub(crate) log_format: Option<Format>,

@@ -169,8 +169,7 @@ impl Load {
     }
 
     fn client(&self, retries: bool) -> Result<Client, Failure> {
-        let connect = &self.arguments.connect;
-        let builder = Client::builder(&connect.endpoint).deadline(connect.timeout);
+        let builder = self.arguments.connect.builder();
         Ok(if retries { builder } else { builder.max_attempts(1) }.build()?)
     }
 }

@@ -9,10 +9,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use annulus_access::Clients;
 use annulus_crds::StorageClusterSpec;
 use annulus_crds::storage_cluster::Settings;
 use annulus_node::config::{Error as ConfigError, Partial};
-use annulus_node::files::yaml::{Documents, Value as Part};
+use annulus_node::files::yaml::Documents;
 use annulus_node::files::{Error as FileError, Mistake, load};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -20,7 +21,9 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use super::layout::Shape;
+use crate::access::documents::{Rules, of_cluster};
 use crate::exit::Failure;
+use crate::manifest;
 
 /// How often the file is checked for changes.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +43,9 @@ pub(super) struct Wanted {
     pub(super) shape: Shape,
     /// The settings, as variables of the members' environment.
     pub(super) environment: Vec<(String, String)>,
+    /// The file's StorageAccess documents for this store.
+    pub(super) rules: Rules,
+    clients: Clients,
     /// The other fields of its spec.
     unused: BTreeMap<String, Value>,
 }
@@ -51,6 +57,8 @@ pub(super) struct Change {
     pub(super) members: Option<u16>,
     /// The new number of replicas of each key, if it differs.
     pub(super) replicas: Option<u32>,
+    /// The new rules, if they differ.
+    pub(super) rules: Option<Rules>,
     /// Messages for the user.
     pub(super) notes: Vec<String>,
 }
@@ -91,8 +99,8 @@ type Wrong = (&'static [&'static str], String);
 /// Reads what a file asks for. It may contain objects of other kinds.
 fn read(text: &str) -> Result<Wanted, Mistake> {
     let documents = Documents::parse(text)?;
-    let mut clusters = Vec::new();
-    documents.iter().for_each(|document| find(document, &mut clusters));
+    let mut clusters = manifest::objects(&documents);
+    clusters.retain(|object| manifest::kind(*object) == Some(KIND));
     let cluster = match clusters[..] {
         [cluster] => cluster,
         [] => {
@@ -107,22 +115,11 @@ fn read(text: &str) -> Result<Wanted, Mistake> {
             return Err(second.mistake(reason));
         }
     };
-    wanted(cluster.read()?).map_err(|(path, reason)| {
+    let wanted = wanted(cluster.read()?).map_err(|(path, reason)| {
         let at = path.iter().try_fold(cluster, |part, name| part.field(name).ok_or(part)).unwrap_or_else(|last| last);
         at.mistake(format!("{}: {reason}", path.join(".")))
-    })
-}
-
-/// Finds the StorageClusters in a document: the object itself, or the items of a list such as `kind: List`.
-fn find<'t>(object: Part<'t>, found: &mut Vec<Part<'t>>) {
-    match object.field("kind").and_then(Part::as_str) {
-        Some(KIND) => found.push(object),
-        Some(kind) if kind.ends_with("List") => {
-            let items = object.field("items").and_then(Part::items);
-            items.into_iter().flatten().for_each(|item| find(item, found));
-        }
-        _ => {}
-    }
+    })?;
+    Ok(Wanted { rules: of_cluster(&documents, &wanted.name)?, ..wanted })
 }
 
 /// What a document asks for, or the field that is wrong.
@@ -138,7 +135,9 @@ fn wanted(document: Document) -> Result<Wanted, Wrong> {
         return Err((&["metadata", "name"], reason));
     }
     let defaults = || serde_json::from_value(json!({})).expect("every field of a spec has a default");
-    let spec = document.spec.unwrap_or_else(defaults);
+    let mut spec: StorageClusterSpec = document.spec.unwrap_or_else(defaults);
+    // It has its own message, which depends on `--tls`.
+    let clients = std::mem::take(&mut spec.security.clients).into();
     let members = u16::try_from(spec.replicas).ok().filter(|members| (1..=MAX_MEMBERS).contains(members));
     let members = members.ok_or_else(|| -> Wrong {
         (&["spec", "replicas"], format!("{} must be from 1 to {MAX_MEMBERS} on one machine", spec.replicas))
@@ -160,6 +159,8 @@ fn wanted(document: Document) -> Result<Wanted, Wrong> {
         members,
         shape: Shape { partitions, replication_factor: factor },
         environment: environment(&spec.settings)?,
+        rules: Rules::new(),
+        clients,
         unused: unused(&spec, &defaults()),
     })
 }
@@ -197,6 +198,10 @@ fn unused(spec: &StorageClusterSpec, defaults: &StorageClusterSpec) -> BTreeMap<
 }
 
 impl Wanted {
+    pub(super) fn restricts_access(&self) -> bool {
+        self.clients == Clients::Authenticated || !self.rules.is_empty()
+    }
+
     /// A message about the fields that have no effect here; `None`: there are none.
     pub(super) fn without_meaning(&self) -> Option<String> {
         let fields: Vec<&str> = self.unused.keys().map(String::as_str).collect();
@@ -303,6 +308,7 @@ impl Follower {
         let replicas = wanted.shape.replication_factor;
         change.members = (wanted.members != running.members).then_some(wanted.members);
         change.replicas = (replicas != running.shape.replication_factor).then_some(replicas);
+        change.rules = (wanted.rules != last.rules).then(|| wanted.rules.clone());
         self.last = wanted;
         (change != Change::default()).then_some(change)
     }
@@ -451,7 +457,7 @@ mod tests {
         assert_eq!(notes("  partitions: 64\n  settings: {logLevel: debug}\n  image: x\n"), None);
         assert_eq!(notes("  image: y\n").as_deref(), Some("spec.image has no effect on this machine"));
         let fewer = read(&spec("  replicas: 1\n  replicationFactor: 1\n  image: y\n")).unwrap();
-        assert_eq!(follower.compare(fewer), Some(Change { members: Some(1), replicas: Some(1), notes: Vec::new() }));
+        assert_eq!(follower.compare(fewer), Some(Change { members: Some(1), replicas: Some(1), ..Change::default() }));
         follower.resized(1, Some(1));
         let more = read(&spec("  replicas: 3\n  replicationFactor: 1\n  image: y\n")).unwrap();
         assert_eq!(follower.compare(more), Some(Change { members: Some(3), ..Change::default() }));

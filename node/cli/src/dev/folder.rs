@@ -4,6 +4,7 @@
 //! - `store.json`: what the store was made with, and who its members should be. Written before either is sent: a bootstrap
 //!   that was cut short is so repeated to the letter, and a change of the members is gone on with.
 //! - `node-N/data`: a member's volume. `node-N/left-ID`: that of one which is a member no more; it is never used again.
+//! - `tls/`: the certificates and the administrator's token, with `--tls`.
 //! - `dev.json`: which processes run now and where. There only while a `dev` runs.
 
 use std::fs::{self, File, TryLockError};
@@ -42,6 +43,9 @@ pub(super) struct Store {
     pub(super) members: Vec<MemberSpec>,
     /// Who is on its way out: such a one runs until it is a member no more.
     pub(super) leaving: Vec<MemberSpec>,
+    /// Whether it requires TLS. Only written if it does, so that older releases can read the file of a plain store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) tls: bool,
 }
 
 /// `store.json` in format 1: its members never changed.
@@ -64,6 +68,11 @@ struct Format {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct DevFile {
     pub(super) members: Vec<DevMember>,
+    /// Only with `--tls`, as are `token_file` and `client_url`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ca: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token_file: Option<PathBuf>,
 }
 
 /// A member in `dev.json`.
@@ -74,6 +83,8 @@ pub(super) struct DevMember {
     /// `null` while it does not run.
     pub(super) pid: Option<u32>,
     pub(super) client_address: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) client_url: Option<String>,
     pub(super) admin_address: String,
     pub(super) peer_address: String,
     pub(super) data: PathBuf,
@@ -195,7 +206,7 @@ impl Store {
     /// A store that is to be made.
     pub(super) fn new(client_port: u16, zones: Vec<String>, bootstrap: Bootstrap) -> Self {
         let members = bootstrap.members.clone();
-        Self { format: FORMAT, client_port, zones, bootstrap, members, leaving: Vec::new() }
+        Self { format: FORMAT, client_port, zones, bootstrap, members, leaving: Vec::new(), tls: false }
     }
 
     fn read(text: &[u8]) -> Result<Self, String> {
@@ -230,6 +241,17 @@ impl Store {
              make another store with another --data.",
             root.display(),
             self.bootstrap.partitions
+        )))
+    }
+
+    /// Rejects a start without `--tls` if the store requires TLS.
+    pub(super) fn check_tls(&self, tls: bool, root: &Path) -> Result<(), Failure> {
+        if tls || !self.tls {
+            return Ok(());
+        }
+        Err(Failure::Refused(format!(
+            "the store in `{}` requires TLS, and that can't be reverted.\n  Start it with --tls, or create a plain store with another --data.",
+            root.display()
         )))
     }
 
@@ -368,12 +390,13 @@ mod tests {
             name: "node-1".into(),
             id: "0000000000000001".into(),
             pid: Some(42),
+            client_url: None,
             client_address: "127.0.0.1:7070".into(),
             admin_address: "127.0.0.1:7170".into(),
             peer_address: "127.0.0.1:7270".into(),
             data: "/d/node-1/data".into(),
         };
-        folder.write_dev(&DevFile { members: vec![member] }).unwrap();
+        folder.write_dev(&DevFile { members: vec![member], ca: None, token_file: None }).unwrap();
         let path = folder.root().join("dev.json");
         let written: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         let expected = serde_json::json!({"members": [{

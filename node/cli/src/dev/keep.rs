@@ -71,12 +71,12 @@ pub(super) struct Round {
 
 impl<'a> Keeper<'a> {
     pub(super) fn new(
+        client: &Client,
         folder: &'a Folder,
         store: Store,
         places: Vec<Place>,
         replicas: Option<u32>,
     ) -> Result<Self, Failure> {
-        let client = Client::builder(places.iter().map(|place| place.client_address.clone())).build()?;
         let known = store.members.iter().chain(&store.leaving).map(|member| member.admin_address.as_str());
         let admin = client.admin_at(known)?;
         let now = Instant::now();

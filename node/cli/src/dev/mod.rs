@@ -12,7 +12,7 @@
 //! ended, and its volume put aside.
 //!
 //! With `--file`, a StorageCluster describes the store (`file.rs`). When its number of members or replicas changes, the store follows
-//! while it runs.
+//! while it runs. With `--tls`, the store requires credentials (`tls.rs`).
 //!
 //! What it never does: start on a folder that another `dev` runs on; use the volume of a member that has left; outlive or
 //! be outlived by its members: they end on SIGTERM, and when their stdin closes, as it does when this process is killed.
@@ -23,27 +23,32 @@ mod keep;
 mod layout;
 mod processes;
 mod start;
+mod tls;
 mod wish;
 
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Instant;
 
+use annulus_client::Client;
 use annulus_client::node::Status;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::access::documents::Rules;
 use crate::args;
 use crate::exit::Failure;
 use crate::plan::replicas_text;
 use file::{Change, Follower};
-use folder::{Folder, Store, check_members};
+use folder::{DevFile, Folder, Store, check_members};
 use keep::{Keeper, Round};
 use layout::{Layout, Place, Shape};
 use processes::{Event, Processes};
 use start::Start;
+use tls::Tls;
 
 /// The first member's client port in a new store.
 const CLIENT_PORT: u16 = 7070;
+const OPEN_NOTE: &str = "The store is open to all clients on this machine: access rules apply only with --tls.";
 
 /// Runs a store until Ctrl-C or SIGTERM.
 pub(crate) async fn run(arguments: args::Dev) -> Result<(), Failure> {
@@ -70,6 +75,7 @@ async fn run_in(
     let mut store = folder.store()?;
     let mut zones = arguments.zones.clone();
     if let Some(store) = &mut store {
+        store.check_tls(arguments.tls, folder.root())?;
         if wanted.is_some() {
             store.check_partitions(shape.partitions, folder.root())?;
         }
@@ -94,6 +100,14 @@ async fn run_in(
     // The map can have the ports of an earlier start.
     let peers: Vec<&str> = places.iter().map(|place| place.peer_address.as_str()).collect();
     environment.push(("ANNULUS_PEERS".to_owned(), peers.join(",")));
+    let tls = arguments.tls.then(|| Tls::prepare(folder.root())).transpose()?;
+    let mut client = Client::builder(places.iter().map(|place| &place.client_address));
+    if let Some(tls) = &tls {
+        environment.extend(tls.environment());
+        client = tls.authenticate(client);
+    } else if wanted.is_some_and(file::Wanted::restricts_access) {
+        eprintln!("{OPEN_NOTE}");
+    }
     let program = match arguments.program {
         Some(program) => program,
         None => std::env::current_exe().map_err(|error| Failure::system("this program can't be found", &error))?,
@@ -103,7 +117,8 @@ async fn run_in(
         eprintln!("{told}");
     }
     let replicas = wanted.map(|wanted| wanted.shape.replication_factor);
-    let dev = Dev { folder, layout, places, members, shape, replicas, no_restart: arguments.no_restart, began };
+    let (client, no_restart) = (client.build()?, arguments.no_restart);
+    let dev = Dev { folder, layout, client, tls, places, members, shape, replicas, no_restart, began };
     let watched = tokio::select! {
         // Without an order, whatever is ready is taken: a stop is never starved by members that die all the time.
         () = stop.asked() => Ok(()),
@@ -118,6 +133,8 @@ async fn run_in(
 struct Dev<'a> {
     folder: &'a Folder,
     layout: Layout,
+    client: Client,
+    tls: Option<Tls>,
     /// Everybody who is started.
     places: Vec<Place>,
     /// How many members are wanted at first.
@@ -141,7 +158,7 @@ impl Dev<'_> {
         for place in &self.places {
             processes.start(place.number)?;
         }
-        let starting = Start::new(&self.layout, self.folder, &self.places, self.shape);
+        let starting = Start::new(&self.client, &self.layout, self.folder, &self.places, self.shape);
         let statuses = tokio::select! {
             statuses = starting.identify(store.as_ref()) => statuses?,
             failure = processes.ended_early() => return Err(failure),
@@ -149,14 +166,18 @@ impl Dev<'_> {
         for (place, status) in self.places.iter().zip(&statuses) {
             processes.set_id(place.number, status.id.to_string());
         }
-        self.folder.write_dev(&processes.dev_file())?;
+        self.publish(processes, Until::Stated, &mut None)?;
         let existed = store.is_some();
-        let (store, wake) = tokio::select! {
+        let (mut store, wake) = tokio::select! {
             made = self.make_or_compare(&starting, store, &statuses) => made?,
             failure = processes.ended_early() => return Err(failure),
         };
+        if self.tls.is_some() && !store.tls {
+            store.tls = true;
+            self.folder.write_store(&store)?;
+        }
         let wanted: Vec<Place> = (1..=self.members).map(|number| self.layout.place(number)).collect();
-        let mut keeper = Keeper::new(self.folder, store, wanted.clone(), self.replicas)?;
+        let mut keeper = Keeper::new(&self.client, self.folder, store, wanted.clone(), self.replicas)?;
         if wake {
             keeper.wake();
             self.watch(processes, &mut keeper, &mut None, Until::Stated).await?;
@@ -178,6 +199,11 @@ impl Dev<'_> {
                 eprintln!("annulus: {failure}\n  The others go on without it, as far as they can.");
             },
             failure = processes.ended_early() => return Err(failure),
+        }
+        if let Some(tls) = &self.tls {
+            let rules = follower.as_ref().map(|follower| follower.wanted().rules.clone()).unwrap_or_default();
+            tls.store_policy(&self.client, &wanted, &rules).await?;
+            self.publish(processes, Until::Stopped, &mut None)?;
         }
         keeper.aside(|| self.announce(processes, follower.as_ref()));
         self.watch(processes, &mut keeper, follower, Until::Stopped).await
@@ -231,15 +257,16 @@ impl Dev<'_> {
     ) -> Result<(), Failure> {
         let mut written = None;
         loop {
-            let dev = processes.dev_file();
-            if written.as_ref() != Some(&dev) {
-                self.folder.write_dev(&dev)?;
-                written = Some(dev);
-            }
+            self.publish(processes, until, &mut written)?;
             let running = processes.places();
             tokio::select! {
                 event = processes.event() => self.happened(processes, keeper, event, until)?,
-                change = changed(follower) => self.follow(processes, keeper, follower, change),
+                change = changed(follower) => {
+                    if let Some(rules) = &change.rules {
+                        self.follow_rules(keeper, &running, rules).await;
+                    }
+                    self.follow(processes, keeper, follower, change);
+                }
                 round = keeper.round(&running) => match round {
                     Ok(round) => {
                         if self.carry_out(processes, keeper, round, until) {
@@ -251,6 +278,27 @@ impl Dev<'_> {
                 },
             }
         }
+    }
+
+    /// Writes `dev.json` if it has changed. With TLS, it appears only when the members accept the token that it names.
+    fn publish(&self, processes: &Processes, until: Until, written: &mut Option<DevFile>) -> Result<(), Failure> {
+        let dev = processes.dev_file(self.tls.as_ref());
+        if written.as_ref() != Some(&dev) && (self.tls.is_none() || until == Until::Stopped) {
+            self.folder.write_dev(written.insert(dev))?;
+        }
+        Ok(())
+    }
+
+    /// Applies the rules of a changed file.
+    async fn follow_rules(&self, keeper: &Keeper<'_>, running: &[Place], rules: &Rules) {
+        let Some(tls) = &self.tls else { return keeper.aside(|| eprintln!("{OPEN_NOTE}")) };
+        let stored = tls.store_policy(&self.client, running, rules).await;
+        keeper.aside(|| match stored {
+            Ok(()) => say("The changed access rules are in effect.\n"),
+            Err(failure) => {
+                eprintln!("annulus: the changed access rules may not apply before the next start: {failure}")
+            }
+        });
     }
 
     /// Goes on after something happened to a member.
@@ -350,22 +398,27 @@ impl Dev<'_> {
     fn announce(&self, processes: &Processes, follower: Option<&Follower>) {
         let seconds = self.began.elapsed().as_secs_f64();
         let root = self.folder.root().display();
-        let running = processes.dev_file().members;
+        let running = processes.dev_file(None).members;
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
         let started = u16::try_from(running.len()).unwrap_or(u16::MAX);
         let mut text = format!("Annulus is up: {} after {seconds:.1} s. Data and logs: {root}\n", count(started));
         for member in &running {
             let pid = member.pid.map(|pid| pid.to_string()).unwrap_or_default();
             let (name, client, admin) = (&member.name, &member.client_address, &member.admin_address);
-            text.push_str(&format!("  {name:<8} http://{client}   admin {admin}   pid {pid}\n"));
+            text.push_str(&format!("  {name:<8} {scheme}://{client}   admin {admin}   pid {pid}\n"));
         }
         let first = self.layout.place(1).client_address;
         let last = self.layout.place(self.members).client_address;
         let endpoint =
             if self.layout.client_port == CLIENT_PORT { String::new() } else { format!(" --endpoint {first}") };
-        text.push_str(&format!(
-            "\nTry it:\n  curl -X PUT http://{first}/v1/kv/greeting --data-binary hello\n  curl http://{last}/v1/kv/greeting\n  \
-             annulus ring{endpoint}\n\nCtrl-C ends it; the data stays.\n"
-        ));
+        let examples = match &self.tls {
+            Some(tls) => tls.examples(&first),
+            None => format!(
+                "  curl -X PUT http://{first}/v1/kv/greeting --data-binary hello\n  curl http://{last}/v1/kv/greeting\n  \
+                 annulus ring{endpoint}\n"
+            ),
+        };
+        text.push_str(&format!("\nTry it:\n{examples}\nCtrl-C ends it; the data stays.\n"));
         if let Some(follower) = follower {
             let path = follower.path().display();
             text.push_str(&format!("It follows `replicas` and `replicationFactor` in {path}.\n"));

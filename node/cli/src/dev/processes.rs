@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::folder::{DevFile, DevMember};
 use super::layout::Place;
+use super::tls::Tls;
 use crate::exit::Failure;
 
 /// How long a member may take to end by itself.
@@ -119,17 +120,19 @@ impl Processes {
     }
 
     /// What `dev.json` should say now.
-    pub(super) fn dev_file(&self) -> DevFile {
+    pub(super) fn dev_file(&self, tls: Option<&Tls>) -> DevFile {
         let members = self.members.values().map(|member| DevMember {
             name: member.place.name.clone(),
             id: member.id.clone(),
             pid: member.pid,
             client_address: member.place.client_address.clone(),
+            client_url: tls.map(|_| format!("https://{}", member.place.client_address)),
             admin_address: member.place.admin_address.clone(),
             peer_address: member.place.peer_address.clone(),
             data: member.place.data.clone(),
         });
-        DevFile { members: members.collect() }
+        let (ca, token_file) = tls.map(|tls| (tls.ca.clone(), tls.token_file.clone())).unzip();
+        DevFile { members: members.collect(), ca, token_file }
     }
 
     /// Starts a member.

@@ -36,9 +36,13 @@ pub(super) struct Start<'a> {
 }
 
 impl<'a> Start<'a> {
-    pub(super) fn new(layout: &'a Layout, folder: &'a Folder, places: &'a [Place], shape: Shape) -> Self {
-        let client = Client::builder(places.iter().map(|member| member.client_address.clone())).build();
-        let client = client.expect("addresses that we have made ourselves");
+    pub(super) fn new(
+        client: &Client,
+        layout: &'a Layout,
+        folder: &'a Folder,
+        places: &'a [Place],
+        shape: Shape,
+    ) -> Self {
         let admin = client.admin_at(places.iter().map(|member| member.admin_address.as_str()));
         let admin = admin.expect("addresses that we have made ourselves").with_deadline(PLAN_DEADLINE);
         Self { layout, folder, places, shape, nodes: client.nodes(), admin, deadline: Instant::now() + PATIENCE }

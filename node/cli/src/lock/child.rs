@@ -52,6 +52,7 @@ impl Running {
         command.env("ANNULUS_FENCE", lock.fence().to_string());
         // What it does with the store is done where the lock is.
         command.env("ANNULUS_ENDPOINT", arguments.connect.endpoint.join(","));
+        command.envs(arguments.connect.credentials.environment());
         if !arguments.foreground {
             command.process_group(0);
             // Outside of the terminal's foreground group, reading from it would stop the command without a word.

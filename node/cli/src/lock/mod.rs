@@ -362,7 +362,9 @@ fn useful_time(lock: &Lock) -> Duration {
 fn may_pass(error: &Error) -> bool {
     match error {
         Error::OutcomeUnknown { .. } => true,
-        Error::Unavailable { overloaded, .. } => !overloaded && !error.is_unreachable() && !error.is_wrong_port(),
+        Error::Unavailable { overloaded, .. } => {
+            !overloaded && !error.is_unreachable() && !error.is_wrong_port() && !error.is_tls_failure()
+        }
         _ => false,
     }
 }
