@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use annulus_tests::processes::{Counter, Filling, Shape, Wish, serve};
+use annulus_tests::processes::{Counter, Credentials, Filling, Shape, Wish, serve_with_credentials};
 use clap::Parser;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,6 +16,8 @@ struct Arguments {
     /// Client addresses of the store, separated by commas
     #[arg(long, value_delimiter = ',', required_unless_present = "count")]
     endpoints: Vec<String>,
+    #[command(flatten)]
+    credentials: Credentials,
     /// Asks only through our own client, which learns of members that come and go
     #[arg(long)]
     client_only: bool,
@@ -66,9 +68,13 @@ async fn main() -> ExitCode {
 }
 
 async fn load(arguments: &Arguments) -> Result<(), String> {
+    let address = |endpoint: &String| match endpoint.strip_prefix("https://") {
+        Some(_) if arguments.credentials.ca.is_none() => Err(format!("{endpoint} needs --ca")),
+        address => Ok(address.unwrap_or(endpoint).to_owned()),
+    };
     let wish = Wish {
         shape: Shape {
-            addresses: arguments.endpoints.clone(),
+            addresses: arguments.endpoints.iter().map(address).collect::<Result<_, _>>()?,
             each_member: !arguments.client_only,
             watches: true,
             pause: Duration::from_millis(arguments.pause_ms),
@@ -78,7 +84,7 @@ async fn load(arguments: &Arguments) -> Result<(), String> {
     let listen = arguments.listen;
     let listener =
         TcpListener::bind(listen).await.map_err(|error| format!("{listen} can't be listened at: {error}"))?;
-    serve(listener, wish).await.map_err(|error| error.to_string())
+    serve_with_credentials(listener, wish, arguments.credentials.clone()).await.map_err(|error| error.to_string())
 }
 
 async fn count(name: &str, arguments: &Arguments) -> Result<(), String> {

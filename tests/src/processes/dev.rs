@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::sync::MutexGuard;
 
 use super::reaped::{self, ALONE, Reaped, annulus};
-use super::{Http, until};
+use super::{Credentials, Http, Shell, until};
 
 /// How long a store may take to be ready.
 const START_PATIENCE: Duration = Duration::from_secs(30);
@@ -27,6 +27,8 @@ pub struct Dev {
     starts: usize,
     members: u16,
     zones: Vec<String>,
+    tls: bool,
+    file: Option<PathBuf>,
     client_port: u16,
     folder: TempDir,
     _alone: MutexGuard<'static, ()>,
@@ -44,6 +46,8 @@ pub struct Member {
     pub pid: Option<i32>,
     /// `host:port` for clients.
     pub client_address: String,
+    /// Only with TLS.
+    pub client_url: Option<String>,
     /// `host:port` for the operator.
     pub admin_address: String,
     /// `host:port` for other members.
@@ -56,6 +60,8 @@ pub struct Member {
 #[serde(deny_unknown_fields)]
 struct DevFile {
     members: Vec<Member>,
+    ca: Option<PathBuf>,
+    token_file: Option<PathBuf>,
 }
 
 impl Dev {
@@ -64,7 +70,17 @@ impl Dev {
         let alone = ALONE.lock().await;
         let folder = TempDir::with_prefix("annulus-").expect("a temporary folder can be made");
         let client_port = free_ports();
-        Self { process: None, starts: 0, members: MEMBERS, zones: Vec::new(), client_port, folder, _alone: alone }
+        Self {
+            process: None,
+            starts: 0,
+            members: MEMBERS,
+            zones: Vec::new(),
+            tls: false,
+            file: None,
+            client_port,
+            folder,
+            _alone: alone,
+        }
     }
 
     /// From its next start on it should have this many members.
@@ -76,6 +92,25 @@ impl Dev {
     /// At its next start it is told these zones.
     pub fn set_zones(&mut self, zones: &[&str]) {
         self.zones = zones.iter().map(|zone| (*zone).to_owned()).collect();
+    }
+
+    /// Whether its next start has `--tls`.
+    pub fn set_tls(&mut self, tls: bool) {
+        self.tls = tls;
+    }
+
+    /// Writes the file for `--file`, which replaces `--members` from the next start on.
+    pub fn set_file(&mut self, content: &str) {
+        fs::write(self.file.insert(self.folder.path().join("cluster.yaml")), content).expect("a file can be written");
+    }
+
+    /// A store with TLS and access rules that is ready.
+    pub async fn ready_with_tls() -> Self {
+        let mut dev = Self::new().await;
+        dev.set_tls(true);
+        dev.start();
+        dev.until_ready().await;
+        dev
     }
 
     /// A store that is ready.
@@ -105,11 +140,16 @@ impl Dev {
         let output = File::options().append(true).create(true).open(output).expect("its output can be kept");
         // It stays in the tests' process group: who presses Ctrl-C at the tests ends the store too, which we then can't.
         let zones = (!self.zones.is_empty()).then(|| format!("--zones={}", self.zones.join(",")));
+        let members = self
+            .file
+            .as_ref()
+            .map_or(format!("--members={}", self.members), |file| format!("--file={}", file.display()));
         annulus()
             .arg("dev")
-            .args(["--members", &self.members.to_string(), "--client-port", &self.client_port.to_string(), "--data"])
+            .args([&members, "--client-port", &self.client_port.to_string(), "--data"])
             .arg(self.data())
             .args(zones)
+            .args(self.tls.then_some("--tls"))
             .stdin(Stdio::null())
             .stdout(output.try_clone().expect("a file can be written to in two ways"))
             .stderr(output)
@@ -168,11 +208,26 @@ impl Dev {
         self.try_members().expect("dev.json is there while dev runs")
     }
 
+    /// The administrator's credentials in `dev.json`.
+    pub fn credentials(&self) -> Credentials {
+        let DevFile { ca, token_file, .. } = self.dev_file().expect("dev.json is there while dev runs");
+        Credentials { ca, token_file }
+    }
+
+    /// The administrator's shell. The data is in `store` below its working folder.
+    pub fn shell(&self) -> Shell<'_> {
+        Shell { endpoint: self.address(0), folder: self.folder.path(), credentials: self.credentials() }
+    }
+
     fn try_members(&self) -> Option<Vec<Member>> {
+        Some(self.dev_file()?.members)
+    }
+
+    fn dev_file(&self) -> Option<DevFile> {
         let text = fs::read(self.data().join("dev.json")).ok()?;
         let file: DevFile = serde_json::from_slice(&text)
             .unwrap_or_else(|error| panic!("dev.json: {error}: {}", String::from_utf8_lossy(&text)));
-        Some(file.members)
+        Some(file)
     }
 
     /// Everything that `dev` has said.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Dev, Failure, Fate, History, Http, Seen, until};
+use super::{Credentials, Dev, Failure, Fate, History, Http, Seen, until};
 
 /// How many keys everybody writes.
 const HOT_KEYS: usize = 8;
@@ -55,6 +55,7 @@ pub struct Load {
     shared: Arc<Shared>,
     stop: watch::Sender<bool>,
     clients: JoinSet<()>,
+    http: Http,
     addresses: Vec<String>,
 }
 
@@ -112,7 +113,14 @@ impl Load {
 
     /// Begins a load that is like this.
     pub fn shaped(shape: Shape) -> Self {
+        Self::with_credentials(shape, Credentials::default())
+    }
+
+    /// As [`Load::shaped`], on a store with TLS.
+    pub fn with_credentials(shape: Shape, credentials: Credentials) -> Self {
         let Shape { addresses, each_member, watches, pause } = shape;
+        let client = || credentials.builder(&addresses).deadline(DEADLINE).build().expect("valid addresses and files");
+        let http = || Http::with_credentials(credentials.clone());
         let shared = Arc::new(Shared {
             began: Instant::now(),
             pause,
@@ -122,10 +130,10 @@ impl Load {
             calls: Mutex::default(),
         });
         let doors: Vec<Door> = if each_member {
-            let members = addresses.iter().map(|address| Door::Member(Http::default(), address.clone()));
-            members.chain([Door::Client(client(&addresses))]).collect()
+            let members = addresses.iter().map(|address| Door::Member(http(), address.clone()));
+            members.chain([Door::Client(client())]).collect()
         } else {
-            (0..CLIENTS).map(|_| Door::Client(client(&addresses))).collect()
+            (0..CLIENTS).map(|_| Door::Client(client())).collect()
         };
         let (stop, stopped) = watch::channel(false);
         let mut clients = JoinSet::new();
@@ -134,12 +142,12 @@ impl Load {
             clients.spawn(read(Arc::clone(&shared), door, number, stopped.clone()));
         }
         if watches {
-            let door = Door::Client(client(&addresses));
+            let door = Door::Client(client());
             for key in Self::hot_keys() {
                 clients.spawn(watch_key(Arc::clone(&shared), door.clone(), key, stopped.clone()));
             }
         }
-        Self { shared, stop, clients, addresses }
+        Self { shared, stop, clients, http: http(), addresses }
     }
 
     /// How many puts have been acknowledged, and how many reads answered.
@@ -197,7 +205,7 @@ impl Load {
         }
         for address in addresses {
             self.list(address).await;
-            let door = Door::Member(Http::default(), address.clone());
+            let door = Door::Member(self.http.clone(), address.clone());
             for key in Self::hot_keys() {
                 let answered = until("a quiet store answers", PATIENCE, async || self.shared.get(&door, &key).await);
                 answered.await;
@@ -208,14 +216,13 @@ impl Load {
 
     /// Reads every key by listing them through one member.
     async fn list(&self, address: &str) {
-        let http = Http::default();
         let began = self.shared.now();
         let mut found = BTreeMap::new();
         let mut cursor = String::new();
         loop {
             let path = format!("/v1/kv?prefix={PREFIX}&values=true&limit={PAGE}{cursor}");
             let page = until("a quiet store lists its keys", PATIENCE, async || {
-                http.get(address, &path).await.ok().filter(|answer| answer.status == 200)
+                self.http.get(address, &path).await.ok().filter(|answer| answer.status == 200)
             });
             let page = page.await.json();
             for item in page["items"].as_array().expect("a page has items") {
@@ -331,6 +338,7 @@ impl Door {
                 Ok(written) => (Fate::Acknowledged(written.version.0), String::new()),
                 Err(error @ Error::Unavailable { .. }) => (Fate::Refused, error.to_string()),
                 Err(error @ Error::OutcomeUnknown { .. }) => (Fate::Unknown, error.to_string()),
+                Err(error) if error.is_denied() => (Fate::Refused, error.to_string()),
                 Err(error) => panic!("{key}: a put does not end with {error}"),
             },
         }
@@ -357,15 +365,11 @@ impl Door {
                     Ok(item.map(text).map(|(value, version)| seen(&value, Some(version))))
                 }
                 Err(error @ Error::Unavailable { .. }) => Err(error.to_string()),
+                Err(error) if error.is_denied() => Err(error.to_string()),
                 Err(error) => panic!("{key}: a get does not end with {error}"),
             },
         }
     }
-}
-
-fn client(addresses: &[String]) -> Client {
-    let client = Client::builder(addresses.to_vec()).deadline(DEADLINE).build();
-    client.expect("the addresses are addresses")
 }
 
 async fn write(shared: Arc<Shared>, door: Door, writer: usize, stopped: watch::Receiver<bool>) {

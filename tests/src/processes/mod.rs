@@ -19,6 +19,7 @@
 
 mod bank;
 mod counter;
+mod credentials;
 mod dev;
 mod filling;
 mod history;
@@ -28,6 +29,7 @@ mod locks;
 mod machine;
 mod reaped;
 mod served;
+mod shell;
 mod sidecar;
 mod store;
 
@@ -40,6 +42,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub use self::http::{Answer, Failure, Http};
 pub use bank::Bank;
 pub use counter::{Count, Counter};
+pub use credentials::Credentials;
 pub use dev::{Dev, Member};
 pub use filling::Filling;
 pub use history::{Fate, History, Seen, Violation};
@@ -47,7 +50,8 @@ pub use load::{Calls, Load, Shape};
 pub use locks::Contest;
 pub use machine::Machine;
 pub use reaped::{annulus, free_ports};
-pub use served::{Phase, Progress, Verdict, Wish, serve};
+pub use served::{Phase, Progress, Verdict, Wish, serve, serve_with_credentials};
+pub use shell::Shell;
 pub use sidecar::Sidecar;
 pub use store::{Store, problem};
 

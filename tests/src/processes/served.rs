@@ -31,7 +31,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::{Filling, Load, Shape, until};
+use super::{Credentials, Filling, Load, Shape, until};
 
 /// More connections than whoever judges makes.
 const CONNECTIONS: usize = 32;
@@ -115,9 +115,15 @@ pub struct Verdict {
 ///
 /// When the addresses of the shape are none.
 pub async fn serve(listener: TcpListener, wish: Wish) -> Result<(), Error> {
-    let client = Client::builder(wish.shape.addresses.clone()).build()?;
+    serve_with_credentials(listener, wish, Credentials::default()).await
+}
+
+/// As [`serve`], on a store with TLS.
+pub async fn serve_with_credentials(listener: TcpListener, wish: Wish, credentials: Credentials) -> Result<(), Error> {
+    let client = credentials.builder(&wish.shape.addresses).build()?;
     let served = Arc::new(Served {
         wish,
+        credentials,
         client,
         filled: Arc::default(),
         // What it was when the load was taken from here to be ended.
@@ -149,6 +155,7 @@ pub async fn serve(listener: TcpListener, wish: Wish) -> Result<(), Error> {
 
 struct Served {
     wish: Wish,
+    credentials: Credentials,
     client: Client,
     filled: Arc<AtomicU64>,
     last: Mutex<Option<Progress>>,
@@ -165,7 +172,7 @@ enum State {
 impl Served {
     async fn begin(self: Arc<Self>) {
         self.wish.filling.write(&self.client, &self.filled).await;
-        *self.state() = State::Loading(Load::shaped(self.wish.shape.clone()));
+        *self.state() = State::Loading(Load::with_credentials(self.wish.shape.clone(), self.credentials.clone()));
     }
 
     fn answer(self: Arc<Self>, path: &str) -> Response<Full<Bytes>> {

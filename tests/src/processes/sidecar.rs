@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::reaped::{Reaped, annulus, free_ports, tell_end_of};
-use super::{Http, Machine, until};
+use super::{Credentials, Http, Machine, until};
 
 /// How long a sidecar may take to answer, or to end.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -33,6 +33,11 @@ impl Sidecar {
     /// The same on this machine.
     pub async fn on(machine: &Machine, endpoints: Vec<String>, owner: &str) -> Self {
         Self::with(endpoints, owner, machine.environment().to_vec()).await
+    }
+
+    /// A sidecar of a store with TLS.
+    pub async fn with_credentials(endpoints: Vec<String>, owner: &str, credentials: &Credentials) -> Self {
+        Self::with(endpoints, owner, credentials.environment()).await
     }
 
     async fn with(endpoints: Vec<String>, owner: &str, environment: Vec<(&'static str, PathBuf)>) -> Self {

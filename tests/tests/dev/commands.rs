@@ -1,43 +1,18 @@
 //! Commands for keys, with a real store: copies of keys, deleting by prefix, jobs that run once, and exit codes.
 
 use std::fs;
-use std::path::Path;
-use std::process::{Child, Output, Stdio};
+use std::process::{Child, Output};
 use std::time::{Duration, Instant};
 
-use annulus_tests::processes::{Dev, annulus, until};
+use annulus_tests::processes::{Dev, Shell, until};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-
-/// A shell in a folder of its own.
-struct Shell<'a> {
-    endpoint: String,
-    folder: &'a Path,
-}
-
-impl Shell<'_> {
-    fn start(&self, arguments: &str) -> Child {
-        let mut command = annulus();
-        command.env("ANNULUS_ENDPOINT", &self.endpoint).current_dir(self.folder).args(arguments.split_whitespace());
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the command starts")
-    }
-
-    /// Runs a command with an empty standard input, and checks its exit code. Returns its output and its errors.
-    #[track_caller]
-    fn run(&self, arguments: &str, code: i32) -> (String, String) {
-        let Output { status, stdout, stderr } = self.start(arguments).wait_with_output().expect("the command ends");
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("the output is text");
-        let (stdout, stderr) = (text(stdout), text(stderr));
-        assert_eq!(status.code(), Some(code), "annulus {arguments}: {stdout}{stderr}");
-        (stdout, stderr)
-    }
-}
 
 #[tokio::test]
 async fn keys_are_copied_deleted_and_restored_with_their_remaining_times() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
-    let shell = Shell { endpoint: dev.address(0), folder: folder.path() };
+    let shell = Shell { folder: folder.path(), ..dev.shell() };
     let lines: String =
         (0..2500).map(|number| format!("{{\"key\":\"p/{number:04}\",\"value\":\"{number}\"}}\n")).collect();
     fs::write(folder.path().join("keys"), format!("\u{feff}{lines}")).expect("a file");
@@ -69,7 +44,7 @@ async fn keys_are_copied_deleted_and_restored_with_their_remaining_times() {
 async fn an_import_that_waits_for_input_ends_at_ctrl_c() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
-    let shell = Shell { endpoint: dev.address(0), folder: folder.path() };
+    let shell = Shell { folder: folder.path(), ..dev.shell() };
     let mut import = shell.start("import -");
     let mut input = import.stdin.take().expect("a pipe");
     std::io::Write::write_all(&mut input, b"{\"key\":\"a\",\"value\":\"1\"}\n").expect("the command reads");
@@ -90,7 +65,7 @@ async fn a_job_runs_once_although_several_machines_start_it() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
     let shells: Vec<_> =
-        dev.addresses().into_iter().map(|endpoint| Shell { endpoint, folder: folder.path() }).collect();
+        dev.addresses().into_iter().map(|endpoint| Shell { endpoint, folder: folder.path(), ..dev.shell() }).collect();
     shells[0].run("lock night --once 20h -- false", 1);
     let jobs: Vec<Child> = shells.iter().map(|shell| shell.start("lock night --once 20h -- echo done")).collect();
     let outputs = jobs.into_iter().map(|job| job.wait_with_output().expect("the command ends"));
@@ -104,7 +79,7 @@ async fn a_job_runs_once_although_several_machines_start_it() {
 async fn scripts_can_tell_the_reasons_of_a_failure_apart() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
-    let shell = Shell { endpoint: dev.address(0), folder: folder.path() };
+    let shell = Shell { folder: folder.path(), ..dev.shell() };
     shell.run("txn --increment a=30 --increment b=-30", 0);
     shell.run("txn --id pay --if-absent a --put c=1", 1);
     assert_eq!(shell.run("txn --status pay", 1).0, "condition-failed\n");
@@ -121,7 +96,7 @@ async fn scripts_can_tell_the_reasons_of_a_failure_apart() {
 async fn a_job_ends_with_its_lease_if_the_store_no_longer_responds() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
-    let shell = Shell { endpoint: dev.address(0), folder: folder.path() };
+    let shell = Shell { folder: folder.path(), ..dev.shell() };
     let job = shell.start("lock job --ttl 5s --once 20h --timeout 2m -- sleep 2");
     until("the lock is held", PATIENCE, async || shell.run("locks job", 0).0.contains("job").then_some(())).await;
     (0..3).for_each(|place| dev.pause(place));

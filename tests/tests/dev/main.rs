@@ -5,6 +5,7 @@
 //!   stale.
 //! - [`start_and_end`]: how `dev` starts, ends, and refuses to start.
 //! - [`commands`]: copies of keys, jobs that run once, and exit codes.
+//! - [`tls`]: `--tls`, certificates, access rules and tokens.
 //! - [`failover`]: how long writes are not possible when a member dies. `ANNULUS_KILLS` says how often to measure.
 //!
 //! The stores run one at a time. The binary is the one that was built beside these tests, or `ANNULUS_BIN`.
@@ -14,3 +15,4 @@ mod failover;
 mod faults;
 mod session;
 mod start_and_end;
+mod tls;
