@@ -1,0 +1,97 @@
+//! Rules in the form that checks a request quickly: one binary search, whatever the number of rules.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+use crate::rule::{Can, Grant, Rule};
+
+/// Everything that one subject may do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rights {
+    /// Sorted prefixes of each right. None starts with another one, so only the last prefix before a name can match it.
+    prefixes: [Vec<Box<[u8]>>; Can::ALL.len()],
+}
+
+impl Rights {
+    /// The sum of these grants.
+    pub fn of<'a>(grants: impl IntoIterator<Item = &'a Grant>) -> Self {
+        let mut rights = Self::default();
+        for grant in grants {
+            for can in Can::ALL {
+                rights.prefixes[can as usize].extend(grant.prefix_for(can).map(|prefix| prefix.as_bytes().into()));
+            }
+        }
+        for prefixes in &mut rights.prefixes {
+            prefixes.sort_unstable();
+            prefixes.dedup_by(|later, kept| later.starts_with(kept));
+        }
+        rights
+    }
+
+    /// Whether the right applies to this name, and so to all names that start with it. Rights on the store ignore the name.
+    pub fn allows(&self, can: Can, name: &[u8]) -> bool {
+        let prefixes = &self.prefixes[can as usize];
+        let before = &prefixes[..prefixes.partition_point(|prefix| **prefix <= *name)];
+        before.last().is_some_and(|prefix| name.starts_with(prefix))
+    }
+
+    /// Whether the right applies to at least one name.
+    pub fn allows_any(&self, can: Can) -> bool {
+        !self.prefixes[can as usize].is_empty()
+    }
+
+    /// Whether there is no right at all.
+    pub fn is_empty(&self) -> bool {
+        self.prefixes.iter().all(Vec::is_empty)
+    }
+
+    /// Whether the grant gives nothing beyond these rights.
+    pub fn covers(&self, grant: &Grant) -> bool {
+        Can::ALL.into_iter().all(|can| grant.prefix_for(can).is_none_or(|prefix| self.allows(can, prefix.as_bytes())))
+    }
+
+    /// The parts of `prefix` to which the right applies: sorted prefixes that do not overlap.
+    pub fn within<'a>(&'a self, can: Can, prefix: &'a [u8]) -> Vec<&'a [u8]> {
+        if self.allows(can, prefix) {
+            return vec![prefix];
+        }
+        let prefixes = &self.prefixes[can as usize];
+        let after = &prefixes[prefixes.partition_point(|own| **own < *prefix)..];
+        after.iter().map(|own| &**own).take_while(|own| own.starts_with(prefix)).collect()
+    }
+}
+
+/// The rights of all subjects. Those of a subject are computed at its first request, because subjects times grants can be a large number.
+#[derive(Debug, Default)]
+pub struct RuleIndex {
+    subjects: HashMap<String, SubjectRules>,
+}
+
+#[derive(Debug, Default)]
+struct SubjectRules {
+    grants: Vec<Arc<[Grant]>>,
+    rights: OnceLock<Arc<Rights>>,
+}
+
+impl RuleIndex {
+    /// Indexes these rules.
+    pub fn new<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> Self {
+        let mut subjects = HashMap::<_, SubjectRules>::new();
+        for rule in rules {
+            let grants: Arc<[Grant]> = rule.allow.as_slice().into();
+            for subject in &rule.subjects {
+                let own = &mut subjects.entry(subject.to_string()).or_default().grants;
+                if own.last().is_none_or(|last| !Arc::ptr_eq(last, &grants)) {
+                    own.push(Arc::clone(&grants));
+                }
+            }
+        }
+        Self { subjects }
+    }
+
+    /// The rights of the subject with this name.
+    pub fn rights_of(&self, subject: &str) -> Arc<Rights> {
+        let Some(SubjectRules { grants, rights }) = self.subjects.get(subject) else { return Arc::default() };
+        Arc::clone(rights.get_or_init(|| Arc::new(Rights::of(grants.iter().flat_map(|grants| grants.iter())))))
+    }
+}

@@ -1,0 +1,5 @@
+//! Policies, rights and tokens.
+
+mod policies;
+mod rights;
+mod tokens;

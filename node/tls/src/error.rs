@@ -1,0 +1,71 @@
+//! Errors of certificates and handshakes, with their remedies.
+
+use std::io;
+
+use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
+
+use crate::certificate::time_text;
+
+/// Why certificates or keys can't be used. No error contains a key.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{file} can't be used: {reason}")]
+pub struct Error {
+    /// The path in backticks, or another description of the source.
+    pub file: String,
+    /// The cause.
+    pub reason: String,
+}
+
+/// The cause of a failed handshake. `None` if the error is not from TLS.
+///
+/// With TLS 1.3, a client learns only at its first read that its certificate was rejected.
+pub fn explain(error: &io::Error) -> Option<String> {
+    let inner = error.get_ref()?;
+    match inner.downcast_ref::<rustls::Error>() {
+        Some(error) => Some(describe(error)),
+        None => explain(inner.downcast_ref()?),
+    }
+}
+
+pub(crate) fn describe(error: &rustls::Error) -> String {
+    use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, DecryptError, UnknownCA};
+    match error {
+        rustls::Error::InvalidCertificate(error) => describe_certificate(error),
+        rustls::Error::AlertReceived(UnknownCA | DecryptError) => {
+            "the other side does not trust the CA of this side's certificate".to_owned()
+        }
+        rustls::Error::AlertReceived(CertificateExpired) => {
+            "this side's certificate has expired or is not valid yet, by the clock of the other side".to_owned()
+        }
+        rustls::Error::AlertReceived(BadCertificate | CertificateUnknown) => {
+            "the other side rejected this side's certificate".to_owned()
+        }
+        rustls::Error::InvalidMessage(_) => {
+            "the other side does not use TLS on this port, or has too many connections".to_owned()
+        }
+        other => other.to_string(),
+    }
+}
+
+fn describe_certificate(error: &CertificateError) -> String {
+    let text = |time: &rustls::pki_types::UnixTime| time_text(time.as_secs().cast_signed());
+    match error {
+        CertificateError::ExpiredContext { time, not_after } => {
+            format!("the certificate expired at {}, and it is {}", text(not_after), text(time))
+        }
+        CertificateError::NotValidYetContext { time, not_before } => {
+            format!(
+                "the certificate is valid only from {}, and it is {}; check the clock",
+                text(not_before),
+                text(time)
+            )
+        }
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "the certificate is not signed by a trusted CA; check the CA file".to_owned()
+        }
+        CertificateError::NotValidForNameContext { expected, .. } => {
+            format!("the certificate does not have the name `{}`", expected.to_str())
+        }
+        other => format!("the certificate is invalid: {other}"),
+    }
+}
