@@ -11,9 +11,10 @@
 //!          | 6 life:u64 number:u64 group:u32                                       nobody waits for its answer any more
 //!          | 7 level:u16                                                           highest format level that the sender supports
 //!          | 8 client:bytes peer:bytes admin:bytes                                 addresses that the sender advertises
+//!          | 9                                                                     the link continues on another connection
 //! ```
 //!
-//! Item 8 is sent only if the map has at least format level 2.
+//! Item 8 is sent only if the map has at least format level 2, and item 9 from level 5.
 //!
 //! Payloads that begin with item 7 have version 3, all others version 2. Releases of format level 0 know only version 2.
 
@@ -62,6 +63,7 @@ const MAP: u8 = 5;
 const CANCEL: u8 = 6;
 const SUPPORTED_LEVEL: u8 = 7;
 const ADVERTISED: u8 = 8;
+const HANDOVER: u8 = 9;
 
 /// One thing in a frame.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,6 +92,8 @@ pub enum Item {
     SupportedLevel(u16),
     /// Addresses at which the sender says that it is reached. The map may have older ones.
     Advertised(Advertised),
+    /// The last item of a connection. The link continues on one that the sender has opened, and no frame is lost.
+    Handover,
     /// The sender's map (see [`crate::map::Map`]). It comes right after the hello on every link, so that a member that
     /// has no map yet gets one from whoever reaches it first.
     Map(Bytes),
@@ -215,6 +219,7 @@ impl FrameWriter {
                 writer.bytes(advertised.peer_address.as_bytes());
                 writer.bytes(advertised.admin_address.as_bytes());
             }
+            Item::Handover => writer.u8(HANDOVER),
             Item::Map(map) => {
                 writer.u8(MAP);
                 writer.bytes(map);
@@ -282,6 +287,7 @@ fn read_item(reader: &mut Reader) -> Result<Item> {
             peer_address: reader.text()?,
             admin_address: reader.text()?,
         }),
+        HANDOVER => Item::Handover,
         MAP => Item::Map(reader.bytes()?),
         id => return Err(reader.unknown(id)),
     })

@@ -6,6 +6,7 @@ use annulus_core::frame::{FrameWriter, HEADER_BYTES, Item, Ticket};
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{LogPosition, Reply, UnknownCause};
 use annulus_core::map::change::Entry;
+use annulus_core::map::policy;
 use annulus_core::map::{Map, Member, MemberState};
 use annulus_core::partition::{self, Change, Condition, Item as Value, Key, Outcome, Page, Write};
 use annulus_core::replica::{Configuration, GroupRecord};
@@ -63,7 +64,7 @@ fn an_unsupported_format_level_is_reported_with_the_remedy() {
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 9, and this release supports levels up to 4; start this member with the release that \
+        "the store has format level 9, and this release supports levels up to 5; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -84,7 +85,7 @@ fn the_frame_with_the_supported_format_level_keeps_its_form() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 4, 0],
+        [3, 7, 5, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
@@ -173,4 +174,12 @@ fn a_rebased_group_in_the_wal_is_read() {
     let mut writer = Writer::default();
     annulus_core::wal::write_groups(&mut writer, &groups);
     assert_eq!(writer.finish(), bytes);
+}
+
+/// Of format level 5.
+#[test]
+fn an_entry_with_a_policy_is_read() {
+    let bytes = Bytes::from_static(include_bytes!("fixtures/map-entry-policy"));
+    let record = policy::Record::new(3, Bytes::from_static(b"{}"));
+    assert_eq!(Entry::decode(bytes), Ok(Entry::Policy(policy::Replace { fence: Some(7), base: 2, record })));
 }

@@ -380,7 +380,13 @@ impl Client {
             Reply::Txn(_) | Reply::Many(_) | Reply::KnownTxn(_) | Reply::Txns(_) => {
                 return Err(Broken::Nonsense("a client was told of a transaction that did not ask for it"));
             }
-            Reply::Map(_) | Reply::Changed(_) | Reply::Plan(_) | Reply::History(_) | Reply::PastMap(_) => {
+            Reply::Map(_)
+            | Reply::Changed(_)
+            | Reply::Plan(_)
+            | Reply::History(_)
+            | Reply::PastMap(_)
+            | Reply::Policy(_)
+            | Reply::PolicyReplaced(_) => {
                 return Err(Broken::Nonsense("a client was told of the map that did not ask for it"));
             }
         }

@@ -512,7 +512,7 @@ impl Member {
                 Item::Cancel { ticket, .. } => process.cancel(ReplyTo::Member { peer: from, ticket }, env),
                 Item::Hello(hello) => self.greeted(from, hello, env),
                 Item::SupportedLevel(level) => self.store_supported_level(from, level),
-                Item::Advertised(_) => unreachable!("members of the simulator have no addresses"),
+                Item::Advertised(_) | Item::Handover => unreachable!("the simulator has no addresses or connections"),
                 Item::Map(map) => {
                     let map = Map::decode(map).expect("maps are sent whole");
                     self.take_map(&Arc::new(map), env);

@@ -10,6 +10,7 @@ use crate::map::codec::{
     read_assignment, read_level, read_map_member, read_move, write_assignment, write_map_member, write_move,
 };
 use crate::map::model::{Assignment, Map, Member, Move};
+use crate::map::policy;
 
 /// What is different in the next map, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -247,6 +248,8 @@ pub enum Entry {
     Change(Change),
     /// Change who votes in the map group.
     Configure(Configure),
+    /// Replace the policy. Only from format level 5.
+    Policy(policy::Replace),
 }
 
 /// Version of entries that change the replication factor.
@@ -257,6 +260,7 @@ const VERSION_OF_LEVEL: u8 = 2;
 const VERSION: u8 = 1;
 const CHANGE: u8 = 1;
 const CONFIGURE: u8 = 2;
+const POLICY: u8 = 3;
 
 impl Entry {
     /// The byte form: `version:u8 kind:u8 body`, with `level:u16` after version 2 and `replication_factor:u8` after version 3.
@@ -271,7 +275,7 @@ impl Entry {
                 writer.u8(VERSION_OF_FACTOR);
                 write_factor(&mut writer, *factor);
             }
-            Self::Change(Change { level: None, .. }) | Self::Configure(_) => writer.u8(VERSION),
+            Self::Change(Change { level: None, .. }) | Self::Configure(_) | Self::Policy(_) => writer.u8(VERSION),
             Self::Change(_) => unreachable!("no change raises the level and changes the replication factor"),
         }
         match self {
@@ -282,6 +286,10 @@ impl Entry {
             Self::Configure(configure) => {
                 writer.u8(CONFIGURE);
                 configure.write(&mut writer);
+            }
+            Self::Policy(replace) => {
+                writer.u8(POLICY);
+                replace.write(&mut writer);
             }
         }
         writer.finish()
@@ -295,6 +303,7 @@ impl Entry {
         let factor = (version == VERSION_OF_FACTOR).then(|| read_factor(&mut reader)).transpose()?;
         let entry = match reader.u8()? {
             CHANGE => Self::Change(read_change(&mut reader, level, factor)?),
+            POLICY if version == VERSION => Self::Policy(policy::Replace::read(&mut reader)?),
             CONFIGURE if version == VERSION => Self::Configure(Configure::read(&mut reader)?),
             id => return Err(reader.unknown(id)),
         };

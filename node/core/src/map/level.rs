@@ -15,6 +15,7 @@
 //! | 2 | the replication factor in changes of the map; addresses that members advertise in frames; remaining times of keys, and writes that keep them; the clock of a partition in heartbeats; places of clients that have lost their connection; the age of repeated writes |
 //! | 3 | second rules of partitions ([`Rules`](crate::partition::Rules)): released locks are remembered, and old fences are removed when there are many; new remaining times without the value; increments; the age of transactions in listings |
 //! | 4 | rebased groups in the WAL, and epochs that count [recoveries](crate::recovery) |
+//! | 5 | the [policy](super::policy) in the map group; names of transactions with a scope; the handover of a link in frames |
 
 pub use super::codec::SUPPORTED;
 

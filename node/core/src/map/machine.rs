@@ -8,11 +8,13 @@ use bytes::Bytes;
 use crate::map::change::{Change, Changed, Reason};
 use crate::map::history::{Event, History};
 use crate::map::model::Map;
+use crate::map::policy;
 use crate::state::{State, TableId};
 use crate::{codec, state};
 
 /// The key of the record that the map stands in.
 pub const RECORD_KEY: &[u8] = b"map";
+const POLICY_KEY: &[u8] = b"policy";
 
 /// The map group's state. Its records are in the `State` that each call is given.
 #[derive(Debug)]
@@ -20,6 +22,7 @@ pub struct Machine {
     table: TableId,
     map: Option<Arc<Map>>,
     history: History,
+    policy: policy::Record,
 }
 
 /// Why the map group's state can't be used. The lane that meets this stops.
@@ -40,7 +43,8 @@ impl Machine {
             None => None,
             Some(bytes) => Some(Arc::new(Map::decode(bytes).map_err(Error::Damaged)?)),
         };
-        Ok(Self { table, map, history: History::load(state, table)? })
+        let policy = state.get(table, POLICY_KEY)?.map(policy::Record::decode).transpose().map_err(Error::Damaged)?;
+        Ok(Self { table, map, history: History::load(state, table)?, policy: policy.unwrap_or_default() })
     }
 
     /// The records that a new store's map group begins with.
@@ -74,6 +78,21 @@ impl Machine {
         Ok(Some(changed))
     }
 
+    /// The policy as of everything applied.
+    pub fn policy(&self) -> &policy::Record {
+        &self.policy
+    }
+
+    /// Applies a change of the policy.
+    pub fn replace_policy(&mut self, state: &mut dyn State, replace: policy::Replace) -> policy::Outcome {
+        let outcome = replace.outcome(&self.policy, self.map.as_ref().map_or(0, |map| map.fence));
+        if outcome == policy::Outcome::Replaced {
+            state.put(self.table, Bytes::from_static(POLICY_KEY), replace.record.encode());
+            self.policy = replace.record;
+        }
+        outcome
+    }
+
     /// Replaces the map with that of a recovery.
     pub fn replace(&mut self, state: &mut dyn State, map: &Arc<Map>, at_ms: u64, message: &str) -> Result<(), Error> {
         let change = Change { at_ms, reason: Reason::Members(message.to_owned()), ..bootstrap_change(map) };
@@ -100,6 +119,8 @@ impl Machine {
     pub fn check(&self, state: &dyn State) -> Result<(), Error> {
         let record = state.get(self.table, RECORD_KEY)?;
         assert_eq!(record, self.map.as_ref().map(|map| map.encode()), "the map is what its record says");
+        let policy = state.get(self.table, POLICY_KEY)?.unwrap_or_else(|| policy::Record::default().encode());
+        assert_eq!(policy, self.policy.encode(), "the policy equals its record");
         if let Some(map) = &self.map {
             map.check();
         }

@@ -6,7 +6,7 @@
 //!  reports ─▶ planner::next ───┘   of group 0             └─▶ every member: who holds what, and what to do about it
 //! ```
 //!
-//! It is the whole state of group 0 (the map group). Every member keeps a copy of the newest map it has seen; the epoch
+//! Group 0 (the map group) replicates it, and the [`policy`]. Every member keeps a copy of the newest map it has seen; the epoch
 //! tells which of two is newer. A store's first map is made by [`Map::bootstrap`], a pure function: asked twice with the
 //! same members it makes the same bytes, so that a bootstrap that was cut short can be repeated. Every later one is an
 //! older one with a [`Change`], worked out by the map group's leader alone and replicated as such, so that no two
@@ -27,6 +27,7 @@ mod model;
 mod moves;
 pub mod plan;
 pub mod planner;
+pub mod policy;
 pub mod report;
 
 pub use annulus_types::member::*;

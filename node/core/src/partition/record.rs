@@ -129,7 +129,7 @@ pub(super) fn split_txn_key(key: &[u8]) -> Result<txn::Id> {
     reader.u8()?;
     let length = usize::from(reader.u8()?);
     let name = reader.raw(length)?;
-    let name = txn::Name::new(name).map_err(|_| reader.out_of_range())?;
+    let name = txn::Name::stored(name).map_err(|_| reader.out_of_range())?;
     let (mut coordinator, mut attempt) = (reader.raw(8)?, reader.raw(4)?);
     reader.end()?;
     Ok(txn::Id { name, coordinator: coordinator.get_u64(), attempt: attempt.get_u32() })

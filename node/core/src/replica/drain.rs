@@ -179,7 +179,7 @@ impl Replica {
                     self.map_has_changed();
                 }
                 Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => round.pace.hear_write(),
-                Applied::Nothing | Applied::Expired(_) => {}
+                Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
             }
             self.entry_applied(now, position, &applied, round);
         }

@@ -35,6 +35,8 @@ pub enum Applied {
     Expired(Vec<lock::WaitEnd>),
     /// The map was changed, and what is different; `None`: it was found to be another than was thought.
     Map(Option<Changed>),
+    /// The policy was replaced, or why not.
+    Policy(map::policy::Outcome),
     /// Who votes and who learns is to change.
     Configure(Configure),
 }
@@ -55,6 +57,7 @@ impl Machine {
                 let entry = change::Entry::decode(entry);
                 Ok(match entry.map_err(map::machine::Error::Damaged)? {
                     change::Entry::Change(change) => Applied::Map(machine.apply(state, &change)?),
+                    change::Entry::Policy(replace) => Applied::Policy(machine.replace_policy(state, replace)),
                     change::Entry::Configure(configure) => Applied::Configure(configure),
                 })
             }

@@ -21,7 +21,7 @@ use crate::map::command::Intent;
 use crate::map::level::MemberLevels;
 use crate::map::plan::Plan;
 use crate::map::report::{Report, Reports};
-use crate::map::{Map, command, level, planner};
+use crate::map::{Map, command, level, planner, policy};
 use crate::replica::Replica;
 use crate::replica::error::Error;
 use crate::replica::machine::Machine;
@@ -184,6 +184,22 @@ impl Replica {
         self.map_leader.last_change_index =
             position.map_or(self.map_leader.last_change_index, |position| position.index);
         Some(position)
+    }
+
+    /// Proposes another policy. It does not wait for a change of the map, because it is checked when it is applied.
+    pub(super) fn propose_policy(
+        &mut self,
+        now: Instant,
+        request: RequestId,
+        deadline: Instant,
+        replace: policy::Replace,
+        round: &mut Round,
+    ) {
+        let Some(position) = self.propose(Entry::Policy(replace).encode()) else {
+            return round.replies.push((request, self.busy_or_not_leader()));
+        };
+        let lock_wait = Duration::ZERO;
+        self.pending.proposals.push(Proposal { position, request, deadline, lock_wait, since: now, share: None });
     }
 
     fn busy_or_not_leader(&self) -> Reply {

@@ -51,7 +51,7 @@ impl Replica {
         match &self.machine {
             Machine::Map(_) => match change::Entry::decode(entry).ok()? {
                 change::Entry::Configure(configure) => Some(configure.step),
-                change::Entry::Change(_) => None,
+                change::Entry::Change(_) | change::Entry::Policy(_) => None,
             },
             Machine::Partition(_) => match Entry::decode(entry).ok()?.command {
                 Command::Configure(configure) => Some(configure.step),

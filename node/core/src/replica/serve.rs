@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
 use crate::group::LogPosition;
+use crate::map::policy::POLICY_LEVEL;
 use crate::partition::{Command, Entry, Outcome, Page, Rules, lock, txn};
 use crate::replica::blocked::{Admission, admission_of};
 use crate::replica::error::Error;
@@ -108,6 +109,7 @@ impl Replica {
         let fits = match (&self.machine, operation) {
             (Machine::Partition(_), Operation::Write(_) | Operation::Lock(_) | Operation::Txn(_))
             | (Machine::Map(_), Operation::ChangeMap(_)) => true,
+            (_, Operation::ReplacePolicy(_)) => self.map().is_some_and(|map| map.level >= POLICY_LEVEL),
             _ => operation.consistency().is_some(),
         };
         if !fits {
@@ -199,6 +201,7 @@ impl Replica {
                 self.propose_command(now, id, request.deadline, Command::Lock(command), round);
             }
             (Operation::ChangeMap(intent), _) => self.take_command(id, request.deadline, intent, round),
+            (Operation::ReplacePolicy(replace), _) => self.propose_policy(now, id, request.deadline, replace, round),
             (Operation::ReadPlan, _) => {
                 let refused = Reply::Refused(Refusal::NoReplica);
                 round.replies.push((id, self.plan(now).map_or(refused, Reply::Plan)));
@@ -461,6 +464,7 @@ impl Replica {
                     }
                 }
                 (Fate::Committed, Applied::Map(Some(changed))) => Reply::Changed(Ok(changed.clone())),
+                (Fate::Committed, Applied::Policy(outcome)) => Reply::PolicyReplaced(*outcome),
                 (Fate::Committed, Applied::Map(None)) => not_leader.clone(),
                 _ => reply_for(fate, not_leader.clone()),
             };
@@ -600,6 +604,9 @@ impl Replica {
                 None => Reply::Refused(Refusal::NoReplica),
             },
             (Machine::Map(_), Operation::ReadHistory { epoch }) => self.read_history(*epoch, state)?,
+            (Machine::Map(machine), Operation::ReadPolicy { known }) => {
+                Reply::Policy((machine.policy().stamp() != *known).then(|| machine.policy().clone()))
+            }
             // A question to a group of the other kind: from a member that holds another map.
             _ => Reply::Refused(Refusal::NoReplica),
         })

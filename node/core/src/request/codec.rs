@@ -9,6 +9,7 @@ use crate::map::change::{Changed, read_factor, write_factor};
 use crate::map::command::{Command, Desired, Intent};
 use crate::map::history::{read_event, write_event};
 use crate::map::plan::{read_plan, write_plan};
+use crate::map::policy;
 use crate::partition::codec::{
     read_consistency, read_fenced, read_item, read_key, read_outcome, read_page, read_scan, read_timed_item,
     read_txn_query, read_txn_report, read_write, write_consistency, write_fenced, write_item, write_outcome,
@@ -36,6 +37,9 @@ const OP_READ_TXN: u8 = 14;
 const OP_LIST_TXNS: u8 = 15;
 /// Only from format level 3.
 const OP_SCAN_WITH_TXNS: u8 = 16;
+/// Only from format level 5.
+const OP_READ_POLICY: u8 = 17;
+const OP_REPLACE_POLICY: u8 = 18;
 
 fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     match &scan.txns {
@@ -102,6 +106,17 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
             write_scan(writer, scan);
             write_consistency(writer, *consistency);
         }
+        Operation::ReadMap { .. }
+        | Operation::ChangeMap(_)
+        | Operation::ReadPlan
+        | Operation::ReadHistory { .. }
+        | Operation::ReadPolicy { .. }
+        | Operation::ReplacePolicy(_) => write_map_operation(writer, operation),
+    }
+}
+
+fn write_map_operation(writer: &mut Writer, operation: &Operation) {
+    match operation {
         Operation::ReadMap { consistency } => {
             writer.u8(OP_READ_MAP);
             write_consistency(writer, *consistency);
@@ -115,6 +130,16 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
             writer.u8(OP_READ_HISTORY);
             writer.option(*epoch, Writer::u64);
         }
+        Operation::ReadPolicy { known } => {
+            writer.u8(OP_READ_POLICY);
+            writer.u64(known.version);
+            writer.u32(known.checksum);
+        }
+        Operation::ReplacePolicy(replace) => {
+            writer.u8(OP_REPLACE_POLICY);
+            replace.write(writer);
+        }
+        _ => unreachable!("the operation is not for the map group"),
     }
 }
 
@@ -145,6 +170,10 @@ pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
         }
         OP_READ_MAP => Operation::ReadMap { consistency: read_consistency(reader)? },
         OP_CHANGE_MAP => Operation::ChangeMap(read_intent(reader)?),
+        OP_READ_POLICY => {
+            Operation::ReadPolicy { known: policy::Stamp { version: reader.u64()?, checksum: reader.u32()? } }
+        }
+        OP_REPLACE_POLICY => Operation::ReplacePolicy(policy::Replace::read(reader)?),
         OP_READ_PLAN => Operation::ReadPlan,
         OP_READ_HISTORY => Operation::ReadHistory { epoch: reader.option(Reader::u64)? },
         id => return Err(reader.unknown(id)),
@@ -176,6 +205,9 @@ const REPLY_TIMED_GET: u8 = 20;
 const REPLY_TIMED_SCAN: u8 = 21;
 /// Only from format level 3.
 const REPLY_SCAN_WITH_TXNS: u8 = 22;
+/// Only from format level 5.
+const REPLY_POLICY: u8 = 23;
+const REPLY_POLICY_REPLACED: u8 = 24;
 
 /// Writes an answer.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
@@ -206,7 +238,13 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
             writer.list(locks, lock::write_view);
             writer.bool(*more);
         }
-        Reply::Map(_) | Reply::Changed(_) | Reply::Plan(_) | Reply::History(_) | Reply::PastMap(_) => {
+        Reply::Map(_)
+        | Reply::Changed(_)
+        | Reply::Plan(_)
+        | Reply::History(_)
+        | Reply::PastMap(_)
+        | Reply::Policy(_)
+        | Reply::PolicyReplaced(_) => {
             write_map_reply(writer, reply);
         }
         Reply::Refused(refusal) => {
@@ -282,6 +320,14 @@ fn write_map_reply(writer: &mut Writer, reply: &Reply) {
             writer.u8(REPLY_HISTORY);
             writer.list(events, write_event);
         }
+        Reply::Policy(record) => {
+            writer.u8(REPLY_POLICY);
+            writer.option(record.as_ref(), |writer, record| record.write(writer));
+        }
+        Reply::PolicyReplaced(outcome) => {
+            writer.u8(REPLY_POLICY_REPLACED);
+            outcome.write(writer);
+        }
         Reply::PastMap(map) => {
             writer.u8(REPLY_PAST_MAP);
             writer.option(map.as_ref(), |writer, map| writer.bytes(map));
@@ -317,6 +363,8 @@ pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
         REPLY_UNKNOWN => Reply::OutcomeUnknown(UnknownCause::Unreported),
         REPLY_UNKNOWN_CAUSE => Reply::OutcomeUnknown(read_cause(reader)?),
         REPLY_CHANGED => Reply::Changed(read_changed(reader)?),
+        REPLY_POLICY => Reply::Policy(reader.option(policy::Record::read)?),
+        REPLY_POLICY_REPLACED => Reply::PolicyReplaced(policy::Outcome::read(reader)?),
         REPLY_PLAN => Reply::Plan(read_plan(reader)?),
         REPLY_HISTORY => Reply::History(reader.list(read_event)?),
         REPLY_PAST_MAP => Reply::PastMap(reader.option(Reader::bytes)?),

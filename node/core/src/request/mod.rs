@@ -12,6 +12,7 @@ use crate::map::change::Changed;
 use crate::map::command::Intent;
 use crate::map::history::Event;
 use crate::map::plan::Plan;
+use crate::map::policy;
 use crate::partition::{Change, Item, Many, Outcome, Page, Scan, Write, lock, txn};
 use crate::time::Instant;
 
@@ -101,13 +102,20 @@ pub enum Operation {
         /// The epoch of that map.
         epoch: Option<u64>,
     },
+    /// Read the policy from the map group.
+    ReadPolicy {
+        /// The record that the sender has.
+        known: policy::Stamp,
+    },
+    /// Replace the policy.
+    ReplacePolicy(policy::Replace),
 }
 
 impl Operation {
     /// Who may answer, if this only reads.
     pub fn consistency(&self) -> Option<Consistency> {
         match self {
-            Self::Write(_) | Self::Lock(_) | Self::Txn(_) | Self::ChangeMap(_) => None,
+            Self::Write(_) | Self::Lock(_) | Self::Txn(_) | Self::ChangeMap(_) | Self::ReplacePolicy(_) => None,
             Self::Get { consistency, .. }
             | Self::Scan { consistency, .. }
             | Self::ReadLock { consistency, .. }
@@ -116,7 +124,7 @@ impl Operation {
             | Self::ListTxns { consistency }
             | Self::ListLocks { consistency, .. }
             | Self::ReadMap { consistency } => Some(*consistency),
-            Self::ReadPlan | Self::ReadHistory { .. } => Some(Consistency::Linearizable),
+            Self::ReadPlan | Self::ReadHistory { .. } | Self::ReadPolicy { .. } => Some(Consistency::Linearizable),
         }
     }
 
@@ -194,6 +202,10 @@ pub enum Reply {
     History(Vec<Event>),
     /// The map as it was, encoded; `None` when that is not known any more.
     PastMap(Option<Bytes>),
+    /// The policy; `None` if the sender has it.
+    Policy(Option<policy::Record>),
+    /// The policy was replaced, or why not.
+    PolicyReplaced(policy::Outcome),
     /// Nothing was done.
     Refused(Refusal),
     /// The write may or may not happen.

@@ -18,6 +18,7 @@
 //! change N WHAT [fence=F] [epoch=E] [within=D]     a command to the map group, through member N. WHAT is one of:
 //!     members 1,2,4 [zones=0] [weight=3:50]     drain M     undrain M     remove M
 //! plan N     history N     map-at N EPOCH     what the map group's leader knows, asked of member N
+//! policy N VERSION [TEXT] [base=B] [fence=F]      reads the policy with this copy; with `base`, replaces that version
 //! map N                              the map that member N has
 //! gossip N                           sends the map of N to all others
 //! forget-map N                       a member that is down has only the first map left
@@ -52,6 +53,7 @@ use std::time::Duration;
 
 use annulus_core::id::{ClusterId, GroupId, MemberId, PartitionId, RequestId};
 use annulus_core::lane::{Input, LogBudget, Operation, Pressure};
+use annulus_core::map::policy;
 use annulus_core::map::{Assignment, Command, Intent, Map};
 use annulus_core::partition::{Consistency, lock};
 
@@ -150,7 +152,7 @@ pub fn members(arguments: &mut Arguments) -> Result<World> {
 pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<()> {
     match command {
         "put" | "delete" | "get" | "scan" | "lock" | "read-lock" | "txn" | "txns" | "get-many" | "read-map"
-        | "put-map" | "change" | "plan" | "history" | "map-at" => {
+        | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" => {
             return request(world, command, arguments);
         }
         "cancel" => {
@@ -277,6 +279,7 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
             (group, operation)
         }
         "change" => (GroupId::MAP, Operation::ChangeMap(intent(arguments)?)),
+        "policy" => (GroupId::MAP, policy_operation(arguments)?),
         "plan" => (GroupId::MAP, Operation::ReadPlan),
         "history" => (GroupId::MAP, Operation::ReadHistory { epoch: None }),
         "map-at" => (GroupId::MAP, Operation::ReadHistory { epoch: Some(arguments.number("an epoch")?) }),
@@ -285,6 +288,17 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
     };
     let operations = (0..times).map(|_| operation.clone());
     world.requests(number, group, operations, patience + lock_wait).ok_or_else(|| "it is down".to_owned())
+}
+
+/// `VERSION [TEXT]` reads with this copy. With `base=B [fence=F]`, it replaces version B.
+fn policy_operation(arguments: &mut Arguments) -> Result<Operation> {
+    let (base, fence) = (arguments.option_number("base")?, arguments.option_number("fence")?);
+    let version = arguments.number("a version")?;
+    let record = policy::Record::new(version, arguments.word().unwrap_or_default().to_owned().into());
+    Ok(match base {
+        Some(base) => Operation::ReplacePolicy(policy::Replace { fence, base, record }),
+        None => Operation::ReadPolicy { known: record.stamp() },
+    })
 }
 
 /// `members 1,2,4 [zones=Z] [weight=N:W] | drain N | undrain N | remove N | replicas N [fence=F] [epoch=E]`.

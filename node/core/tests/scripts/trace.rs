@@ -208,6 +208,11 @@ pub fn reply(reply: &Reply) -> String {
         Reply::Changed(Err(refusal)) => format!("refused, {refusal}"),
         Reply::Plan(found) => plan(found).join("; "),
         Reply::History(events) => events.iter().map(event).collect::<Vec<_>>().join("; "),
+        Reply::Policy(None) => "the same policy".to_owned(),
+        Reply::Policy(Some(record)) => {
+            format!("policy {} `{}`", record.stamp().version, record.document().escape_ascii())
+        }
+        Reply::PolicyReplaced(outcome) => format!("{outcome:?}"),
         Reply::PastMap(None) => "that map is not known any more".to_owned(),
         Reply::PastMap(Some(bytes)) => match Map::decode(bytes.clone()) {
             Ok(map) => lines_of(&map).join("; "),
@@ -284,6 +289,7 @@ fn log_entry(group: GroupId, entry: &LogEntry) -> String {
     if group == GroupId::MAP {
         return match MapEntry::decode(entry.data.clone()) {
             Ok(MapEntry::Change(change)) => format!("{at} {}", map_change(&change)),
+            Ok(MapEntry::Policy(replace)) => format!("{at} policy {}", replace.record.stamp().version),
             Ok(MapEntry::Configure(configure)) => format!("{at} {}", step(configure)),
             Err(error) => format!("{at} {error}"),
         };

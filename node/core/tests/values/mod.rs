@@ -13,6 +13,7 @@ use annulus_core::map::change::{Change as MapChange, Entry as MapEntry};
 use annulus_core::map::history::Event;
 use annulus_core::map::level::SUPPORTED;
 use annulus_core::map::plan::{Gate, GateKind, Heard, Plan, Planned, Step as PlanStep};
+use annulus_core::map::policy;
 use annulus_core::map::{
     self, Assignment, Command as MapCommand, Desired, GroupReport, Intent, Map, Member, MemberState, Move, Reason,
     Report,
@@ -136,7 +137,8 @@ fn lock_view() -> impl Strategy<Value = lock::View> {
 }
 
 pub fn txn_name() -> impl Strategy<Value = txn::Name> + Clone {
-    "[a-zA-Z0-9._~-]{1,20}".prop_map(|name| txn::Name::new(name.into()).expect("1 to 64 plain characters"))
+    "[a-zA-Z0-9._~-]{1,20}(@[a-z]{22})?"
+        .prop_map(|name| txn::Name::stored(name.into()).expect("1 to 64 plain characters"))
 }
 
 fn txn_id() -> impl Strategy<Value = txn::Id> + Clone {
@@ -305,6 +307,8 @@ fn operation() -> impl Strategy<Value = Operation> {
         intent().prop_map(Operation::ChangeMap),
         Just(Operation::ReadPlan),
         any::<Option<u64>>().prop_map(|epoch| Operation::ReadHistory { epoch }),
+        policy_record().prop_map(|record| Operation::ReadPolicy { known: record.stamp() }),
+        policy_replace().prop_map(Operation::ReplacePolicy),
     ]
 }
 
@@ -356,6 +360,10 @@ fn reply() -> impl Strategy<Value = Reply> {
         plan().prop_map(Reply::Plan),
         vec(event(), 0..4).prop_map(Reply::History),
         option::of(bytes(20)).prop_map(Reply::PastMap),
+        option::of(policy_record()).prop_map(Reply::Policy),
+        Just(Reply::PolicyReplaced(policy::Outcome::Replaced)),
+        any::<u64>().prop_map(policy::Outcome::Conflict).prop_map(Reply::PolicyReplaced),
+        any::<u64>().prop_map(policy::Outcome::StaleFence).prop_map(Reply::PolicyReplaced),
         proptest::sample::select(&UnknownCause::ALL[..]).prop_map(Reply::OutcomeUnknown),
     ]
 }
@@ -722,7 +730,23 @@ pub fn map_change() -> impl Strategy<Value = MapChange> {
 }
 
 pub fn map_entry() -> impl Strategy<Value = MapEntry> {
-    prop_oneof![map_change().prop_map(MapEntry::Change), configure().prop_map(MapEntry::Configure)]
+    prop_oneof![
+        map_change().prop_map(MapEntry::Change),
+        configure().prop_map(MapEntry::Configure),
+        policy_replace().prop_map(MapEntry::Policy)
+    ]
+}
+
+fn policy_record() -> impl Strategy<Value = policy::Record> {
+    (any::<u64>(), bytes(20)).prop_map(|(version, document)| policy::Record::new(version, document))
+}
+
+fn policy_replace() -> impl Strategy<Value = policy::Replace> {
+    (any::<(Option<u64>, u64)>(), policy_record()).prop_map(|((fence, base), record)| policy::Replace {
+        fence,
+        base,
+        record,
+    })
 }
 
 /// A first map, or one of which members come and go and groups are moving.

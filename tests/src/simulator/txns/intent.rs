@@ -254,6 +254,7 @@ impl Drawing<'_> {
         } else {
             Name::made_up(u128::from(id))
         };
+        let name = if id.is_multiple_of(2) { name.in_scope(b"subject").expect("a short scope") } else { name };
         let (mut otherwise, mut otherwise_about) = (Vec::new(), Vec::new());
         if self.dice.chance(plan.otherwise) {
             for (key, about) in conditioned {

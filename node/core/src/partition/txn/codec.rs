@@ -21,7 +21,7 @@ pub fn write_name(writer: &mut Writer, name: &Name) {
 /// Reads the name of a transaction.
 pub fn read_name(reader: &mut Reader) -> Result<Name> {
     let bytes = reader.bytes()?;
-    Name::new(bytes).map_err(|_| reader.out_of_range())
+    Name::stored(bytes).map_err(|_| reader.out_of_range())
 }
 
 fn write_id(writer: &mut Writer, id: &Id) {

@@ -1,0 +1,149 @@
+//! The security policy, as a second record of the map group. A change of it does not raise the epoch of the map.
+//!
+//! ```text
+//!  Replace ─entry─▶ fence is not older than the map's, and `base` is the current version ─▶ record
+//!  every member ─ stamp of its copy ─▶ leader ─▶ the policy, if it is another one
+//! ```
+//!
+//! The core never reads the document.
+
+use bytes::Bytes;
+
+use crate::codec::{Reader, Result, Writer};
+
+/// Format level from which a store can have a policy.
+pub const POLICY_LEVEL: u16 = 5;
+/// Version of the byte form.
+const FORMAT: u8 = 1;
+
+/// A version of the policy. The default, version 0, means that the store has none.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Record {
+    stamp: Stamp,
+    document: Bytes,
+}
+
+/// Identifies a record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Stamp {
+    /// Rises with each change.
+    pub version: u64,
+    /// CRC-32 of the document. A recovery can lose a version, and its number can then be used again.
+    pub checksum: u32,
+}
+
+/// A request to replace the policy.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Replace {
+    /// Operator fence of the sender; `None` for a member.
+    pub fence: Option<u64>,
+    /// The version that it replaces.
+    pub base: u64,
+    /// The new record, with a higher version.
+    pub record: Record,
+}
+
+/// The result of a [`Replace`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    /// The store has the new record.
+    Replaced,
+    /// The store has this other version.
+    Conflict(u64),
+    /// The map has this higher operator fence.
+    StaleFence(u64),
+}
+
+impl Record {
+    /// This version of a document.
+    pub fn new(version: u64, document: Bytes) -> Self {
+        Self { stamp: Stamp { version, checksum: crc32fast::hash(&document) }, document }
+    }
+
+    /// Its version and checksum.
+    pub fn stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// Its content.
+    pub fn document(&self) -> &Bytes {
+        &self.document
+    }
+
+    /// The byte form: `format:u8 version:u64 document:bytes`.
+    pub fn encode(&self) -> Bytes {
+        let mut writer = Writer::with_capacity(16 + self.document.len());
+        self.write(&mut writer);
+        writer.finish()
+    }
+
+    /// Reads the byte form.
+    pub fn decode(bytes: Bytes) -> Result<Self> {
+        let mut reader = Reader::new(bytes, "policy");
+        let record = Self::read(&mut reader)?;
+        reader.end()?;
+        Ok(record)
+    }
+
+    pub(crate) fn write(&self, writer: &mut Writer) {
+        writer.u8(FORMAT);
+        writer.u64(self.stamp.version);
+        writer.bytes(&self.document);
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self> {
+        reader.version(FORMAT)?;
+        Ok(Self::new(reader.u64()?, reader.bytes()?))
+    }
+}
+
+impl Replace {
+    /// The result in a store with this record and operator fence. A repetition succeeds again.
+    pub(super) fn outcome(&self, current: &Record, highest_fence: u64) -> Outcome {
+        let version = current.stamp.version;
+        if self.record == *current {
+            Outcome::Replaced
+        } else if self.fence.is_some_and(|fence| fence < highest_fence) {
+            Outcome::StaleFence(highest_fence)
+        } else if self.base == version && self.record.stamp.version > version {
+            Outcome::Replaced
+        } else {
+            Outcome::Conflict(version)
+        }
+    }
+
+    pub(crate) fn write(&self, writer: &mut Writer) {
+        writer.option(self.fence, Writer::u64);
+        writer.u64(self.base);
+        self.record.write(writer);
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self> {
+        Ok(Self { fence: reader.option(Reader::u64)?, base: reader.u64()?, record: Record::read(reader)? })
+    }
+}
+
+impl Outcome {
+    pub(crate) fn write(self, writer: &mut Writer) {
+        match self {
+            Self::Replaced => writer.u8(1),
+            Self::Conflict(version) => {
+                writer.u8(2);
+                writer.u64(version);
+            }
+            Self::StaleFence(highest) => {
+                writer.u8(3);
+                writer.u64(highest);
+            }
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self> {
+        match reader.u8()? {
+            1 => Ok(Self::Replaced),
+            2 => Ok(Self::Conflict(reader.u64()?)),
+            3 => Ok(Self::StaleFence(reader.u64()?)),
+            id => Err(reader.unknown(id)),
+        }
+    }
+}
