@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use annulus_node::config::{Config, LogFormat, Partial};
+use annulus_node::config::{Config, LogFormat, Partial, Tls};
 use annulus_node::files::plain;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::runtime::Builder;
@@ -47,6 +47,16 @@ fn flags(arguments: &args::Node) -> Result<Partial, Failure> {
         client_listen: parsed("--client-listen", arguments.client_listen.as_deref())?,
         admin_listen: parsed("--admin-listen", arguments.admin_listen.as_deref())?,
         peer_listen: parsed("--peer-listen", arguments.peer_listen.as_deref())?,
+        clients: parsed("--clients", arguments.clients.as_deref())?,
+        tls: Tls {
+            cert: arguments.tls_cert.clone(),
+            key: arguments.tls_key.clone(),
+            ca: arguments.tls_ca.clone(),
+            member_name: arguments.tls_member_name.clone(),
+            clients: parsed("--tls-clients", arguments.tls_clients.as_deref())?,
+            members: parsed("--tls-members", arguments.tls_members.as_deref())?,
+        },
+        audit_log: arguments.audit_log.clone(),
         ..Partial::default()
     };
     flags.log.format = arguments.log_format.map(|format| match format {

@@ -14,6 +14,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -76,6 +77,7 @@ pub struct Timeouts {
 #[derive(Debug)]
 pub struct Connection {
     state: Mutex<State>,
+    source: Option<SocketAddr>,
     /// `None` for HTTP/1, where a client that does not read blocks the writes.
     unread: Option<Arc<UnreadParts>>,
 }
@@ -107,8 +109,9 @@ pub(crate) struct Returned {
 }
 
 impl Connection {
-    pub(crate) fn new(is_http1: bool) -> Arc<Self> {
+    pub(crate) fn new(is_http1: bool, source: Option<SocketAddr>) -> Arc<Self> {
         Arc::new(Self {
+            source,
             state: Mutex::new(State {
                 framing: is_http1.then(Framing::new),
                 preface_left: if is_http1 { 0 } else { HTTP2_PREFACE_BYTES },
@@ -120,6 +123,11 @@ impl Connection {
             }),
             unread: (!is_http1).then(UnreadParts::new),
         })
+    }
+
+    /// Address of the client; `None` for a Unix socket.
+    pub fn source(&self) -> Option<SocketAddr> {
+        self.source
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -260,6 +268,21 @@ impl TimedStream {
             self.connection.sent_bytes();
             return result;
         }
+        self.poll_write_deadline(cx)
+    }
+
+    /// The same for a flush. Only TLS has bytes to flush.
+    fn time_flush(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
+        if result.is_pending() {
+            return self.poll_write_deadline(cx);
+        }
+        if matches!(self.stream, Some(Stream::Tls(_))) {
+            self.write_timer = None;
+        }
+        result
+    }
+
+    fn poll_write_deadline<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         let timeout = self.timeouts.write;
         let timer = self.write_timer.get_or_insert_with(|| Box::pin(sleep_until(Instant::now() + timeout)));
         timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
@@ -315,12 +338,14 @@ impl AsyncWrite for TimedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream().poll_flush(cx)
+        let result = self.stream().poll_flush(cx);
+        self.time_flush(cx, result)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // The server sends this or the reason, and then closes the stream.
-        if self.held_back.is_empty() { self.stream().poll_shutdown(cx) } else { Poll::Ready(Ok(())) }
+        let result = if self.held_back.is_empty() { self.stream().poll_shutdown(cx) } else { Poll::Ready(Ok(())) };
+        self.time_flush(cx, result)
     }
 
     fn poll_write_vectored(

@@ -64,6 +64,14 @@ kinds! {
     TxnTooLarge "txn-too-large" 400 "The transaction is too large";
     /// Two operations of a branch, or two conditions, name the same key.
     TxnKeyTwice "txn-key-twice" 400 "The transaction names a key twice";
+    /// The request was sent without TLS.
+    TlsRequired "tls-required" 400 "This port requires https";
+    /// The request was sent with TLS, and `tls.clients` is `Off`.
+    TlsDisabled "tls-disabled" 400 "This port does not accept https";
+    /// The request has no valid credentials. The response never contains the cause.
+    Unauthenticated "unauthenticated" 401 "The credentials are missing or invalid";
+    /// The subject lacks a right.
+    Forbidden "forbidden" 403 "No access rule allows the request";
     /// There is nothing at this path.
     UnknownPath "unknown-path" 404 "There is nothing at this path";
     /// The store has no such member.
@@ -100,6 +108,10 @@ kinds! {
     UpdateUnfinished "update-unfinished" 409 "The update of the store is not finished";
     /// The change is based on an older map.
     MapChanged "map-changed" 409 "The map has changed";
+    /// The change is based on another version of the policy.
+    PolicyChanged "policy-changed" 409 "The policy has changed";
+    /// Members have no certificate, do not respond, or have not finished the previous step.
+    TlsStepWaits "tls-step-waits" 409 "Members are not ready for the next TLS step";
     /// Another change of the map is in progress.
     ChangeInProgress "change-in-progress" 409 "Another change is in progress";
     /// Fewer members could hold replicas than each partition needs.
@@ -138,6 +150,8 @@ kinds! {
     InvalidDescription "invalid-description" 422 "The description is invalid";
     /// The request does not describe a valid store.
     InvalidBootstrap "invalid-bootstrap" 422 "The description of the store is invalid";
+    /// The policy has a mistake, or can't follow the current one.
+    InvalidPolicy "invalid-policy" 422 "The policy is invalid";
     /// The member list is invalid.
     InvalidMembers "invalid-members" 422 "The member list is invalid";
     /// The replication factor is out of range.
@@ -241,6 +255,12 @@ impl Problem {
         self
     }
 
+    /// Removes fields that the client must not see.
+    pub fn without(mut self, fields: &[&str]) -> Self {
+        self.0.fields.retain(|name, _| !fields.contains(&name.as_str()));
+        self
+    }
+
     /// Adds a field of bytes: as text if they are UTF-8, otherwise in base64 as `FIELD_base64`.
     pub fn with_bytes(self, field: &str, bytes: &[u8]) -> Self {
         match std::str::from_utf8(bytes) {
@@ -270,6 +290,11 @@ impl Problem {
     /// Whether the connection closes after the response.
     pub fn closes(&self) -> bool {
         self.0.close
+    }
+
+    /// The text for people.
+    pub fn detail(&self) -> &str {
+        &self.0.detail
     }
 
     /// The kind of problem.

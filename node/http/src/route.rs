@@ -1,6 +1,6 @@
 //! Every path that members and sidecars serve, declared once.
 //!
-//! Metrics, the API description and the sidecar read these declarations, and access rules will. A route without a complete declaration
+//! Access rules, metrics, the API description and the sidecar read these declarations. A route without a complete declaration
 //! does not compile.
 
 use http::Method;
@@ -72,8 +72,10 @@ pub enum Right {
     InspectLocks,
     /// Permission to hold the lock.
     HoldLocks,
-    /// Access to the store in general.
+    /// Any right.
     Connect,
+    /// Access to the metrics.
+    Metrics,
     /// Administration of the store.
     Admin,
 }
@@ -161,12 +163,12 @@ routes! {
     /// The result of a transaction.
     Txn {
         name: "txn", path: "/v1/txn/{id}", ports: CLIENT, relay: Relay::AnyMember,
-        operations: const { &[operation("GET", Right::EachOperation)] },
+        operations: const { &[operation("GET", Right::Connect)] },
     }
     /// The open transactions.
     Txns {
         name: "txns", path: "/v1/txns", ports: CLIENT, relay: Relay::AnyMemberForList,
-        operations: const { &[operation("GET", Right::EachOperation)] },
+        operations: const { &[operation("GET", Right::Connect)] },
     }
     /// Members and assignments.
     Ring {
@@ -186,7 +188,7 @@ routes! {
     /// Metrics.
     Metrics {
         name: "metrics", path: "/metrics", ports: ALL_PORTS, relay: Relay::None,
-        operations: const { &[operation("GET", Right::None)] },
+        operations: const { &[operation("GET", Right::Metrics)] },
     }
     /// The API description.
     OpenApi {
@@ -222,6 +224,11 @@ routes! {
     AdminReplicationFactor {
         name: "admin_replication_factor", path: "/admin/v1/replication-factor", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("PUT", Right::Admin)] },
+    }
+    /// TLS settings, tokens and access rules.
+    AdminPolicy {
+        name: "admin_policy", path: "/admin/v1/policy", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Admin), operation("PUT", Right::Admin)] },
     }
     /// The next changes of the ring.
     AdminPlan {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::Future;
 use std::io::{self, Read, Write};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +80,9 @@ pub struct Server {
 #[derive(Debug)]
 pub struct Accepted {
     stream: Stream,
+    /// Bytes of HTTP that were already read from the stream.
+    opening: Vec<u8>,
+    source: Option<SocketAddr>,
     on_rejected: OnRejected,
     _place: Option<Reservation>,
 }
@@ -109,7 +113,7 @@ impl Server {
             match self.connections.take(1) {
                 Some(place) => {
                     let on_rejected = self.on_rejected.clone();
-                    return Accepted { stream, on_rejected, _place: Some(place) };
+                    return Accepted { on_rejected, _place: Some(place), ..Accepted::new(stream) };
                 }
                 None => self.reject(stream),
             }
@@ -165,7 +169,24 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 impl Accepted {
     /// A connection that the caller has accepted and limits itself.
     pub fn new(stream: Stream) -> Self {
-        Self { stream, on_rejected: OnRejected::default(), _place: None }
+        let source = if let Stream::Tcp(stream) = &stream { stream.peer_addr().ok() } else { None };
+        // A socket for IPv6 reports IPv4 clients in another form.
+        let source = source.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
+        Self { stream, opening: Vec::new(), source, on_rejected: OnRejected::default(), _place: None }
+    }
+
+    /// Address of the client; `None` for a Unix socket.
+    pub fn source(&self) -> Option<SocketAddr> {
+        self.source
+    }
+
+    /// Runs a handshake before HTTP. It returns the stream to serve, the bytes of HTTP that it has read, and its result.
+    pub async fn after_handshake<T>(
+        self,
+        handshake: impl AsyncFnOnce(Stream) -> io::Result<(Stream, Vec<u8>, T)>,
+    ) -> io::Result<(Self, T)> {
+        let (stream, opening, result) = handshake(self.stream).await?;
+        Ok((Self { stream, opening, ..self }, result))
     }
 
     /// Serves the connection to its end. After `stop`, the open requests are the last ones.
@@ -184,7 +205,7 @@ impl Accepted {
         let opening = tokio::select! {
             biased;
             () = stopped(&mut stop) => return,
-            opening = timeout(timeouts.header, read_opening(&mut self.stream)) => opening,
+            opening = timeout(timeouts.header, read_opening(&mut self.stream, self.opening)) => opening,
         };
         let opening = match opening {
             Ok(Ok(opening)) => opening,
@@ -192,7 +213,7 @@ impl Accepted {
             Err(_) => return tracing::debug!("a connection without a request was closed"),
         };
         let is_http1 = !opening.starts_with(HTTP2_PREFACE);
-        let connection = Connection::new(is_http1);
+        let connection = Connection::new(is_http1, self.source);
         let stream = TokioIo::new(TimedStream::new(self.stream, opening, Arc::clone(&connection), timeouts));
         let service = service_fn(|request| handler(Arc::clone(&connection), request));
         // hyper's auto builder cannot limit the size of heads.
@@ -209,7 +230,11 @@ impl Accepted {
             (self.on_rejected.0)(&problem);
             (held_back, lingers) = (last_response(problem), true);
         }
-        if !held_back.is_empty() && !matches!(timeout(timeouts.write, stream.write_all(&held_back)).await, Ok(Ok(()))) {
+        let sending = async {
+            stream.write_all(&held_back).await?;
+            stream.flush().await
+        };
+        if !held_back.is_empty() && !matches!(timeout(timeouts.write, sending).await, Ok(Ok(()))) {
             return;
         }
         if lingers {
@@ -278,27 +303,22 @@ fn unparsable(connection: &Connection, error: &hyper::Error) -> Problem {
 }
 
 /// The first bytes of a connection, enough to distinguish HTTP/1 from HTTP/2.
-async fn read_opening(stream: &mut Stream) -> io::Result<Vec<u8>> {
-    let mut first = [0; 1024];
-    let mut filled = 0;
-    loop {
-        let read = stream.read(&mut first[filled..]).await?;
-        if read == 0 {
+async fn read_opening(stream: &mut Stream, mut opening: Vec<u8>) -> io::Result<Vec<u8>> {
+    while opening.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&opening) {
+        opening.reserve(1024);
+        if stream.read_buf(&mut opening).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        filled += read;
-        let opening = &first[..filled];
-        if filled >= HTTP2_PREFACE.len() || !HTTP2_PREFACE.starts_with(opening) {
-            return Ok(opening.to_vec());
-        }
     }
+    opening.shrink_to_fit();
+    Ok(opening)
 }
 
 /// Discards what the client is still sending until it closes the connection, or until the timeout.
 async fn linger(mut stream: Stream, patience: Duration) {
     let until = Instant::now() + patience;
-    let _ = stream.shutdown().await;
-    let mut unread = [0; 8192];
+    let _ = timeout_at(until, stream.shutdown()).await;
+    let mut unread = vec![0; 8192];
     while matches!(timeout_at(until, stream.read(&mut unread)).await, Ok(Ok(1..))) {}
 }
 

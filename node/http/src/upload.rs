@@ -2,12 +2,16 @@
 //!
 //! A body may take as long as it needs while it makes progress. One that stalls or trickles ends with 408, because it holds memory.
 
+use std::borrow::BorrowMut;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
+use http::Version;
+use http::header::EXPECT;
+use http::request::Parts;
+use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body as _, Incoming};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::malformed;
 use crate::problem::{Kind, Problem};
@@ -15,6 +19,10 @@ use crate::quota::{Memory, Reservation};
 
 /// Bytes of a body that must arrive within its timeout, unless it ends before. With a timeout of 30 s, that is about 1 kB/s.
 pub const PACE_BYTES: usize = 32 * 1024;
+
+/// Largest body of a rejected request that is read, and the time for it.
+const DISCARDED_BYTES: usize = 64 * 1024;
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Limits for the bodies of requests.
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +36,8 @@ pub struct Limits<'a> {
 }
 
 /// Reads the body of a request. Keep the reservation until the request has its response.
-pub async fn read(body: Incoming, limits: Limits<'_>) -> Result<(Bytes, Reservation), Problem> {
+pub async fn read(mut body: impl BorrowMut<Incoming>, limits: Limits<'_>) -> Result<(Bytes, Reservation), Problem> {
+    let body = body.borrow_mut();
     // A body that never fits into the memory is too large. Retrying it later would not help.
     let limits = Limits { bytes: limits.bytes.min(limits.memory.quota.limit()), ..limits };
     let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
@@ -38,6 +47,20 @@ pub async fn read(body: Incoming, limits: Limits<'_>) -> Result<(Bytes, Reservat
     let mut reservation = limits.memory.reserve(declared).map_err(Problem::closing)?;
     let body = collect(body, declared, limits, &mut reservation).await?;
     Ok((body, reservation))
+}
+
+/// Discards the rest of a rejected request's body if it is short. Otherwise the problem announces that the connection closes: without
+/// that, the client would send its next write on it, and not learn the outcome.
+pub async fn discard(parts: &Parts, body: &mut Incoming, problem: Problem) -> Problem {
+    if problem.closes() || body.is_end_stream() || parts.version == Version::HTTP_2 {
+        return problem;
+    }
+    // Reading would ask the client for a body that it has not sent yet.
+    if parts.headers.contains_key(EXPECT) || body.size_hint().lower() > DISCARDED_BYTES as u64 {
+        return problem.closing();
+    }
+    let rest = timeout(DISCARD_TIMEOUT, Limited::new(body, DISCARDED_BYTES).collect()).await;
+    if matches!(rest, Ok(Ok(_))) { problem } else { problem.closing() }
 }
 
 /// The pace of a body.
@@ -71,7 +94,7 @@ impl Pace {
 }
 
 async fn collect(
-    mut body: Incoming,
+    body: &mut Incoming,
     declared: usize,
     limits: Limits<'_>,
     reservation: &mut Reservation,

@@ -9,6 +9,7 @@
 //! not start. An empty variable is not set. Variables that begin with `ANNULUS_` and are no setting are left alone, because Kubernetes makes such
 //! variables for every service of that name.
 
+mod security;
 #[cfg(test)]
 mod tests;
 
@@ -17,11 +18,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use annulus_access::{ClientTls, Clients, MemberTlsStep};
 use annulus_core::partition::{DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES};
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use tracing_subscriber::EnvFilter;
 
+pub use self::security::Tls;
 use crate::budgets::Budgets;
 use crate::files::yaml::Documents;
 use crate::files::{self, Mistake, plain};
@@ -33,6 +36,9 @@ pub enum Error {
     /// The file can't be read, or has a mistake.
     #[error("{0}")]
     File(files::Error),
+    /// The security settings contradict each other.
+    #[error("{0}")]
+    Security(annulus_access::Invalid),
     /// A variable of the environment says something that it can't.
     #[error("{variable}: {reason}")]
     Environment {
@@ -175,6 +181,12 @@ pub struct Config {
     pub stop_delay: StopDelay,
     /// What is logged, and how.
     pub log: Log,
+    /// Whether clients need credentials, until the store has a policy.
+    pub clients: Clients,
+    /// Certificates, and where they are required.
+    pub tls: Tls,
+    /// File for rejected requests and admin actions; `-`: standard output.
+    pub audit_log: Option<PathBuf>,
 }
 
 /// When an overlay is written to redb: at a size or at an age, whichever comes first.
@@ -241,6 +253,14 @@ settings! {
     stop_delay: StopDelay = "stop_delay" "ANNULUS_STOP_DELAY";
     log.format: LogFormat = "log.format" "ANNULUS_LOG_FORMAT";
     log.level: Level = "log.level" "ANNULUS_LOG_LEVEL";
+    clients: Clients = "clients" "ANNULUS_CLIENTS";
+    tls.cert: PathBuf = "tls.cert" "ANNULUS_TLS_CERT";
+    tls.key: PathBuf = "tls.key" "ANNULUS_TLS_KEY";
+    tls.ca: PathBuf = "tls.ca" "ANNULUS_TLS_CA";
+    tls.member_name: String = "tls.member_name" "ANNULUS_TLS_MEMBER_NAME";
+    tls.clients: ClientTls = "tls.clients" "ANNULUS_TLS_CLIENTS";
+    tls.members: MemberTlsStep = "tls.members" "ANNULUS_TLS_MEMBERS";
+    audit_log: PathBuf = "audit_log" "ANNULUS_AUDIT_LOG";
 }
 
 /// A layer of the configuration: each setting, if the layer gives it. The fields mean what they mean in [`Config`].
@@ -269,6 +289,9 @@ pub struct Partial {
     pub election_timeout: Option<ElectionTimeout>,
     pub stop_delay: Option<StopDelay>,
     pub log: PartialLog,
+    pub clients: Option<Clients>,
+    pub tls: Tls,
+    pub audit_log: Option<PathBuf>,
 }
 
 /// A layer of [`Overlay`].
@@ -348,6 +371,8 @@ impl Partial {
             max_bytes: self.overlay.max_bytes.unwrap_or(Size(budgets.overlay as u64)),
             max_age: self.overlay.max_age.unwrap_or(Span(5000)),
         };
+        let clients = self.clients.unwrap_or_default();
+        self.tls.check(clients)?;
         Ok(Config {
             name: name.ok_or_else(|| missing("name", "the member's name, unique in its store"))?,
             zone: self.zone.unwrap_or_default(),
@@ -370,6 +395,9 @@ impl Partial {
             election_timeout: self.election_timeout.unwrap_or(Span(500)),
             stop_delay: self.stop_delay.unwrap_or(Span(0)),
             log: Log { format: self.log.format.unwrap_or_default(), level: self.log.level.unwrap_or_default() },
+            clients,
+            tls: self.tls,
+            audit_log: self.audit_log,
         })
     }
 }

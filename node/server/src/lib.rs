@@ -19,6 +19,7 @@ pub mod peers;
 mod recovery;
 pub mod router;
 pub mod runtime;
+pub mod security;
 pub mod transactions;
 pub mod units;
 

@@ -22,7 +22,8 @@ pub enum Error {
 
 /// Begins to log. Once per process.
 pub fn init(log: &Log) -> Result<(), Error> {
-    let filter = EnvFilter::try_new(log.level.as_str())?;
+    // Any client could fill the log with warnings of rustls. A later directive can enable them.
+    let filter = EnvFilter::try_new(format!("rustls=off,{}", log.level))?;
     let lines = fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
     // Reporting a failed write on stderr would fail, too, and panic: a full disk with the log on it would end the member.
     let lines = lines.log_internal_errors(false);

@@ -178,3 +178,20 @@ fn every_setting_can_be_given_in_the_environment() {
     });
     assert_eq!(Partial::from_environment(environment).unwrap().complete().unwrap(), config);
 }
+
+#[test]
+fn security_settings_are_complete_and_consistent() {
+    let complete = |yaml: &str| read(&format!("name: n1\ndata: /data\n{yaml}")).unwrap().complete();
+    let config = complete("clients: Authenticated\ntls: {cert: a, key: b, ca: c}").unwrap();
+    let tls = config.tls.initial_policy(config.clients).tls;
+    assert_eq!((tls.clients, tls.members), (ClientTls::Required, MemberTlsStep::Required));
+    for (yaml, expected) in [
+        ("clients: Authenticated", "`tls.cert` is missing"),
+        ("tls: {clients: Required}", "`tls.cert` is missing"),
+        ("tls: {cert: a, ca: c}", "`tls.key` is missing"),
+        ("clients: Authenticated\ntls: {members: Off}", "needs `tls.members: Required`"),
+    ] {
+        let error = complete(yaml).unwrap_err().to_string();
+        assert!(error.contains(expected), "{yaml}: {error}");
+    }
+}

@@ -1,5 +1,6 @@
 //! The admin port: how the member is, and the beginning of a store.
 
+use annulus_access::MemberSecurity;
 use annulus_core::id::ClusterId;
 use annulus_core::map::{Map, Member, MemberState};
 use annulus_http::response::json;
@@ -38,6 +39,7 @@ struct Status {
     disk_bytes_total: Option<u64>,
     data_bytes: Option<u64>,
     uptime_seconds: u64,
+    security: MemberSecurity,
 }
 
 /// How the member is.
@@ -65,6 +67,7 @@ pub(super) fn status<R: Router>(edge: &Edge<R>) -> Response {
         disk_bytes_total: status.disk.map(|disk| disk.total_bytes),
         data_bytes: status.disk.map(|disk| disk.data_bytes),
         uptime_seconds: status.uptime.as_secs(),
+        security: edge.resources.security.status(),
     };
     json(serde_json::to_vec(&status).expect("strings and numbers always serialise"))
 }
@@ -93,7 +96,11 @@ pub(super) fn parsed<'de, D: Deserializer<'de>, T: std::str::FromStr<Err: std::f
 }
 
 /// Makes the first map of a store. The same request may be repeated; another one finds that the store exists.
-pub(super) async fn bootstrap<R: Router>(edge: &Edge<R>, parts: &Parts, body: Incoming) -> Result<Response, Problem> {
+pub(super) async fn bootstrap<R: Router>(
+    edge: &Edge<R>,
+    parts: &Parts,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let limit = edge.resources.limits.max_admin_body_bytes;
     let (body, _reservation) = edge.resources.read_body(body, limit).await?;

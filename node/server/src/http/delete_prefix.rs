@@ -3,6 +3,7 @@
 //! Each key is deleted alone, so other clients can see some of them deleted and others not yet. A request deletes at most as many keys as a
 //! page has. Clients repeat it until `more` is false.
 
+use annulus_access::Can;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Fence, Key, MAX_SCAN_KEYS, Outcome, Write};
 use annulus_http::response::json;
@@ -13,6 +14,7 @@ use http::request::Parts;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::caller::Caller;
 use super::edge::Edge;
 use super::fence::{self, Claim};
 use super::headers::Headers;
@@ -34,6 +36,7 @@ struct Deleted {
 /// Answers a request to delete the keys under a prefix.
 pub(super) async fn answer<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
 ) -> Result<Response, Problem> {
@@ -44,9 +47,11 @@ pub(super) async fn answer<R: Router>(
     }
     headers.no_condition_for_several_keys()?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
-    let claim = headers.fence.map(Claim::read).transpose()?;
+    let claim = Claim::of(caller, headers)?;
     let most = MAX_SCAN_KEYS.to_string();
-    let asked = Asked::read(edge, &KEYS, [prefix, limit.or(Some(&most)), None, None, timeout])?;
+    let asked = Asked::read(edge, caller, Can::Write, &KEYS, [prefix, limit.or(Some(&most)), None, None, timeout])?;
+    // Otherwise the response would report success while keys with the prefix remain.
+    caller.check(Can::Write, &asked.prefix)?;
     let fence = fence::of_write(edge, claim, false, deadline).await?;
     let page = listing::page(edge, &KEYS, &asked).await?;
     let more = page.cursor.is_some();

@@ -8,27 +8,38 @@ use std::time::{Duration, Instant};
 use annulus_core::id::{ClusterId, GroupId};
 use annulus_core::map::Map;
 use annulus_http::response::Response;
-use annulus_http::route::{self, Route};
-use annulus_http::server::{LocalExecutor, OnRejected, Server};
-use annulus_http::{Connection, Exchange, Kind, Listener, Problem};
+use annulus_http::route::{self, Right, Route};
+use annulus_http::server::{Accepted, LocalExecutor, OnRejected, Server};
+use annulus_http::{Connection, Exchange, Kind, Listener, Problem, upload};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::HeaderValue;
+use http::request::Parts;
 use http::{Method, Request};
 use hyper::body::Incoming;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
-use super::fence::Lookups;
+use super::caller::Caller;
+use super::fence::{Claim, Lookups};
+use super::gate::{Gate, Rejected};
 use super::headers::{CLUSTER, Headers};
 use super::limits::{Resources, SERVER};
 use super::{
     EPOCH_HEADER, LEADER_HEADER, Port, admin, delete_prefix, evict, history, kv, lock, lock_view, members, openapi,
-    plan, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view,
+    plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view,
 };
 use crate::metrics::Metrics;
 use crate::router::Router;
+use crate::security::audit::Event;
 use crate::transactions::Transactions;
+
+/// Time for which a request waits at a member that has just joined, and the interval of its checks.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
+const POLICY_INTERVAL: Duration = Duration::from_millis(20);
+/// Most characters of a path in an error or in the audit log.
+const SHOWN_PATH: usize = 200;
 
 /// Serves one port on this thread until `shutdown` becomes true or its sender is dropped. Then waits for open requests.
 ///
@@ -52,17 +63,8 @@ pub async fn serve<R: Router + 'static>(
         name: SERVER,
         shutdown_timeout: resources.limits.shutdown_timeout,
     };
-    let timeouts = resources.limits.timeouts();
     let edge = Rc::new(Edge::new(port, router, resources, shutdown.clone()));
-    let stop = shutdown.clone();
-    let spawn = |tasks: &mut tokio::task::JoinSet<()>, accepted: annulus_http::server::Accepted| {
-        let edge = Rc::clone(&edge);
-        tasks.spawn_local(accepted.serve(timeouts, LocalExecutor, stop.clone(), move |connection, request| {
-            let edge = Rc::clone(&edge);
-            async move { Ok(edge.respond(&connection, request).await) }
-        }));
-    };
-    server.run(shutdown, spawn).await;
+    server.run(shutdown, |tasks, accepted| drop(tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted)))).await;
 }
 
 /// Counts what is rejected before a handler receives it.
@@ -158,20 +160,37 @@ impl<R: Router + 'static> Edge<R> {
         Self { port, router, resources, epoch, cluster, lookups, transactions, shutdown }
     }
 
+    async fn serve_connection(self: Rc<Self>, accepted: Accepted) {
+        let (timeouts, source) = (self.resources.limits.timeouts(), accepted.source());
+        let handshake = async |stream| self.resources.security.accept(stream, self.port.name(), source).await;
+        let opened = tokio::select! {
+            opened = timeout(timeouts.header, accepted.after_handshake(handshake)) => opened,
+            () = self.stopped() => return,
+        };
+        let Ok(Ok((accepted, transport))) = opened else { return };
+        let gate = Rc::new(Gate::new(self.port, transport));
+        let handler = |connection: Arc<Connection>, request| {
+            let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
+            async move { Ok(edge.respond(&gate, &connection, request).await) }
+        };
+        accepted.serve(timeouts, LocalExecutor, self.shutdown.clone(), handler).await;
+    }
+
     /// Responds to one request of a connection.
-    async fn respond(&self, connection: &Connection, request: Request<Incoming>) -> Response {
+    async fn respond(&self, gate: &Gate, connection: &Connection, request: Request<Incoming>) -> Response {
         let started = Instant::now();
         let exchange = Exchange::new(connection, &request);
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
         let route = Route::of(self.port.into(), parts.uri.path());
-        let result = match Headers::read(&parts, exchange.fault()) {
-            Ok(headers) => self.answer(route, &parts, &headers, body).await,
+        let mut result = match Headers::read(&parts, exchange.fault()) {
+            Ok(headers) => self.answer_allowed(gate, connection, route, &parts, &headers, &mut body).await,
             Err(problem) => Err(problem),
         };
-        if let Err(problem) = &result {
-            self.resources.metrics.http.problems.report(problem);
+        if let Err(problem) = result {
+            self.resources.metrics.http.problems.report(&problem);
+            result = Err(upload::discard(&parts, &mut body, problem).await);
         }
-        let mut response = exchange.finish(result, self.resources.is_leaving());
+        let mut response = exchange.finish(result, self.resources.is_leaving() || gate.certificate_expires_soon());
         if route.is_v1() {
             response.headers_mut().insert(EPOCH_HEADER, self.epoch_header());
         }
@@ -180,12 +199,71 @@ impl<R: Router + 'static> Edge<R> {
         response
     }
 
+    /// Calls the handler if the caller has the right of the route. Writes the audit log.
+    async fn answer_allowed(
+        &self,
+        gate: &Gate,
+        connection: &Connection,
+        route: Route,
+        parts: &Parts,
+        headers: &Headers<'_>,
+        body: &mut Incoming,
+    ) -> Result<Response, Problem> {
+        let (security, operation) = (&self.resources.security, route.operation(&parts.method));
+        // Unknown paths and methods have no handler.
+        let right = operation.map_or(Right::None, |operation| operation.right);
+        if right != Right::None && route != Route::AdminStatus && !(self.port == Port::Admin && gate.is_system()) {
+            self.wait_for_policy().await?;
+        }
+        let (method, path) = (operation.map(|operation| operation.method), Some(route.declaration().path));
+        let event = Event { port: self.port.name(), source: connection.source(), method, path, ..Event::default() };
+        let identified = gate.identify(&security.in_effect(), route, right, &parts.headers);
+        let caller = identified.map_err(|Rejected { problem, reason }| {
+            security.audit.rejected(Event { status: Some(problem.kind().status().as_u16()), ..event }, &reason);
+            problem
+        })?;
+        let event = Event { subject: caller.subject(), ..event };
+        let audit_forbidden = |problem: &Problem| {
+            if problem.kind() == Kind::Forbidden {
+                security.audit.rejected(Event { status: Some(403), ..event }, problem.detail());
+            }
+        };
+        caller.check_route(right).inspect_err(audit_forbidden)?;
+        let action = (right == Right::Admin && method != Some("GET")).then(|| {
+            let path = parts.uri.path();
+            security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
+        });
+        let result = self.answer(&caller, route, parts, headers, body).await.inspect_err(audit_forbidden);
+        if let Some(action) = action {
+            action.finish(result.as_ref().map_or_else(|problem| problem.kind().status(), Response::status).as_u16());
+        }
+        result.map_err(|problem| match headers.fence.map(Claim::read) {
+            Some(Ok(claim)) => caller.hide_holders(claim.lock.bytes(), problem),
+            _ => problem,
+        })
+    }
+
+    async fn wait_for_policy(&self) -> Result<(), Problem> {
+        let mut waited = Duration::ZERO;
+        while self.resources.security.awaits_policy(|| self.router.map()) {
+            if waited >= POLICY_TIMEOUT {
+                let detail =
+                    "this member has not received the store's policy yet; ask another one; nothing was changed";
+                return Err(Problem::temporary(Kind::NotReady, detail));
+            }
+            sleep(POLICY_INTERVAL).await;
+            waited += POLICY_INTERVAL;
+        }
+        Ok(())
+    }
+
     async fn answer(
         &self,
+        caller: &Caller,
         route: Route,
-        parts: &http::request::Parts,
+        parts: &Parts,
         headers: &Headers<'_>,
-        body: Incoming,
+        body: &mut Incoming,
     ) -> Result<Response, Problem> {
         if route == Route::Unknown {
             return Err(self.unknown_path(parts.uri.path()));
@@ -198,23 +276,24 @@ impl<R: Router + 'static> Edge<R> {
         if self.port == Port::Client {
             headers.no_operator_fence()?;
         }
-        if let Some(meant) = headers.cluster {
+        // The error names this store, which a probe without credentials must not learn.
+        if let Some(meant) = headers.cluster.filter(|_| caller.check_route(Right::Connect).is_ok()) {
             self.is_meant(meant)?;
         }
         if !operation.is_fenced {
             headers.no_fence()?;
         }
         match route {
-            Route::Key => kv::answer(self, parts, headers, body).await,
-            Route::List if parts.method == Method::DELETE => delete_prefix::answer(self, parts, headers).await,
-            Route::List => scan::answer(self, parts).await,
-            Route::Touch => touch::post(self, parts, headers, body).await,
-            Route::Lock | Route::LockRenew => lock::answer(self, route, parts, headers, body).await,
-            Route::Locks => lock_view::list(self, parts.uri.query()).await,
-            Route::Renewals => renewals::post(self, parts, headers, body).await,
-            Route::NewTxn => txn::post(self, parts, headers, body).await,
-            Route::Txn => txn_view::get(self, parts).await,
-            Route::Txns => txn_view::list(self, parts.uri.query()).await,
+            Route::Key => kv::answer(self, caller, parts, headers, body).await,
+            Route::List if parts.method == Method::DELETE => delete_prefix::answer(self, caller, parts, headers).await,
+            Route::List => scan::answer(self, caller, parts).await,
+            Route::Touch => touch::post(self, caller, parts, headers, body).await,
+            Route::Lock | Route::LockRenew => lock::answer(self, caller, route, parts, headers, body).await,
+            Route::Locks => lock_view::list(self, caller, parts.uri.query()).await,
+            Route::Renewals => renewals::post(self, caller, parts, headers, body).await,
+            Route::NewTxn => txn::post(self, caller, parts, headers, body).await,
+            Route::Txn => txn_view::get(self, caller, parts).await,
+            Route::Txns => txn_view::list(self, caller, parts.uri.query()).await,
             Route::AdminBootstrap => admin::bootstrap(self, parts, body).await,
             Route::AdminMembers => members::put(self, parts, headers, body).await,
             Route::AdminMember => members::remove(self, parts, headers).await,
@@ -225,12 +304,14 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
             Route::AdminRecovery => recovery::get(self, parts).await,
             Route::AdminRecoveryStep => recovery::step(self, parts, body).await,
+            Route::AdminPolicy if parts.method == Method::PUT => policy::put(self, caller, parts, headers, body).await,
+            Route::AdminPolicy => policy::get(self, parts).await,
             Route::AdminPlan => plan::answer(self, parts.uri.query()).await,
             Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
                 let [] = query::parameters(parts.uri.query(), [])?;
                 match route {
                     Route::Ring => ring::answer(self),
-                    Route::Ready => probes::ready(self),
+                    Route::Ready => probes::ready(self, caller),
                     Route::Metrics => probes::metrics(self),
                     Route::OpenApi => Ok(openapi::answer()),
                     Route::AdminStatus => Ok(admin::status(self)),
@@ -266,7 +347,7 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     fn unknown_path(&self, path: &str) -> Problem {
-        let shown: String = path.chars().take(200).collect();
+        let shown: String = path.chars().take(SHOWN_PATH).collect();
         let paths = Route::paths(self.port.into());
         let hint = if self.port == Port::Client { "; a `/` in a lock's name is written %2F" } else { "" };
         let detail =

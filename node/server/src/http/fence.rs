@@ -17,6 +17,7 @@ use std::collections::hash_map::Entry;
 use std::rc::Rc;
 use std::time::Duration;
 
+use annulus_access::Can;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::lock::Name;
@@ -26,8 +27,9 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
+use super::caller::Caller;
 use super::edge::Edge;
-use super::headers::FENCE;
+use super::headers::{FENCE, Headers};
 use super::problem::{Kind, Problem};
 use super::{kv, query};
 use crate::router::Router;
@@ -55,6 +57,13 @@ pub(super) enum Standing {
 }
 
 impl Claim {
+    /// The claim of a request, if it has one. The caller must have the right to hold the lock.
+    pub(super) fn of(caller: &Caller, headers: &Headers<'_>) -> Result<Option<Self>, Problem> {
+        let Some(claim) = headers.fence.map(Self::read).transpose()? else { return Ok(None) };
+        caller.check(Can::Hold, claim.lock.bytes())?;
+        Ok(Some(claim))
+    }
+
     /// Reads `lock=token`. The lock is percent-encoded, so the last `=` is the one between them.
     pub(super) fn read(header: &[u8]) -> Result<Self, Problem> {
         let refuse = |fault: &str| {

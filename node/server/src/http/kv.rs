@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use annulus_access::Can;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::partition::{Change, Condition, Consistency, Item, Key, Outcome, Write};
@@ -16,6 +17,7 @@ use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
+use super::caller::Caller;
 use super::condition::{Conditions, of_version};
 use super::edge::Edge;
 use super::fence::{self, Claim};
@@ -28,15 +30,18 @@ use crate::router::Router;
 /// Answers a request for one key.
 pub(super) async fn answer<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let key = query::key(Route::Key.parameter(parts.uri.path()))?;
+    let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
+    caller.check(if is_write { Can::Write } else { Can::Read }, key.bytes())?;
     let group = edge.map()?.partition_of(key.bytes()).group();
     let answer = match parts.method {
-        Method::PUT => put(edge, group, key, parts, headers, body).await,
-        Method::DELETE => delete(edge, group, key, parts, headers).await,
+        Method::PUT => put(edge, caller, group, key, parts, headers, body).await,
+        Method::DELETE => delete(edge, caller, group, key, parts, headers).await,
         _ => get(edge, group, key, parts, headers).await,
     };
     edge.tell_leader(group, answer)
@@ -62,11 +67,12 @@ async fn get<R: Router>(
 
 async fn put<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     group: GroupId,
     key: Key,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let [ttl, timeout] = query::parameters(parts.uri.query(), ["ttl", "timeout"])?;
     let ttl = query::ttl(ttl)?;
@@ -75,12 +81,12 @@ async fn put<R: Router>(
     }
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.write_conditions(parts)?;
-    let claim = headers.fence.map(Claim::read).transpose()?;
+    let claim = Claim::of(caller, headers)?;
     // Held until the write is answered: until then the value is somewhere in this process.
     let limit = edge.resources.limits.max_value_bytes;
     let read = edge.resources.read_body(body, limit).await;
     let (value, _reservation) = read.map_err(|problem| too_large(problem, limit))?;
-    let idempotency_key = headers.idempotency_key.map(Bytes::copy_from_slice);
+    let idempotency_key = headers.idempotency_key.map(|key| caller.idempotency_key(key));
     let change = match ttl {
         Ttl::Set(ttl_ms) => Change::Put { value, ttl_ms },
         Ttl::Keep => Change::Update { value },
@@ -104,6 +110,7 @@ fn too_large(problem: Problem, limit: usize) -> Problem {
 
 async fn delete<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     group: GroupId,
     key: Key,
     parts: &Parts,
@@ -112,8 +119,8 @@ async fn delete<R: Router>(
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.write_conditions(parts)?;
-    let claim = headers.fence.map(Claim::read).transpose()?;
-    let idempotency_key = headers.idempotency_key.map(Bytes::copy_from_slice);
+    let claim = Claim::of(caller, headers)?;
+    let idempotency_key = headers.idempotency_key.map(|key| caller.idempotency_key(key));
     let (change, age_ms) = (Change::Delete, write_age_ms(edge, headers)?);
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
     Writing { edge, group, conditions, timeout }.run(write, claim).await

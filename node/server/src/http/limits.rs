@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::budgets::Budgets;
 use crate::metrics::Metrics;
+use crate::security::Security;
 
 /// Name of this server in error messages.
 pub(super) const SERVER: &str = "member";
@@ -140,6 +141,7 @@ impl ReplyMemory {
 pub struct Resources {
     pub(super) limits: Limits,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) security: Arc<Security>,
     pub(super) memory: Memory,
     pub(super) replies: ReplyMemory,
     pub(super) client_connections: Quota,
@@ -151,7 +153,7 @@ pub struct Resources {
 
 impl Resources {
     /// The resources of this process.
-    pub fn new(limits: Limits, metrics: Arc<Metrics>) -> Arc<Self> {
+    pub fn new(limits: Limits, metrics: Arc<Metrics>, security: Arc<Security>) -> Arc<Self> {
         if let Some(budgets) = &limits.budgets {
             budgets.log();
             budgets.register(&metrics);
@@ -168,6 +170,7 @@ impl Resources {
             lock_waits: Quota::new(limits.max_lock_waits, http.lock_waits.clone()),
             limits,
             metrics,
+            security,
             leaving: AtomicBool::new(false),
         })
     }
@@ -189,7 +192,7 @@ impl Resources {
     }
 
     /// Reads the body of a request that has at most `limit` bytes. Keep the reservation until the request has its response.
-    pub(super) async fn read_body(&self, body: Incoming, limit: usize) -> Result<(Bytes, Reservation), Problem> {
+    pub(super) async fn read_body(&self, body: &mut Incoming, limit: usize) -> Result<(Bytes, Reservation), Problem> {
         upload::read(body, upload::Limits { bytes: limit, memory: &self.memory, timeout: self.limits.body_timeout })
             .await
     }

@@ -15,6 +15,8 @@
 //! among them, the page is consistent. Otherwise they are asked for transactions that were prepared after the page was read. If there are such, too,
 //! the page is read again, and the leaders pause transactions that write keys of the listing.
 //!
+//! A caller may see only some prefixes within the one that it asks for. They are read one after the other, and nothing else is read.
+//!
 //! Memory does not depend on the number of partitions: a request keeps the content of about two pages. Replies whose size is not
 //! known yet wait for their turn (`Resources::replies`).
 
@@ -24,6 +26,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::future::ready;
 use std::time::{Duration, Instant};
 
+use annulus_access::Can;
 use annulus_clock::BootInstant;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
@@ -34,6 +37,7 @@ use futures_util::stream::{FuturesUnordered, iter};
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
+use super::caller::Caller;
 use super::edge::Edge;
 use super::limits::Limits;
 use super::page::Page;
@@ -81,6 +85,8 @@ pub(super) struct Part<T> {
 /// What a client asks for.
 pub(super) struct Asked {
     pub(super) prefix: Bytes,
+    /// The parts of `prefix` that the caller may see, in their order.
+    visible: Vec<Bytes>,
     pub(super) limit: usize,
     pub(super) values: bool,
     pub(super) consistency: Consistency,
@@ -93,21 +99,31 @@ impl Asked {
     /// Reads the parameters that every listing takes, in this order: prefix, limit, cursor, consistency, timeout.
     pub(super) fn read<R: Router, T>(
         edge: &Edge<R>,
+        caller: &Caller,
+        can: Can,
         of: &Of<T>,
         [prefix, limit, cursor, consistency, timeout]: [Option<&str>; 5],
     ) -> Result<Self, Problem> {
         let prefix = Bytes::from(query::bytes("prefix", prefix.unwrap_or(""))?);
+        let visible = caller.visible(can, &prefix)?;
         let limit = query::limit(limit)?;
         let consistency = query::consistency(consistency)?;
         let deadline = Instant::now() + edge.timeout(timeout)?;
         let cluster = edge.map()?.cluster;
         let after = cursor.map(|cursor| cursor::read(of.cursors, cluster, &prefix, cursor)).transpose()?;
-        Ok(Self { prefix, limit, values: false, consistency, after, deadline })
+        Ok(Self { prefix, visible, limit, values: false, consistency, after, deadline })
     }
 
     /// Lets the listing start with this name, or the next one.
     pub(super) fn start_at(&mut self, start: &[u8]) {
         self.after = last_before(start);
+    }
+
+    /// The visible prefixes that can have names after the start.
+    fn remaining(&self) -> &[Bytes] {
+        let is_before =
+            |prefix: &Bytes| self.after.as_ref().is_some_and(|after| prefix < after && !after.starts_with(prefix));
+        &self.visible[self.visible.partition_point(is_before)..]
     }
 
     fn left(&self) -> Duration {
@@ -136,8 +152,20 @@ pub(super) async fn page<R: Router, T>(edge: &Edge<R>, of: &Of<T>, asked: &Asked
         let pause = if attempts == 0 { Duration::ZERO } else { PAUSE };
         let (names_only, reads_alone) = (Cell::new(false), Cell::new(false));
         let (txn_keys, first_reads) = (RefCell::default(), RefCell::default());
-        let listing =
-            Listing { edge, of, asked, with_txns, pause, started, names_only, txn_keys, first_reads, reads_alone };
+        let opened = Cell::new(0);
+        let listing = Listing {
+            edge,
+            of,
+            asked,
+            with_txns,
+            pause,
+            started,
+            names_only,
+            txn_keys,
+            first_reads,
+            reads_alone,
+            opened,
+        };
         let page = read_page(&listing).await?;
         if !listing.txn_ended_meanwhile(&page).await? || !listing.txn_began_meanwhile(&page).await? {
             listing.end_pause().await;
@@ -157,21 +185,8 @@ pub(super) async fn page<R: Router, T>(edge: &Edge<R>, of: &Of<T>, asked: &Asked
 /// Reads a page once.
 async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>, Problem> {
     let Listing { edge, of, asked, .. } = *listing;
-    let map = edge.map()?;
-    let (cluster, partitions) = (map.cluster, map.partitions());
-    drop(map);
-    // Twice its share and a few, so that a partition is seldom asked again for being a little ahead of the others.
-    let share = asked.limit.div_ceil(partitions as usize);
-    let first = if asked.values { share + 1 } else { 2 * share + 4 };
-    let first = first.min(asked.limit).min(of.most as usize);
-    let mut merge = Merge {
-        sources: (0..partitions).map(|at| Source::new(PartitionId(at), asked.after.clone(), first)).collect(),
-        heads: BinaryHeap::new(),
-        dry: (0..partitions as usize).collect(),
-        kept: 0,
-        room: edge.resources.memory.reserve(0)?,
-    };
-
+    let (cluster, room) = (edge.map()?.cluster, edge.resources.memory.reserve(0)?);
+    let mut merge = Merge { sources: Vec::new(), heads: BinaryHeap::new(), dry: Vec::new(), kept: 0, room };
     let mut items: Vec<(Bytes, T)> = Vec::with_capacity(asked.limit.min(128));
     let mut bytes = 0;
     // Whether names are left although the merge has given out all that it had.
@@ -194,6 +209,7 @@ async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>,
         bytes += name.len() + (of.bytes)(&content);
         items.push((name, content));
     }
+    listing.open_next_prefix(&mut merge).await?;
     let last = items.last().filter(|_| is_cut || merge.has_more());
     let cursor = last.map(|(last, _)| cursor::write(of.cursors, cluster, &asked.prefix, last));
     let Merge { mut room, .. } = merge;
@@ -215,15 +231,25 @@ struct Listing<'a, R, T> {
     names_only: Cell<bool>,
     /// Keys of transactions that ended after the start; the empty name stands for any.
     txn_keys: RefCell<Vec<Bytes>>,
-    /// For each partition, the log index of the first read, and whether there were others.
-    first_reads: RefCell<BTreeMap<PartitionId, (u64, bool)>>,
+    /// For each section, the log index of the first read, and whether there were others.
+    first_reads: RefCell<BTreeMap<Section, (u64, bool)>>,
     /// Whether values were read one by one, after the partitions had reported transactions.
     reads_alone: Cell<bool>,
+    /// Number of remaining prefixes that were read.
+    opened: Cell<usize>,
+}
+
+/// The names with one visible prefix in one partition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Section {
+    /// Index in [`Asked::remaining`].
+    prefix: usize,
+    partition: PartitionId,
 }
 
 /// The names of one partition that have arrived, and where the next ones begin.
 struct Source<T> {
-    partition: PartitionId,
+    section: Section,
     /// Names with their content, or without if it was too much to keep.
     items: VecDeque<(Bytes, Option<T>)>,
     after: Option<Bytes>,
@@ -263,8 +289,8 @@ enum Read<T> {
 }
 
 impl<T> Source<T> {
-    fn new(partition: PartitionId, after: Option<Bytes>, limit: usize) -> Self {
-        Self { partition, items: VecDeque::new(), after, more: true, limit }
+    fn new(section: Section, after: Option<Bytes>, limit: usize) -> Self {
+        Self { section, items: VecDeque::new(), after, more: true, limit }
     }
 
     /// Checks the order of a page, and continues after it.
@@ -273,7 +299,7 @@ impl<T> Source<T> {
         let begins_later = items.first().is_none_or(|(name, _)| self.after.as_ref().is_none_or(|after| name > after));
         // A page that says "more" and brings nothing would be asked for again without end.
         if !ascending || !begins_later || (items.is_empty() && *more) {
-            return Err(Problem::new(Kind::Internal, format!("{} gave a page out of order", self.partition)));
+            return Err(Problem::new(Kind::Internal, format!("{} gave a page out of order", self.section.partition)));
         }
         if let Some((last, _)) = items.last() {
             self.after = Some(alone(last));
@@ -347,7 +373,35 @@ impl<R: Router, T> Listing<'_, R, T> {
         while !merge.dry.is_empty() {
             self.fill(merge).await?;
         }
+        self.open_next_prefix(merge).await?;
         Ok(merge.pop(self.of))
+    }
+
+    /// If the merge has no names left, continues with the next visible prefix that has some.
+    async fn open_next_prefix(&self, merge: &mut Merge<T>) -> Result<(), Problem> {
+        let asked = self.asked;
+        while !merge.has_more() && self.opened.get() < asked.remaining().len() {
+            let (prefix, partitions) = (self.opened.replace(self.opened.get() + 1), self.edge.map()?.partitions());
+            if prefix > 0 && Instant::now() >= asked.deadline {
+                let detail = "the request timed out before all allowed prefixes were read; ask for a longer prefix";
+                return Err(Problem::temporary(Kind::TimedOut, detail));
+            }
+            // Twice its share and a few, so that a partition is seldom asked again for being a little ahead of the others.
+            let share = asked.limit.div_ceil(partitions as usize);
+            let first = if asked.values { share + 1 } else { 2 * share + 4 };
+            let first = first.min(asked.limit).min(self.of.most as usize);
+            let sections = (0..partitions).map(|at| Section { prefix, partition: PartitionId(at) });
+            merge.sources = sections.map(|section| Source::new(section, asked.after.clone(), first)).collect();
+            merge.dry = (0..merge.sources.len()).collect();
+            self.fill(merge).await?;
+        }
+        Ok(())
+    }
+
+    /// All sections that were read.
+    fn sections(&self, partitions: u32) -> impl Iterator<Item = Section> {
+        (0..self.opened.get())
+            .flat_map(move |prefix| (0..partitions).map(move |at| Section { prefix, partition: PartitionId(at) }))
     }
 
     /// Asks each source that is dry for its next page.
@@ -358,8 +412,8 @@ impl<R: Router, T> Listing<'_, R, T> {
         let mut asked = FuturesUnordered::new();
         loop {
             for at in waiting.by_ref().take(CONCURRENCY - asked.len()) {
-                let Source { partition, after, limit, .. } = &merge.sources[at];
-                asked.push(self.part(at, *partition, after.clone(), *limit));
+                let Source { section, after, limit, .. } = &merge.sources[at];
+                asked.push(self.part(at, *section, after.clone(), *limit));
             }
             let Some(answer) = asked.next().await else { return Ok(()) };
             let Arrived { at, part, is_complete, room } = answer?;
@@ -377,7 +431,7 @@ impl<R: Router, T> Listing<'_, R, T> {
     async fn part(
         &self,
         at: usize,
-        partition: PartitionId,
+        section: Section,
         after: Option<Bytes>,
         limit: usize,
     ) -> Result<Arrived<'_, T>, Problem> {
@@ -387,15 +441,16 @@ impl<R: Router, T> Listing<'_, R, T> {
         // Earlier answers may have shown meanwhile that the values are large.
         let values = wants_values();
         let limit = u32::try_from(limit).unwrap_or(self.of.most);
-        let is_first = after == self.asked.after;
-        let part = self.ask(partition, after, limit, values, is_first).await?;
+        // With several prefixes, one read does not show all that a transaction has written in this partition.
+        let is_first = after == self.asked.after && self.asked.remaining().len() == 1;
+        let part = self.ask(section, after, limit, values, is_first).await?;
         Ok(Arrived { at, part, is_complete: values == self.asked.values, room })
     }
 
     /// Asks a partition for names. `is_first`: nothing that it has returned before is in the page.
     async fn ask(
         &self,
-        partition: PartitionId,
+        section: Section,
         after: Option<Bytes>,
         limit: u32,
         values: bool,
@@ -406,10 +461,10 @@ impl<R: Router, T> Listing<'_, R, T> {
             after_index: None,
             pause_us: micros(self.pause),
         });
-        let part = self.submit(partition, after, limit, values, txns).await?;
+        let part = self.submit(section, after, limit, values, txns).await?;
         if let Some(TxnReport { index, within_us, ended, .. }) = &part.txns {
             let mut first_reads = self.first_reads.borrow_mut();
-            first_reads.entry(partition).and_modify(|(_, several)| *several = true).or_insert((*index, !is_first));
+            first_reads.entry(section).and_modify(|(_, several)| *several = true).or_insert((*index, !is_first));
             // The times are measured by other clocks, which run at nearly the same speed.
             let since_start = self.started.elapsed();
             let since_start_us = micros(since_start + since_start / 1000) + 10;
@@ -423,15 +478,15 @@ impl<R: Router, T> Listing<'_, R, T> {
 
     async fn submit(
         &self,
-        partition: PartitionId,
+        section: Section,
         after: Option<Bytes>,
         limit: u32,
         values: bool,
         txns: Option<TxnQuery>,
     ) -> Result<Part<T>, Problem> {
-        let scan = Scan { prefix: self.asked.prefix.clone(), after, limit, values, txns };
+        let scan = Scan { prefix: self.asked.remaining()[section.prefix].clone(), after, limit, values, txns };
         let operation = (self.of.operation)(scan, self.asked.consistency);
-        let reply = self.edge.router.submit(partition.group(), operation, self.left()).await;
+        let reply = self.edge.router.submit(section.partition.group(), operation, self.left()).await;
         (self.of.part)(reply)
     }
 
@@ -442,8 +497,8 @@ impl<R: Router, T> Listing<'_, R, T> {
             return Ok(false);
         }
         if self.reads_alone.get() {
-            let partitions = (0..self.edge.map()?.partitions()).map(PartitionId);
-            let asking = partitions.map(|partition| self.ask(partition, self.asked.after.clone(), 1, false, false));
+            let sections = self.sections(self.edge.map()?.partitions());
+            let asking = sections.map(|section| self.ask(section, self.asked.after.clone(), 1, false, false));
             let mut asked = iter(asking).buffer_unordered(CONCURRENCY);
             while let Some(part) = asked.next().await {
                 part?;
@@ -456,12 +511,12 @@ impl<R: Router, T> Listing<'_, R, T> {
     /// page shows were prepared before that in all partitions. Reads wait for prepared transactions, so it shows all of their changes.
     async fn txn_began_meanwhile(&self, page: &Page<T>) -> Result<bool, Problem> {
         let (first_reads, reads_alone) = (self.first_reads.take(), self.reads_alone.get());
-        if first_reads.len() != self.edge.map()?.partitions() as usize {
+        if first_reads.len() != self.opened.get() * self.edge.map()?.partitions() as usize {
             return Ok(true);
         }
-        let asking = first_reads.into_iter().map(|(partition, (index, several))| async move {
+        let asking = first_reads.into_iter().map(|(section, (index, several))| async move {
             let query = TxnQuery { within_us: 0, after_index: Some(index), pause_us: micros(self.pause) };
-            let part = self.submit(partition, self.asked.after.clone(), 1, false, Some(query)).await?;
+            let part = self.submit(section, self.asked.after.clone(), 1, false, Some(query)).await?;
             let prepared = part.txns.and_then(|report| report.prepared);
             Ok::<bool, Problem>(prepared.is_none_or(|keys| {
                 keys.iter().any(|written| is_in(page, &written.key) && (several || reads_alone || !written.is_local))
@@ -480,8 +535,8 @@ impl<R: Router, T> Listing<'_, R, T> {
     async fn end_pause(&self) {
         let Some(map) = self.edge.map().ok().filter(|_| !self.pause.is_zero()) else { return };
         let end = Some(TxnQuery { after_index: Some(u64::MAX), ..TxnQuery::default() });
-        let partitions = (0..map.partitions()).map(PartitionId);
-        let asking = partitions.map(|partition| self.submit(partition, self.asked.after.clone(), 1, false, end));
+        let sections = self.sections(map.partitions());
+        let asking = sections.map(|section| self.submit(section, self.asked.after.clone(), 1, false, end));
         iter(asking).buffer_unordered(CONCURRENCY).for_each(|_| ready(())).await;
     }
 

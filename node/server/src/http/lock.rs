@@ -15,6 +15,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use annulus_access::Can;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::lock::{
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
 use super::admin::from_json;
+use super::caller::Caller;
 use super::edge::Edge;
 use super::headers::Headers;
 use super::problem::{Kind, Problem};
@@ -45,23 +47,26 @@ const MAX_BODY_BYTES: usize = 16 * 1024;
 /// Answers a request for one lock.
 pub(super) async fn answer<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     route: Route,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let name = query::lock_name(route.parameter(parts.uri.path()))?;
+    let (lock, is_change) = (name.bytes().clone(), matches!(parts.method, Method::POST | Method::DELETE));
+    caller.check(if is_change { Can::Hold } else { Can::Inspect }, &lock)?;
     let group = edge.map()?.partition_of(name.bytes()).group();
-    if parts.method == Method::POST || parts.method == Method::DELETE {
+    if is_change {
         headers.no_condition()?;
     }
     let answer = match (route, &parts.method) {
         (Route::LockRenew, _) => renew(edge, group, name, parts, body).await,
-        (_, &Method::POST) => acquire(edge, group, name, parts, headers, body).await,
+        (_, &Method::POST) => acquire(edge, caller, group, name, parts, headers, body).await,
         (_, &Method::DELETE) => release(edge, group, name, parts).await,
         _ => lock_view::get(edge, group, name, parts).await,
     };
-    edge.tell_leader(group, answer)
+    edge.tell_leader(group, answer.map_err(|problem| caller.hide_holders(&lock, problem)))
 }
 
 #[derive(Deserialize)]
@@ -85,11 +90,12 @@ struct Granted {
 
 async fn acquire<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     group: GroupId,
     name: Name,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
     let wish: Wish = read(edge, body).await?;
@@ -99,10 +105,11 @@ async fn acquire<R: Router>(
     let owner = owner(wish.owner)?;
     let description = description(wish.description.unwrap_or_default())?;
     let _room = room_to_wait(edge, wait_ms)?;
+    let sees_holder = caller.may(Can::Inspect, name.bytes());
     let acquire = Acquire {
         name,
         owner: Bytes::copy_from_slice(owner.as_bytes()),
-        request: headers.idempotency_key.map_or_else(new_request, Bytes::copy_from_slice),
+        request: headers.idempotency_key.map_or_else(new_request, |key| caller.idempotency_key(key)),
         description,
         mode,
         ttl_ms,
@@ -124,7 +131,7 @@ async fn acquire<R: Router>(
             let granted = Granted { token, owner, mode: lock_view::mode(mode), ttl_ms, valid_ms };
             Ok(json(serde_json::to_vec(&granted).expect("strings and numbers always serialise")))
         }
-        Reply::Lock(Outcome::Held { by, waiting }) if by.owner[..] == *owner.as_bytes() => {
+        Reply::Lock(Outcome::Held { by, waiting }) if sees_holder && by.owner[..] == *owner.as_bytes() => {
             let detail = format!(
                 "a client with the same `owner`, {owner}, holds the lock under another `Idempotency-Key`, or without one; nothing was \
                  changed; to find a lock again, repeat its request with the same `Idempotency-Key`"
@@ -186,7 +193,7 @@ async fn renew<R: Router>(
     group: GroupId,
     name: Name,
     parts: &Parts,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
     let Renewal { token, ttl_ms: asked } = read(edge, body).await?;
@@ -229,7 +236,7 @@ pub(super) fn timeout<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Durati
 }
 
 /// What the body says. The room that it took is given back: nothing of it is kept but what is asked.
-async fn read<R: Router, T: for<'a> Deserialize<'a>>(edge: &Edge<R>, body: Incoming) -> Result<T, Problem> {
+async fn read<R: Router, T: for<'a> Deserialize<'a>>(edge: &Edge<R>, body: &mut Incoming) -> Result<T, Problem> {
     let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     from_json(&body)
 }

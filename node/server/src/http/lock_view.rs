@@ -2,6 +2,7 @@
 
 use std::ops::Not;
 
+use annulus_access::Can;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::lock::{
@@ -13,6 +14,7 @@ use http::request::Parts;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
 use super::listing::{self, Asked, Of, Part};
 use super::page::write_fields;
@@ -69,9 +71,9 @@ pub(super) async fn get<R: Router>(
 }
 
 /// Answers with a page of locks.
-pub(super) async fn list<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
+pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Option<&str>) -> Result<Response, Problem> {
     let parameters = query::parameters(query, ["prefix", "limit", "cursor", "consistency", "timeout"])?;
-    let asked = Asked::read(edge, &LOCKS, parameters)?;
+    let asked = Asked::read(edge, caller, Can::Inspect, &LOCKS, parameters)?;
     let page = listing::page(edge, &LOCKS, &asked).await?;
     page.respond(|part, _, view| write_fields(part, &show(view)).map(|()| None))
 }

@@ -65,7 +65,7 @@ pub(super) fn unanswered(reply: &Reply) -> Problem {
     }
 }
 
-fn refused(refusal: &Refusal) -> Problem {
+pub(super) fn refused(refusal: &Refusal) -> Problem {
     let detail = format!("{refusal}; nothing was changed");
     match refusal {
         Refusal::StaleFence { given, highest } => {

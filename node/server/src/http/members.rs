@@ -91,7 +91,7 @@ pub(super) async fn put<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     headers.operator_fence()?;
@@ -114,7 +114,7 @@ pub(super) async fn put_replication_factor<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     headers.operator_fence()?;

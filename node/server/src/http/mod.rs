@@ -1,7 +1,7 @@
 //! The HTTP edge: bytes of clients in, operations for groups out, and back.
 //!
 //! ```text
-//! socket ─▶ annulus-http ─▶ edge (route) ─▶ kv · scan · lock · txn · ring · admin … ─▶ Router
+//! socket ─▶ annulus-http ─▶ edge (route) ─▶ gate (caller) ─▶ kv · scan · lock · txn · ring · admin … ─▶ Router
 //! ```
 //!
 //! Everything a client says is parsed here, once, into types that can't be wrong; every limit is checked here, and what is
@@ -11,12 +11,14 @@
 
 mod admin;
 mod base64_field;
+mod caller;
 mod condition;
 mod cursor;
 mod delete_prefix;
 mod edge;
 mod evict;
 mod fence;
+mod gate;
 mod headers;
 mod history;
 mod kv;
@@ -29,6 +31,7 @@ mod members;
 mod openapi;
 mod page;
 mod plan;
+mod policy;
 mod probes;
 mod query;
 mod recovery;
@@ -57,6 +60,15 @@ pub enum Port {
     Client,
     /// For the operator.
     Admin,
+}
+
+impl Port {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Admin => "admin",
+        }
+    }
 }
 
 /// Says the epoch of the map that the answer was made with; 0 before bootstrap.

@@ -105,6 +105,9 @@ mod tests {
         let description = description();
         let (mut found, mut defined) = (BTreeSet::new(), BTreeSet::new());
         collect(&description, &mut found);
+        let schemes =
+            description["security"].as_array().unwrap().iter().flat_map(|choice| choice.as_object().unwrap().keys());
+        found.extend(schemes.map(|name| format!("#/components/securitySchemes/{name}")));
         for (kind, components) in description["components"].as_object().unwrap() {
             defined.extend(components.as_object().unwrap().keys().map(|name| format!("#/components/{kind}/{name}")));
         }

@@ -1,9 +1,11 @@
 //! `/healthz`, `/readyz` and `/metrics`, on both ports.
 
+use annulus_access::Can;
 use annulus_http::response::content;
 use bytes::Bytes;
 
 use super::Response;
+use super::caller::Caller;
 use super::edge::Edge;
 use super::problem::{Kind, Problem};
 use crate::metrics::CONTENT_TYPE;
@@ -15,10 +17,13 @@ pub(super) fn health() -> Response {
 }
 
 /// Whether the member is in the ring and caught up, or each reason why it is not.
-pub(super) fn ready<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
+pub(super) fn ready<R: Router>(edge: &Edge<R>, caller: &Caller) -> Result<Response, Problem> {
     let reasons = edge.router.status().not_ready;
     if reasons.is_empty() {
         return Ok(content("text/plain; charset=utf-8", Bytes::from_static(b"ready\n")));
+    }
+    if !caller.may(Can::Metrics, b"") {
+        return Err(Problem::temporary(Kind::NotReady, "this member is not ready; its status has the reasons"));
     }
     Err(Problem::temporary(Kind::NotReady, reasons.join("; ")).with("reasons", reasons))
 }

@@ -50,7 +50,7 @@ pub(super) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Resp
 }
 
 /// Recovers the store.
-pub(super) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: Incoming) -> Result<Response, Problem> {
+pub(super) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
     let give_up: BTreeSet<MemberId> =
@@ -71,7 +71,7 @@ pub(super) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: Incomin
 }
 
 /// Takes a step that the coordinator has sent.
-pub(super) async fn step<R: Router>(edge: &Edge<R>, parts: &Parts, body: Incoming) -> Result<Response, Problem> {
+pub(super) async fn step<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
     let request = Request::decode(body).map_err(|error| Problem::new(Kind::MalformedRequest, error.to_string()))?;

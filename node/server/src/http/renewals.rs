@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use annulus_access::Can;
 use annulus_core::partition::lock::{MAX_RENEWALS, MAX_RENEWALS_BODY_BYTES, Name};
 use annulus_http::BoundedList;
 use annulus_http::response::content;
@@ -23,11 +24,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
 use super::admin::from_json;
+use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
 use super::headers::Headers;
 use super::problem::{Kind, Problem};
 use super::{Response, base64_field, lock};
 use crate::router::Router;
+use crate::security::audit::Event;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -78,9 +81,10 @@ struct Shown<'a> {
 /// Answers a request for many locks.
 pub(super) async fn post<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let timeout = lock::timeout(edge, parts)?;
     headers.no_condition()?;
@@ -89,12 +93,22 @@ pub(super) async fn post<R: Router>(
     let asked = read(&body)?;
     drop(body);
     let map = edge.map()?;
+    let audit_forbidden = |problem: &Problem| {
+        let (port, subject, path) = (edge.port.name(), caller.subject(), Some(parts.uri.path()));
+        let event = Event { port, source: None, subject, method: Some("POST"), path, status: Some(403) };
+        edge.resources.security.audit.rejected(event, problem.detail());
+    };
     let shown = join_all(asked.iter().map(|renewal| {
         let group = map.partition_of(renewal.name.bytes()).group();
         async move {
             let leader = edge.router.other_leader(group).map(|leader| leader.to_string());
-            let renewed = lock::renewed(edge, group, renewal.name.clone(), renewal.token, renewal.ttl_ms, timeout);
-            let renewed = renewed.await;
+            let Renewal { name, token, ttl_ms } = renewal;
+            // A client that has lost the right to one lock keeps its other locks.
+            let renewed = match caller.check(Can::Hold, name.bytes()).inspect_err(audit_forbidden) {
+                Ok(()) => lock::renewed(edge, group, name.clone(), *token, *ttl_ms, timeout).await,
+                Err(problem) => Err(problem),
+            };
+            let renewed = renewed.map_err(|problem| caller.hide_holders(name.bytes(), problem));
             if let Err(problem) = &renewed {
                 edge.resources.metrics.http.problems.report(problem);
             }

@@ -3,6 +3,7 @@
 //! The entity tag of a page changes when a key of the page is added, written or removed. It is weak, because the remaining times of keys are not
 //! part of it.
 
+use annulus_access::Can;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Item, Key, MAX_KEY_BYTES, MAX_SCAN_KEYS, Page};
 use annulus_http::response::empty;
@@ -14,6 +15,7 @@ use http::request::Parts;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
+use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
 use super::listing::{self, Asked, Of, Part};
 use super::page::{self, LongValue, write_fields};
@@ -54,11 +56,11 @@ struct Shown<'a> {
 }
 
 /// Answers a request for a page of keys.
-pub(super) async fn answer<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
+pub(super) async fn answer<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &Parts) -> Result<Response, Problem> {
     let names = ["prefix", "limit", "cursor", "start", "values", "consistency", "timeout"];
     let [prefix, limit, cursor, start, values, consistency, timeout] = query::parameters(parts.uri.query(), names)?;
     let values = query::flag("values", values)?;
-    let mut asked = Asked::read(edge, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
+    let mut asked = Asked::read(edge, caller, Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
     if let Some(start) = start {
         if cursor.is_some() {
             return Err(query::invalid("start", "it can't be used with `cursor`, which has a start of its own"));

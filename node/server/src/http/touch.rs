@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use annulus_access::Can;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Key, MAX_TOUCH_BODY_BYTES, MAX_TOUCHED, Outcome, Write};
@@ -23,6 +24,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Number, Value};
 
 use super::admin::from_json;
+use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
 use super::headers::Headers;
 use super::problem::{Kind, Problem};
@@ -82,9 +84,10 @@ enum ShownResult {
 /// Answers a request for new remaining times.
 pub(super) async fn post<R: Router>(
     edge: &Edge<R>,
+    caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
@@ -93,6 +96,9 @@ pub(super) async fn post<R: Router>(
     let (body, _reservation) = edge.resources.read_body(body, MAX_TOUCH_BODY_BYTES).await?;
     let touched = read(&body)?;
     drop(body);
+    for (at, Touched { key, .. }) in touched.iter().enumerate() {
+        caller.check(Can::Write, key.bytes()).map_err(|problem| problem.with("place", format!("keys[{at}]")))?;
+    }
     edge.check_level(3, "`POST /v1/touch`")?;
     let map = edge.map()?;
     let shown = join_all(touched.iter().map(|touched| {

@@ -26,6 +26,7 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::caller::Caller;
 use super::edge::Edge;
 use super::fence::{self, Claim};
 use super::headers::{FENCE, Headers};
@@ -45,20 +46,23 @@ struct Answered<'a> {
 /// Answers a request for a transaction.
 pub(super) async fn post<R: Router + 'static>(
     edge: &Edge<R>,
+    caller: &Caller,
     parts: &Parts,
     headers: &Headers<'_>,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
     headers.nothing_for_a_transaction()?;
-    let claim = headers.fence.map(Claim::read).transpose()?;
+    let claim = Claim::of(caller, headers)?;
     let map = edge.map()?;
     // Held until it is answered: until then keys and values are somewhere in this process.
     let (body, mut reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     let deadline = Instant::now() + timeout;
     let mut transaction = txn_body::read(&body, edge.resources.limits.max_value_bytes)?;
     drop(body);
+    caller.check_transaction(&transaction)?;
+    transaction.name = caller.transaction_name(transaction.name);
     // The JSON can be several times as large as its content.
     reservation.shrink_to(MAX_BYTES);
     if transaction.then.iter().chain(&transaction.otherwise).any(|action| matches!(action, Action::Update { .. })) {

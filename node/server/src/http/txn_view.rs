@@ -23,6 +23,7 @@ use http::request::Parts;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
 use super::problem::{Kind, Problem};
 use super::{Response, fence, query, txn, txn_body};
@@ -95,7 +96,7 @@ pub(super) fn show<'a>(done: &'a Done, key: Option<&'a Key>) -> Shown<'a> {
 
 /// A name, which is ASCII, as it is shown.
 pub(super) fn id(name: &Name) -> &str {
-    std::str::from_utf8(name.bytes()).expect("a name has letters, digits and a few signs")
+    std::str::from_utf8(name.id()).expect("a name has letters, digits and a few signs")
 }
 
 #[derive(Serialize)]
@@ -159,9 +160,14 @@ impl Found {
 }
 
 /// Answers what became of a transaction.
-pub(super) async fn get<R: Router + 'static>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
+pub(super) async fn get<R: Router + 'static>(
+    edge: &Edge<R>,
+    caller: &Caller,
+    parts: &Parts,
+) -> Result<Response, Problem> {
     let segment = query::segment(Route::Txn.parameter(parts.uri.path()))?;
     let name = Name::new(Bytes::copy_from_slice(segment.as_bytes())).map_err(|error| txn_body::invalid_id(&error))?;
+    let name = caller.transaction_name(name);
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
     let (mut decided, mut pause, mut looks) = (BTreeMap::new(), FIRST_PAUSE, 0);
@@ -276,7 +282,7 @@ struct ShownOpen<'a> {
 }
 
 /// Answers with the transactions that are open, the oldest first.
-pub(super) async fn list<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
+pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Option<&str>) -> Result<Response, Problem> {
     let [limit, timeout] = query::parameters(query, ["limit", "timeout"])?;
     let limit = query::limit(limit)?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
@@ -285,7 +291,8 @@ pub(super) async fn list<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Resu
     let mut answers = std::pin::pin!(ask_all(edge, deadline, read)?);
     while let Some((from, reply)) = answers.next().await {
         let Reply::Txns(views) = reply else { return Err(txn::unanswered(&reply)) };
-        open.extend(views.into_iter().map(|view| (from, view)));
+        let visible = views.into_iter().filter(|view| caller.sees_transaction(&view.pointer.id.name));
+        open.extend(visible.map(|view| (from, view)));
         open.sort_by(|(from, view), (other_from, other)| {
             other.age_ms.cmp(&view.age_ms).then_with(|| (&view.pointer.id, from).cmp(&(&other.pointer.id, other_from)))
         });

@@ -1,12 +1,12 @@
 //! The member's copy of the newest map, beside its identity: where it finds the others after a restart. A second file says whether
-//! the member may follow that map, or is paused for a recovery.
+//! the member may follow that map, or is paused for a recovery. A third one has its copy of the policy.
 //!
 //! ```text
 //! file := magic[8], crc32:u32 of the content, content
 //! ```
 
 use annulus_core::codec::{self, Reader, Writer};
-use annulus_core::map::Map;
+use annulus_core::map::{Map, policy};
 use annulus_core::recovery::Phase;
 use bytes::Bytes;
 
@@ -14,6 +14,7 @@ use crate::storage::Disk;
 
 const MAP: File = File { name: "map", magic: b"ANNUMAP\0" };
 const RECOVERY: File = File { name: "recovery", magic: b"ANNUREC\0" };
+const POLICY: File = File { name: "policy", magic: b"ANNUPOL\0" };
 const HEADER_BYTES: usize = 12;
 
 /// Why the copy of the map can't be used.
@@ -67,6 +68,22 @@ pub fn write_phase(disk: &dyn Disk, phase: Phase) -> Result<(), Error> {
     let mut writer = Writer::default();
     phase.write(&mut writer);
     RECOVERY.write(disk, &writer.finish())
+}
+
+/// Reads the copy of the policy. A damaged one counts as none, because the map group has the policy.
+pub fn read_policy(disk: &dyn Disk) -> Result<Option<policy::Record>, Error> {
+    match POLICY.read(disk, policy::Record::decode) {
+        Err(Error::Damaged { file, .. }) => {
+            tracing::warn!(file, "the copy of the policy is damaged; clients wait until it is received again");
+            Ok(None)
+        }
+        read => read,
+    }
+}
+
+/// Stores the copy of the policy, durably.
+pub fn write_policy(disk: &dyn Disk, record: &policy::Record) -> Result<(), Error> {
+    POLICY.write(disk, &record.encode())
 }
 
 struct File {

@@ -10,7 +10,7 @@ mod addresses;
 mod collector;
 mod disk_space;
 mod io;
-mod map_file;
+pub(crate) mod map_file;
 mod membership;
 mod quarantine;
 mod start;

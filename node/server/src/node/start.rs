@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use annulus_core::id::MemberId;
 use annulus_core::map::Map;
+use annulus_core::map::policy::Stamp;
 use annulus_core::replica::Settings;
 use annulus_net::open_files;
 use rand::Rng;
@@ -28,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::peers::{self, Addresses, Peers};
 use crate::router::{NodeParts, NodeRouter};
 use crate::runtime::{self, Clock, IoLanes, LaneFailure, LaneHandle, LaneSetup, Links, ReplyQueue, Shared, Waiters};
+use crate::security::{self, Security};
 use crate::storage::{self, Directory, Disk, Identity, IdentityFile};
 use crate::transactions::{Found, Transactions, recover_abandoned};
 
@@ -50,6 +52,9 @@ pub enum Error {
     /// The volume can't be used.
     #[error("the volume can't be used")]
     Storage(#[from] storage::Error),
+    /// The TLS files, the audit log or the policy can't be used.
+    #[error(transparent)]
+    Security(#[from] security::Error),
     /// The volume's directory can't be used.
     #[error("the data directory `{path}` can't be used")]
     Data {
@@ -120,11 +125,12 @@ pub enum Error {
 
 /// Runs a member until `stop` ends, then lets open requests end.
 pub fn run(config: Config, stop: impl Future<Output = ()>) -> Result<(), Error> {
+    let security = Arc::new(Security::open(&config)?);
     let listeners = Listeners::bind(&config)?;
     let (data, on_damage) = (config.data.clone(), config.on_damage);
-    let ended = Volume::open(&config).and_then(|volume| {
+    let ended = Volume::open(&config, &security).and_then(|volume| {
         let runtime = local_runtime().map_err(Error::Thread)?;
-        let ended = runtime.block_on(serve(config, listeners, volume, stop));
+        let ended = runtime.block_on(serve(config, listeners, volume, security, stop));
         // The look-up of a name may hang for half a minute, and a map that is half written is written again.
         runtime.shutdown_timeout(LAST_WRITES);
         ended
@@ -196,10 +202,11 @@ struct Volume {
     disk: Arc<dyn Disk>,
     identity: Arc<IdentityFile>,
     map: Option<Arc<Map>>,
+    policy: Option<Stamp>,
 }
 
 impl Volume {
-    fn open(config: &Config) -> Result<Self, Error> {
+    fn open(config: &Config, security: &Security) -> Result<Self, Error> {
         let path = config.data.display().to_string();
         let unusable = |source| Error::Data { path: path.clone(), source };
         std::fs::create_dir_all(&config.data).map_err(unusable)?;
@@ -232,7 +239,12 @@ impl Volume {
                 Some(map)
             }
         };
-        Ok(Self { disk, identity: Arc::new(identity), map: map.map(Arc::new) })
+        let mut policy = None;
+        if let Some(record) = map_file::read_policy(&*disk)?.filter(|_| map.is_some()) {
+            policy = Some(record.stamp());
+            security.resume(record)?;
+        }
+        Ok(Self { disk, identity: Arc::new(identity), map: map.map(Arc::new), policy })
     }
 }
 
@@ -258,6 +270,7 @@ async fn serve(
     config: Config,
     listeners: Listeners,
     volume: Volume,
+    security: Arc<Security>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
     let identity = volume.identity.get();
@@ -273,7 +286,7 @@ async fn serve(
     let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED);
     let ways = (&replies[..], &map_sender, &abandoned_sender);
     let lanes = spawn_lanes(&config, &volume, &shared, &links, clock, ways)?;
-    let about = About::from(&config);
+    let (about, disk) = (About::from(&config), Arc::clone(&volume.disk));
     let membership =
         Membership::new(volume.disk, volume.identity, about.clone(), Arc::clone(&shared), links.clone(), lanes.clone());
     let lanes: Arc<[LaneHandle]> = lanes.into();
@@ -287,20 +300,21 @@ async fn serve(
         clock,
         addresses: known.clone(),
         maps: map_sender,
+        security: Arc::clone(&security),
     };
-    let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership: membership.clone() };
+    let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security };
     let resources = resources(&config, &parts, about);
-    let (leaving, stop_delay) = (Arc::clone(&resources), config.stop_delay.get());
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });
     tokio::task::spawn_local(peers::serve(listener(listeners.peer)?, peers.clone()));
     tokio::task::spawn_local(parts.membership.clone().take_maps(maps));
     tokio::task::spawn_local(link_up(parts.membership.clone(), peers));
     tokio::task::spawn_local(addresses::correct(Rc::clone(&router), Arc::clone(&parts.shared), known));
+    let (security, changes) = (Arc::clone(&parts.security), parts.shared.map_changes());
+    tokio::task::spawn_local(security::follow::run(security, Rc::clone(&router), changes, disk, volume.policy));
     let transactions = Transactions::new(Rc::clone(&router), Arc::clone(resources.metrics()));
     tokio::task::spawn_local(recover_abandoned(transactions, abandoned));
     let threads = serve_io(io, &listeners.client, &parts, &resources, &stop_seen)?;
-    let client = listener(listeners.client)?;
-    let admin = listener(listeners.admin)?;
+    let (client, admin) = (listener(listeners.client)?, listener(listeners.admin)?);
     let serving = async {
         tokio::join!(
             http::serve(client, Port::Client, Rc::clone(&router), Arc::clone(&resources), stop_seen.clone()),
@@ -309,10 +323,7 @@ async fn serve(
     };
     let stopped = async {
         stop.await;
-        membership.stop();
-        leaving.leave();
-        let (left, ()) = tokio::join!(membership.evict(STOPPING_LASTS), sleep(stop_delay));
-        tracing::info!(leaders_left = left, "stopping: open requests may end");
+        hand_over(&parts.membership, &resources, config.stop_delay.get()).await;
         stopping.send_replace(true);
     };
     tokio::join!(serving, stopped);
@@ -322,6 +333,14 @@ async fn serve(
     }
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Lets leaders and clients move to other members before the ports close.
+async fn hand_over(membership: &Membership, resources: &Resources, delay: Duration) {
+    membership.stop();
+    resources.leave();
+    let (left, ()) = tokio::join!(membership.evict(STOPPING_LASTS), sleep(delay));
+    tracing::info!(leaders_left = left, "stopping: open requests may end");
 }
 
 /// Serves clients on the other I/O threads, too.
@@ -382,9 +401,10 @@ fn resources(config: &Config, parts: &NodeParts, about: About) -> Arc<Resources>
     let metrics = Arc::new(Metrics::new());
     let collector = NodeCollector { shared: Arc::clone(&parts.shared), links: parts.links.clone(), about };
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
+    metrics.register(|registry| registry.register_collector(Box::new(Arc::clone(&parts.security))));
     let mut limits = Limits::from(config);
     limits.max_connections = connections_that_fit(limits.max_connections);
-    Resources::new(limits, metrics)
+    Resources::new(limits, metrics, Arc::clone(&parts.security))
 }
 
 /// Lets the process have as many files open as the system allows, and says how many connections of clients that leaves room

@@ -4,17 +4,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_access::MemberTlsStep;
 use annulus_core::codec::{self};
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BYTES, read_header, read_payload};
 use annulus_core::map::Map;
+use annulus_http::Stream;
+use annulus_tls::{Peer, Role};
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-use super::{LEVEL_TIMEOUT, OlderRelease, Peers, SPEAK_EVERY};
+use super::{LEVEL_TIMEOUT, OlderRelease, Peers, SPEAK_EVERY, send};
+use crate::security::Transport;
+use crate::security::audit::Event;
 
+/// Name of this port in the audit log.
+const PORT: &str = "peer";
 /// Most connections from other members at once.
 const CONNECTIONS: usize = 2048;
 /// A link that brings nothing for so long is given up: whoever waits for an answer on it is told, and asks elsewhere.
@@ -33,6 +40,8 @@ enum LinkError {
     Frame(#[from] codec::Error),
     #[error("nothing came for {waited:?}: the member hangs, or nothing passes between it and this one")]
     Silent { waited: Duration },
+    #[error("the peer port requires TLS with the certificate of a member")]
+    Unauthenticated,
     #[error("no hello came in time")]
     NoHelloInTime,
     #[error("it was closed before a hello")]
@@ -78,6 +87,10 @@ pub async fn serve(listener: TcpListener, peers: Peers) {
         tokio::task::spawn_local(async move {
             match listen(stream, address, &peers).await {
                 Ok(()) => {}
+                Err(error @ LinkError::Unauthenticated) => {
+                    let event = Event { port: PORT, source: Some(address), ..Event::default() };
+                    peers.security.audit.rejected(event, &error.to_string());
+                }
                 // A member that has moved is looked for at several addresses.
                 Err(error @ (LinkError::OtherMember { .. } | LinkError::Unused)) if !error.is_by_map(&peers) => {
                     tracing::debug!(%address, %error, "peer connection ended")
@@ -90,9 +103,15 @@ pub async fn serve(listener: TcpListener, peers: Peers) {
     }
 }
 
-async fn listen(mut stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<(), LinkError> {
+async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<(), LinkError> {
     stream.set_nodelay(true)?;
+    let handshake = timeout(HELLO_TIMEOUT, peers.security.accept(Stream::Tcp(stream), PORT, Some(source))).await;
+    // The audit log has the cause of a failed handshake.
+    let (mut stream, opening, transport) =
+        handshake.map_err(|_| LinkError::NoHelloInTime)?.map_err(|_| LinkError::Unused)?;
+    check_transport(&transport, peers)?;
     let mut buffer = BytesMut::with_capacity(64 * 1024);
+    buffer.extend_from_slice(&opening);
     let first = timeout(HELLO_TIMEOUT, read_frame(&mut stream, &mut buffer, MAX_HELLO_BYTES)).await;
     let mut items = match first.map_err(|_| LinkError::NoHelloInTime)? {
         Err(LinkError::Io(_)) if buffer.is_empty() => return Err(LinkError::Unused),
@@ -108,8 +127,11 @@ async fn listen(mut stream: TcpStream, source: SocketAddr, peers: &Peers) -> Res
         say_goodbye(&mut stream, peers, &hello).await;
     }
     checked?;
+    if transport != Transport::Plain {
+        peers.security.note_tls_peer();
+    }
     let own_level = FrameWriter::with_level().finish();
-    timeout(HELLO_TIMEOUT, stream.write_all(&own_level)).await.map_err(std::io::Error::from)??;
+    timeout(HELLO_TIMEOUT, send(&mut stream, &own_level)).await.map_err(std::io::Error::from)??;
     tracing::debug!(from = %hello.from, "peer connected");
     peers.addresses.connected_from(hello.from, source);
     peers.links.opened_by(hello.from);
@@ -119,10 +141,14 @@ async fn listen(mut stream: TcpStream, source: SocketAddr, peers: &Peers) -> Res
             Ok(items) => items,
             Err(error) => break error,
         };
+        if matches!(items[..], [Item::Handover]) {
+            peers.links.closed_by(hello.from);
+            return Ok(());
+        }
         supported = supported_level(&items).or(supported);
         // Until this member belongs to the cluster, there is nothing that a message could be for.
         let Some(map) = peers.shared.map() else { continue };
-        if let Err(error) = check_level(map.level, supported, since) {
+        if let Err(error) = check_level(map.level, supported, since).and_then(|()| check_transport(&transport, peers)) {
             break error;
         }
         peers.deliver(hello.from, items);
@@ -130,6 +156,14 @@ async fn listen(mut stream: TcpStream, source: SocketAddr, peers: &Peers) -> Res
     peers.links.closed_by(hello.from);
     peers.lost(hello.from);
     Err(error)
+}
+
+fn check_transport(transport: &Transport, peers: &Peers) -> Result<(), LinkError> {
+    match transport {
+        Transport::Tls(Some(Peer { role: Role::Member, .. })) => Ok(()),
+        Transport::Plain if peers.security.in_effect().tls.members != MemberTlsStep::Required => Ok(()),
+        _ => Err(LinkError::Unauthenticated),
+    }
 }
 
 /// Highest format level that the sender of a frame supports, if the frame begins with it.
@@ -146,7 +180,7 @@ fn check_level(level: u16, supported: Option<u16>, since: Instant) -> Result<(),
 }
 
 /// Sends a member that was removed, and does not know that yet, the newer map.
-async fn say_goodbye(stream: &mut TcpStream, peers: &Peers, hello: &Hello) {
+async fn say_goodbye(stream: &mut Stream, peers: &Peers, hello: &Hello) {
     let Some(map) = peers.shared.map().filter(|map| map.epoch > hello.epoch) else { return };
     let mut frame = FrameWriter::default();
     frame.push(&Item::Map(map.encode()));
@@ -183,7 +217,7 @@ fn check(hello: &Hello, peers: &Peers, items: &[Item]) -> Result<(), LinkError> 
     }
 }
 
-async fn read_frame(stream: &mut TcpStream, buffer: &mut BytesMut, most: usize) -> Result<Vec<Item>, LinkError> {
+async fn read_frame(stream: &mut Stream, buffer: &mut BytesMut, most: usize) -> Result<Vec<Item>, LinkError> {
     fill(stream, buffer, HEADER_BYTES).await?;
     let header = buffer.split_to(HEADER_BYTES);
     let (length, checksum) = read_header(header[..].try_into().expect("as many bytes as a header has"))?;
@@ -196,7 +230,7 @@ async fn read_frame(stream: &mut TcpStream, buffer: &mut BytesMut, most: usize) 
     Ok(read_payload(payload, checksum)?)
 }
 
-async fn fill(stream: &mut TcpStream, buffer: &mut BytesMut, bytes: usize) -> Result<(), LinkError> {
+async fn fill(stream: &mut Stream, buffer: &mut BytesMut, bytes: usize) -> Result<(), LinkError> {
     while buffer.len() < bytes {
         buffer.reserve((bytes - buffer.len()).max(16 * 1024));
         let read = timeout(SILENT_AFTER, stream.read_buf(buffer)).await;

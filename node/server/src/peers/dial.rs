@@ -14,16 +14,18 @@ use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BY
 use annulus_core::id::MemberId;
 use annulus_core::map::{Map, MemberState};
 use annulus_core::recovery::Phase;
+use annulus_http::Stream;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use super::{ADVERTISED_LEVEL, LEVEL_TIMEOUT, OlderRelease, Peers, SPEAK_EVERY};
+use super::{ADVERTISED_LEVEL, LEVEL_TIMEOUT, OlderRelease, Peers, SPEAK_EVERY, send};
 use crate::runtime::LinkState;
+use crate::security;
 use annulus_net::names;
 
 /// The pause after a failed attempt: the first, and the longest.
@@ -45,15 +47,23 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A link on which so long nothing that was sent arrived is given up.
 #[cfg(target_os = "linux")]
 const UNHEARD_AFTER: Duration = Duration::from_secs(4);
+/// Time for the other member to read the rest of a connection that is replaced. It closes the new one after 2 s of silence.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most frames that are written at once.
 const BATCH: usize = 64;
 
 /// A connection that a member has accepted as a link.
 struct Accepted {
-    stream: TcpStream,
+    stream: Stream,
     /// The first bytes that the member has sent.
     received: BytesMut,
     address: String,
+}
+
+impl Accepted {
+    fn is_tls(&self) -> bool {
+        matches!(self.stream, Stream::Tls(_))
+    }
 }
 
 /// Keeps a link to a member up, and sends what its queue holds, for as long as the map names that member.
@@ -83,14 +93,14 @@ pub async fn dial(peers: Peers, member: MemberId) {
             () = moved_away(&mut maps, &peers, member, &in_map, &in_map) => continue,
         };
         match accepted {
-            Ok(Accepted { stream, received, address }) => {
-                let since = Instant::now();
+            Ok(accepted) => {
+                let (since, address) = (Instant::now(), accepted.address.clone());
                 state.set_connected(true);
                 peers.addresses.set_link(member, Some(&address));
                 logged.clear();
-                tracing::info!(peer = %member, address, "link up");
+                tracing::info!(peer = %member, address, tls = accepted.is_tls(), "link up");
                 let error = tokio::select! {
-                    error = speak(stream, received, &mut frames, &state, &peers, member) => error,
+                    error = run_link(accepted, &mut frames, &state, &peers, member) => error,
                     () = moved_away(&mut maps, &peers, member, &in_map, &address) => io::Error::other("the map says otherwise now"),
                 };
                 state.set_connected(false);
@@ -185,8 +195,7 @@ async fn connect_to_any(
     let turn = Mutex::new(());
     let attempt = async |number: u32, address: &String| {
         sleep(STAGGER * number).await;
-        let (stream, received) = connect_to(peers, member, address, address != in_map, &turn).await?;
-        Ok(Accepted { stream, received, address: address.clone() })
+        connect_to(peers, member, address, address != in_map, &turn).await
     };
     let attempts = (0..).zip(addresses).map(|(number, address)| {
         let attempt = &attempt;
@@ -211,18 +220,18 @@ async fn connect_to(
     address: &str,
     is_hint: bool,
     turn: &Mutex<()>,
-) -> Result<(TcpStream, BytesMut), Refusal> {
+) -> Result<Accepted, Refusal> {
     // Its name is looked up anew each time: a pod that comes back has another address.
     let found = names::resolve(address, CONNECT_TIMEOUT).await?;
     let mut refused = Refusal::NoConnection(io::Error::other(format!("`{address}` has no address")));
     for ip in &found {
         let within = CONNECT_TIMEOUT / u32::try_from(found.len()).unwrap_or(u32::MAX);
         refused = match open(ip, within).await {
-            Ok(mut stream) => {
+            Ok(stream) => {
                 let _turn = timeout(TURN_TIMEOUT, turn.lock()).await;
-                match greet(peers, member, &mut stream, is_hint).await {
-                    Ok(received) => return Ok((stream, received)),
-                    Err(error) => Refusal::Rejected(error),
+                match greet(peers, member, stream, is_hint).await {
+                    Ok((stream, received)) => return Ok(Accepted { stream, received, address: address.to_owned() }),
+                    Err(error) => Refusal::Rejected(annulus_tls::explain(&error).map_or(error, io::Error::other)),
                 }
             }
             Err(error) => Refusal::NoConnection(error),
@@ -241,22 +250,25 @@ async fn open(ip: &SocketAddr, within: Duration) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Sends the hello, and returns the first bytes of the response.
-async fn greet(peers: &Peers, member: MemberId, stream: &mut TcpStream, is_hint: bool) -> io::Result<BytesMut> {
+/// Starts TLS if links use it, sends the hello, and returns the first bytes of the response.
+async fn greet(peers: &Peers, member: MemberId, stream: TcpStream, is_hint: bool) -> io::Result<(Stream, BytesMut)> {
+    let tls = peers.security.link_tls(peers.level());
+    let mut stream = timeout(LEVEL_TIMEOUT, security::connect(tls, stream)).await??;
     let map = peers.shared.map().ok_or_else(|| io::Error::other("there is no map"))?;
     // Releases of format level 0 reject frames with a level. They may do so only if the map has one.
     let mut frame = if map.level == 0 { FrameWriter::default() } else { FrameWriter::with_level() };
     let (cluster, from, epoch) = (map.cluster, peers.shared.member, map.epoch);
     frame.push(&Item::Hello(Hello { cluster, from, to: member, epoch }));
     frame.push(&Item::Map(map.encode()));
-    timeout(WRITE_TIMEOUT, stream.write_all(&frame.finish())).await??;
-    first_response(peers, stream, is_hint).await
+    timeout(WRITE_TIMEOUT, send(&mut stream, &frame.finish())).await??;
+    let received = first_response(peers, &mut stream, is_hint).await?;
+    Ok((stream, received))
 }
 
 /// The first bytes from the other member. Without them, a paused member would look like one whose release is too old. Releases of format
 /// level 0 send none, so a store of that level does not wait for them, except where there may be another member, which closes the
 /// connection.
-async fn first_response(peers: &Peers, stream: &mut TcpStream, is_hint: bool) -> io::Result<BytesMut> {
+async fn first_response(peers: &Peers, stream: &mut Stream, is_hint: bool) -> io::Result<BytesMut> {
     let mut received = BytesMut::new();
     let waits = if peers.level() > 0 { LEVEL_TIMEOUT } else { CLOSED_WITHIN };
     if peers.level() == 0 && !is_hint {
@@ -276,20 +288,69 @@ async fn first_response(peers: &Peers, stream: &mut TcpStream, is_hint: bool) ->
     }
 }
 
-/// Sends frames until the link fails, and returns the error. For what the other side sends, see [`Peers::read_responses`]. `received` is
-/// its beginning.
-async fn speak(
-    stream: TcpStream,
-    mut received: BytesMut,
+/// Sends frames until the link fails, and returns the error.
+async fn run_link(
+    mut current: Accepted,
     frames: &mut mpsc::Receiver<Bytes>,
     state: &Arc<LinkState>,
     peers: &Peers,
     member: MemberId,
 ) -> io::Error {
-    let (mut reading, mut writing) = stream.into_split();
+    loop {
+        let _counted = (!current.is_tls()).then(|| peers.security.count_plain_link());
+        let next = match speak(&mut current, frames, state, peers, member).await {
+            Ok(next) => next,
+            Err(error) => return error,
+        };
+        if let Err(error) = hand_over(std::mem::replace(&mut current, next).stream).await {
+            return error;
+        }
+        tracing::info!(peer = %member, tls = current.is_tls(), "the link continues on a new connection");
+    }
+}
+
+/// Waits until the policy turns TLS on or off, and returns a second connection to the member.
+async fn replacement(peers: &Peers, member: MemberId, address: &str, is_tls: bool) -> Accepted {
+    let mut has_logged = false;
+    loop {
+        sleep(SPEAK_EVERY).await;
+        if peers.security.link_tls(peers.level()).is_some() == is_tls {
+            continue;
+        }
+        match connect_to(peers, member, address, false, &Mutex::new(())).await {
+            Ok(accepted) => return accepted,
+            Err(_) if has_logged => {}
+            Err(error) => tracing::warn!(peer = %member, %error, tls = is_tls, "the link stays on its old connection"),
+        }
+        has_logged = true;
+    }
+}
+
+/// Ends a connection that is replaced. The other member closes it when it has read all frames, so none is lost or overtaken.
+async fn hand_over(mut old: Stream) -> io::Result<()> {
+    let mut frame = FrameWriter::default();
+    frame.push(&Item::Handover);
+    let closing = async {
+        send(&mut old, &frame.finish()).await?;
+        while matches!(old.read(&mut [0; 64]).await, Ok(1..)) {}
+        Ok(())
+    };
+    timeout(HANDOVER_TIMEOUT, closing).await?
+}
+
+/// Sends frames until the connection fails or has a replacement. For what the other side sends, see [`Peers::read_responses`].
+async fn speak(
+    current: &mut Accepted,
+    frames: &mut mpsc::Receiver<Bytes>,
+    state: &Arc<LinkState>,
+    peers: &Peers,
+    member: MemberId,
+) -> io::Result<Accepted> {
+    let mut replacement = Box::pin(replacement(peers, member, &current.address, current.is_tls()));
+    let Accepted { stream, received, .. } = current;
     let mut batch = Vec::with_capacity(BATCH);
     let since = Instant::now();
-    peers.read_responses(member, state, &mut received);
+    peers.read_responses(member, state, received);
     if state.supported_level() > 0 {
         push(&mut batch, state, FrameWriter::with_level());
     }
@@ -299,14 +360,15 @@ async fn speak(
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            read = reading.read_buf(&mut received) => {
+            next = &mut replacement, if batch.is_empty() => return Ok(next),
+            read = stream.read_buf(received) => {
                 match read {
                     Ok(bytes) if bytes > 0 && received.len() <= HEADER_BYTES + MAX_PAYLOAD_BYTES => {}
-                    Ok(_) => return closed(peers, state.supported_level()),
-                    Err(error) => return error,
+                    Ok(_) => return Err(closed(peers, state.supported_level())),
+                    Err(error) => return Err(error),
                 }
                 let before = state.supported_level();
-                peers.read_responses(member, state, &mut received);
+                peers.read_responses(member, state, received);
                 if before == state.supported_level() {
                     continue;
                 }
@@ -314,13 +376,13 @@ async fn speak(
             }
             count = frames.recv_many(&mut batch, BATCH) => {
                 if count == 0 {
-                    return io::Error::other("the node stops");
+                    return Err(io::Error::other("the node stops"));
                 }
             }
             _ = due.tick() => {
                 let (level, supported) = (peers.level(), state.supported_level());
                 if supported < level && since.elapsed() >= LEVEL_TIMEOUT {
-                    return io::Error::other(OlderRelease { supported, level });
+                    return Err(io::Error::other(OlderRelease { supported, level }));
                 }
                 let mut frame = FrameWriter::default();
                 if !has_advertised && level >= ADVERTISED_LEVEL {
@@ -336,10 +398,10 @@ async fn speak(
         };
         state.took(bytes.len());
         batch.clear();
-        match timeout(WRITE_TIMEOUT, writing.write_all(&bytes)).await {
+        match timeout(WRITE_TIMEOUT, send(stream, &bytes)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => return error,
-            Err(_) => return io::Error::other("the other side takes nothing"),
+            Ok(Err(error)) => return Err(error),
+            Err(_) => return Err(io::Error::other("the other side takes nothing")),
         }
     }
 }

@@ -11,6 +11,8 @@
 //! Both sides then send the highest format level that they support: the accepting side first, because releases of format level 0
 //! ignore what it sends. If the map has a higher level than a member supports, its connections are rejected.
 //!
+//! When the policy turns TLS on or off, a link moves to a new connection without losing a frame (`dial::hand_over`).
+//!
 //! Every link says something twice a second, if only an empty frame, so that a member that hangs is found out.
 
 mod accept;
@@ -25,10 +27,13 @@ use annulus_core::id::MemberId;
 use annulus_core::lane::{Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::message::Body;
+use annulus_http::Stream;
 use bytes::{Bytes, BytesMut};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 
 use crate::runtime::{Clock, IoLanes, LaneInput, LinkState, Links, ReplyQueue, ReplyTo, Shared, thread_of};
+use crate::security::Security;
 
 pub use accept::serve;
 pub use addresses::Addresses;
@@ -70,6 +75,8 @@ pub struct Peers {
     pub addresses: Addresses,
     /// Maps that others have sent, for the node to look at.
     pub maps: mpsc::Sender<Arc<Map>>,
+    /// Certificates and the policy.
+    pub security: Arc<Security>,
 }
 
 impl Peers {
@@ -108,7 +115,7 @@ impl Peers {
                 Item::Advertised(advertised) => self.addresses.store_advertised(from, advertised),
                 Item::Hello(_) => tracing::warn!(%from, "a second hello on a link is passed over"),
                 // `accept` has read it.
-                Item::SupportedLevel(_) => {}
+                Item::SupportedLevel(_) | Item::Handover => {}
             }
         }
         for (lane, messages) in batches.into_iter().enumerate() {
@@ -174,4 +181,10 @@ impl Peers {
             queue.link_lost(member);
         }
     }
+}
+
+/// Writes all bytes. TLS keeps the last ones until the flush.
+async fn send(stream: &mut Stream, bytes: &[u8]) -> std::io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
 }

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use annulus_net::names;
+use annulus_tls::MemberTls;
 use bytes::Bytes;
 use http::header::{CONNECTION, HOST};
 use http::{Method, Request, StatusCode};
@@ -21,19 +22,24 @@ pub(super) struct Call {
 
 impl Call {
     /// Returns the response, or a sentence about the node.
-    pub(super) async fn send(self, admin_address: &str) -> Result<(StatusCode, Bytes), String> {
+    pub(super) async fn send(
+        self,
+        tls: Option<&MemberTls>,
+        admin_address: &str,
+    ) -> Result<(StatusCode, Bytes), String> {
         let timeout = self.timeout;
-        let response = tokio::time::timeout(timeout, self.exchange(admin_address)).await;
+        let response = tokio::time::timeout(timeout, self.exchange(tls, admin_address)).await;
         response.map_err(|_| format!("it did not answer within {}ms", timeout.as_millis()))?
     }
 
-    async fn exchange(self, admin_address: &str) -> Result<(StatusCode, Bytes), String> {
+    async fn exchange(self, tls: Option<&MemberTls>, admin_address: &str) -> Result<(StatusCode, Bytes), String> {
         let request = Request::builder().method(self.method).uri(self.path);
         let request = request.header(HOST, admin_address).header(CONNECTION, "close").body(Full::new(self.body));
         let request = request.map_err(|_| "its admin address is not `host:port`".to_owned())?;
         let stream = names::connect(admin_address, self.timeout)
             .await
             .map_err(|error| format!("it can't be reached: {error}"))?;
+        let stream = crate::security::connect(tls, stream).await.map_err(|error| error.to_string())?;
         let broken = |error: &dyn std::error::Error| format!("it can't be talked to: {}", with_causes(error));
         let (mut sender, connection) = http1::Builder::new()
             .max_buf_size(self.max_response_bytes)

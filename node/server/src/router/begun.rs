@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_core::id::MemberId;
 use annulus_core::map::{Map, Member};
+use annulus_tls::MemberTls;
 use futures_util::{StreamExt, stream};
 use tokio::time::timeout;
 
@@ -16,10 +17,10 @@ const ASKED_AT_ONCE: usize = 128;
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Asks the others that a first map names whether they belong to a store already. One that does not answer says nothing.
-pub(super) async fn check_others(map: &Map, here: MemberId) -> Result<(), BootstrapError> {
+pub(super) async fn check_others(tls: Option<&MemberTls>, map: &Map, here: MemberId) -> Result<(), BootstrapError> {
     let others = map.members.iter().filter(|member| member.id != here);
     let asking = others.map(|member| async move {
-        match identify::ask(&member.admin_address, identify::TIMEOUT).await {
+        match identify::ask(tls, &member.admin_address, identify::TIMEOUT).await {
             Ok(said) => judge(map, member, &said),
             Err(reason) => {
                 tracing::info!(member = %member.id, name = member.name, reason, "not there yet, and may hear of the store later");

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
+use annulus_access::MemberSecurity;
 use annulus_core::id::{ClusterId, MemberId};
+use annulus_core::map::Member;
+use annulus_tls::MemberTls;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde::Deserialize;
@@ -27,21 +30,32 @@ struct Status {
     #[serde(default)]
     epoch: u64,
     peer_address: Option<String>,
+    security: Option<MemberSecurity>,
 }
 
 /// Who the node at this `host:port` says it is, or what stood in the way.
-pub(crate) async fn ask(admin_address: &str, timeout: Duration) -> Result<Identified, String> {
+pub(crate) async fn ask(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration) -> Result<Identified, String> {
+    read(status(tls, admin_address, timeout).await?)
+}
+
+/// The security state of a member, read over mutual TLS.
+pub(crate) async fn security(tls: &MemberTls, member: &Member) -> Result<MemberSecurity, String> {
+    let status = status(Some(tls), &member.admin_address, TIMEOUT).await?;
+    let is_meant = status.id == member.id.to_string();
+    status.security.filter(|_| is_meant).ok_or_else(|| "another member has its address".to_owned())
+}
+
+async fn status(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration) -> Result<Status, String> {
     let call =
         Call { method: Method::GET, path: PATH, body: Bytes::new(), timeout, max_response_bytes: MAX_ANSWER_BYTES };
-    match call.send(admin_address).await? {
-        (StatusCode::OK, body) => read(&body),
+    match call.send(tls, admin_address).await? {
+        (StatusCode::OK, body) => serde_json::from_slice(&body)
+            .map_err(|error| format!("what it answers is not the status of a member: {error}")),
         (status, _) => Err(format!("it answers `GET {PATH}` with {status}")),
     }
 }
 
-fn read(body: &[u8]) -> Result<Identified, String> {
-    let status: Status = serde_json::from_slice(body)
-        .map_err(|error| format!("what it answers is not the status of a member: {error}"))?;
+fn read(status: Status) -> Result<Identified, String> {
     let id: MemberId = status.id.parse().map_err(|error| format!("its status names no member: {error}"))?;
     let cluster: Option<Result<ClusterId, _>> = status.cluster.map(|cluster| cluster.parse());
     let cluster = cluster.transpose().map_err(|error| format!("its status names no cluster: {error}"))?;
@@ -80,7 +94,7 @@ mod tests {
                     None => drop(stream.read(&mut head).await),
                 }
             };
-            let (said, ()) = tokio::join!(ask(&address, timeout), serve);
+            let (said, ()) = tokio::join!(ask(None, &address, timeout), serve);
             said
         })
     }
@@ -128,7 +142,7 @@ mod tests {
     fn an_address_that_nobody_listens_at_or_that_is_none_is_told() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for (address, expected) in [("127.0.0.1:1", "can't be reached"), ("a\nb:1", "not `host:port`")] {
-            let told = runtime.block_on(ask(address, TIMEOUT)).unwrap_err();
+            let told = runtime.block_on(ask(None, address, TIMEOUT)).unwrap_err();
             assert!(told.contains(expected), "{told}");
         }
     }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, begun, identify, recovery_call};
 use crate::node::Membership;
 use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, WaitsFor};
+use crate::security::Security;
 
 /// How long an answer may come late before it is not waited for any more: lanes answer by the deadline themselves.
 const GRACE: Duration = Duration::from_millis(250);
@@ -36,6 +37,8 @@ pub struct NodeParts {
     pub clock: Clock,
     /// What cluster this member belongs to.
     pub membership: Membership,
+    /// Certificates and the policy.
+    pub security: Arc<Security>,
 }
 
 /// The router of one I/O thread.
@@ -216,7 +219,11 @@ impl Router for NodeRouter {
     }
 
     fn status(&self) -> NodeStatus {
-        self.parts.membership.status(&self.parts.shared, &self.parts.links, &self.parts.clock)
+        let mut status = self.parts.membership.status(&self.parts.shared, &self.parts.links, &self.parts.clock);
+        if status.not_ready.is_empty() && self.parts.security.awaits_policy(|| self.map()) {
+            status.not_ready.push("this member has not received the store's policy yet".to_owned());
+        }
+        status
     }
 
     fn bootstrap(&self, map: Map) -> impl Future<Output = Result<(), BootstrapError>> {
@@ -224,14 +231,14 @@ impl Router for NodeRouter {
         let is_first = self.map().is_none() && map.member(here).is_some();
         async move {
             if is_first {
-                begun::check_others(&map, here).await?;
+                begun::check_others(self.parts.security.admin_tls(), &map, here).await?;
             }
             membership.bootstrap(map).await
         }
     }
 
     fn identify(&self, admin_address: &str) -> impl Future<Output = Result<Identified, String>> {
-        identify::ask(admin_address, identify::TIMEOUT)
+        identify::ask(self.parts.security.admin_tls(), admin_address, identify::TIMEOUT)
     }
 
     fn evict(&self, lasts: Duration) -> impl Future<Output = usize> {
@@ -245,7 +252,7 @@ impl Router for NodeRouter {
 
     async fn recovery_step(&self, at: Option<&str>, request: recovery::Request) -> Result<Survey, String> {
         match at {
-            Some(admin_address) => recovery_call::send(admin_address, &request).await,
+            Some(admin_address) => recovery_call::send(self.parts.security.admin_tls(), admin_address, &request).await,
             None => self.parts.membership.recovery_step(request).await,
         }
     }

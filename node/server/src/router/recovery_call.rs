@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use annulus_core::recovery::{Request, Survey};
 use annulus_http::route::Route;
+use annulus_tls::MemberTls;
 use http::{Method, StatusCode};
 use serde_json::Value;
 
@@ -14,10 +15,10 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// More than the largest map with a copy of every group.
 const MAX_SURVEY_BYTES: usize = 8 * 1024 * 1024;
 
-pub(super) async fn send(admin_address: &str, request: &Request) -> Result<Survey, String> {
+pub(super) async fn send(tls: Option<&MemberTls>, admin_address: &str, request: &Request) -> Result<Survey, String> {
     let (path, body) = (Route::AdminRecoveryStep.declaration().path, request.encode());
     let call = Call { method: Method::POST, path, body, timeout: TIMEOUT, max_response_bytes: MAX_SURVEY_BYTES };
-    match call.send(admin_address).await? {
+    match call.send(tls, admin_address).await? {
         (StatusCode::OK, body) => Survey::decode(body).map_err(|error| error.to_string()),
         (StatusCode::NOT_FOUND, _) => {
             Err("its release does not support a recovery; start it with a newer one".to_owned())

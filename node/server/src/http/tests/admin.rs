@@ -42,7 +42,7 @@ fn the_status_tells_how_the_member_is() {
 fn a_member_that_asks_another_who_it_is_reads_it_from_that_ones_status() {
     admin_port(async |server| {
         let address = server.address.to_string();
-        let ask = || crate::router::identify::ask(&address, Duration::from_secs(10));
+        let ask = || crate::router::identify::ask(None, &address, Duration::from_secs(10));
         let expected = Identified {
             id: member(1),
             name: "node-1".to_owned(),

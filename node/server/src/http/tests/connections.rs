@@ -275,3 +275,13 @@ fn a_stop_lets_open_requests_end_and_takes_no_new_connections() {
         server.serving.await.unwrap();
     });
 }
+
+#[test]
+fn a_rejected_body_is_discarded_or_the_response_announces_the_close() {
+    client_port(|server| async move {
+        let mut client = server.connect().await;
+        assert_eq!(client.ask("PUT /v1/kv/a?ttl=never", &[], &[0; 30_000]).await.header("connection"), None);
+        let unsent = client.ask("PUT /v1/kv/a?ttl=never", &["Content-Length: 1000000"], b"").await;
+        assert_eq!((unsent.status, unsent.header("connection")), (422, Some("close")));
+    });
+}

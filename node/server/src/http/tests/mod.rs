@@ -203,7 +203,8 @@ impl Router for Fake {
             Operation::Txn(_) | Operation::GetMany { .. } | Operation::ReadTxn { .. } | Operation::ListTxns { .. } => {
                 self.txns.ask(group, operation, timeout).await
             }
-            Operation::ReadPlan | Operation::ReadHistory { .. } => {
+            Operation::ReadPolicy { .. } => Reply::Policy(None),
+            Operation::ReadPlan | Operation::ReadHistory { .. } | Operation::ReplacePolicy(_) => {
                 panic!("a test scripts these")
             }
         }
@@ -329,7 +330,7 @@ struct Server {
 fn with_limits<F: Future<Output = ()>>(port: Port, limits: Limits, test: impl FnOnce(Server) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     LocalSet::new().block_on(&runtime, async {
-        let resources = Resources::new(limits, Arc::new(Metrics::new()));
+        let resources = Resources::new(limits, Arc::new(Metrics::new()), Arc::default());
         let test = test(Server::serve(port, Fake::new(), resources).await);
         tokio::time::timeout(Duration::from_secs(20), test).await.expect("the test ends in time");
     });

@@ -1,0 +1,159 @@
+//! The sender of a request, and its rights.
+//!
+//! A handler checks each key and lock here before it sends anything to a partition. So a 403 never depends on what the store holds.
+
+use std::sync::Arc;
+
+use annulus_access::{Can, Rights};
+use annulus_core::partition::txn::{Action, Name};
+use annulus_core::txn::Transaction;
+use annulus_http::route::Right;
+use annulus_http::{Kind, Problem};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+/// First byte of an idempotency key with a scope. No header has it, and names that members generate start with 0.
+const SCOPED: u8 = 1;
+/// Bytes of SHA-256 that are kept for a scope.
+const HASH_BYTES: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct Caller {
+    /// `None`: it has no valid credentials.
+    subject: Option<String>,
+    /// Separates its idempotency keys and transactions from those of other subjects.
+    scope: Option<String>,
+    rights: Arc<Rights>,
+    /// Whether the port is open, so that rights do not matter.
+    is_unrestricted: bool,
+}
+
+impl Caller {
+    pub(super) fn anonymous(is_unrestricted: bool) -> Self {
+        Self { subject: None, scope: None, rights: Arc::default(), is_unrestricted }
+    }
+
+    /// `has_policy`: the store has the format level for scopes. They also apply in an open store, so that a repeated request is
+    /// recognised after the change to `Authenticated`.
+    pub(super) fn new(subject: String, rights: Arc<Rights>, is_unrestricted: bool, has_policy: bool) -> Self {
+        let scope = has_policy.then(|| URL_SAFE_NO_PAD.encode(&Sha256::digest(&subject)[..HASH_BYTES]));
+        Self { subject: Some(subject), scope, rights, is_unrestricted }
+    }
+
+    pub(super) fn subject(&self) -> Option<&str> {
+        self.subject.as_deref()
+    }
+
+    /// Whether its credentials have the right `admin`, also where the port does not require it.
+    pub(super) fn is_admin(&self) -> bool {
+        self.rights.allows_any(Can::Admin)
+    }
+
+    pub(super) fn may(&self, can: Can, name: &[u8]) -> bool {
+        self.is_unrestricted || self.rights.allows(can, name)
+    }
+
+    pub(super) fn check(&self, can: Can, name: &[u8]) -> Result<(), Problem> {
+        if self.may(can, name) { Ok(()) } else { Err(self.forbidden(can)) }
+    }
+
+    /// Checks that the caller has the right of a route for at least one name.
+    pub(super) fn check_route(&self, right: Right) -> Result<(), Problem> {
+        let can = match right {
+            _ if self.is_unrestricted => return Ok(()),
+            Right::None => return Ok(()),
+            _ if self.rights.is_empty() => {
+                let subject = self.subject().unwrap_or_default();
+                let detail =
+                    format!("no access rule names `{subject}`; add it to a StorageAccess; nothing was changed");
+                return Err(Problem::new(Kind::Forbidden, detail).with("subject", subject));
+            }
+            Right::Connect | Right::EachOperation => return Ok(()),
+            Right::ReadKeys => Can::Read,
+            Right::WriteKeys => Can::Write,
+            Right::HoldLocks => Can::Hold,
+            Right::InspectLocks => Can::Inspect,
+            Right::Metrics => Can::Metrics,
+            Right::Admin => Can::Admin,
+        };
+        if self.rights.allows_any(can) { Ok(()) } else { Err(self.forbidden(can)) }
+    }
+
+    /// Checks all conditions and both branches.
+    pub(super) fn check_transaction(&self, transaction: &Transaction) -> Result<(), Problem> {
+        let Transaction { conditions, locks, then, otherwise, name: _, fence: _ } = transaction;
+        let keys = conditions.iter().map(|condition| (Can::Read, condition.key.bytes()));
+        for (can, name) in keys.chain(locks.iter().map(|held| (Can::Hold, held.lock.bytes()))) {
+            self.check(can, name).map_err(|problem| problem.with("place", "if"))?;
+        }
+        for (branch, actions) in [("then", then), ("else", otherwise)] {
+            for (index, action) in actions.iter().enumerate() {
+                let needed: &[Can] = match action {
+                    Action::Get { .. } => &[Can::Read],
+                    Action::Put { .. } | Action::Update { .. } | Action::Delete { .. } => &[Can::Write],
+                    // Its result is the value.
+                    Action::Increment { .. } => &[Can::Read, Can::Write],
+                };
+                let checked = needed.iter().try_for_each(|can| self.check(*can, action.key().bytes()));
+                checked.map_err(|problem| problem.with("place", format!("{branch}[{index}]")))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The parts of a prefix that the caller may list, in their order. There is at least one.
+    pub(super) fn visible(&self, can: Can, prefix: &Bytes) -> Result<Vec<Bytes>, Problem> {
+        if self.is_unrestricted {
+            return Ok(vec![prefix.clone()]);
+        }
+        let parts = self.rights.within(can, prefix);
+        if parts.is_empty() {
+            Err(self.forbidden(can))
+        } else {
+            Ok(parts.into_iter().map(Bytes::copy_from_slice).collect())
+        }
+    }
+
+    /// Removes what a problem contains about other clients of a lock, unless the caller may inspect it.
+    pub(super) fn hide_holders(&self, lock: &[u8], problem: Problem) -> Problem {
+        if self.may(Can::Inspect, lock) {
+            problem
+        } else {
+            problem.without(&["holder", "waiting", "holder_token", "newest_token"])
+        }
+    }
+
+    /// An `Idempotency-Key` as partitions store it.
+    pub(super) fn idempotency_key(&self, key: &[u8]) -> Bytes {
+        let Some(scope) = &self.scope else { return Bytes::copy_from_slice(key) };
+        let hash = Sha256::new().chain_update(scope).chain_update(key).finalize();
+        [&[SCOPED], &hash[..HASH_BYTES]].concat().into()
+    }
+
+    /// The id of a transaction as partitions store it.
+    pub(super) fn transaction_name(&self, name: Name) -> Name {
+        let Some(scope) = &self.scope else { return name };
+        name.in_scope(scope.as_bytes()).expect("base64url has only characters of names")
+    }
+
+    /// Whether the list of open transactions shows this one to the caller.
+    pub(super) fn sees_transaction(&self, name: &Name) -> bool {
+        let is_own = || self.scope.as_ref().is_some_and(|scope| name.scope() == Some(scope.as_bytes()));
+        self.is_unrestricted || self.is_admin() || is_own()
+    }
+
+    fn forbidden(&self, can: Can) -> Problem {
+        let subject = self.subject().unwrap_or_default();
+        let object = match can {
+            Can::Read | Can::Write => " for a key or prefix of this request",
+            Can::Hold | Can::Inspect => " for a lock or prefix of this request",
+            Can::Admin | Can::Metrics => "",
+        };
+        let detail = format!(
+            "`{subject}` does not have the right `{can}`{object}; a StorageAccess can allow it; nothing was changed"
+        );
+        Problem::new(Kind::Forbidden, detail).with("subject", subject).with("right", can.to_string())
+    }
+}

@@ -1,0 +1,123 @@
+//! `GET` and `PUT /admin/v1/policy`.
+
+use std::sync::Arc;
+
+use annulus_access::{MAX_POLICY_BYTES, MemberTlsStep, VersionedPolicy};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::map::Refusal;
+use annulus_core::map::policy::{Outcome, POLICY_LEVEL, Record, Replace};
+use annulus_http::response::{content, json};
+use annulus_http::{Kind, Problem};
+use bytes::Bytes;
+use http::request::Parts;
+use hyper::body::Incoming;
+use tokio::task::spawn_blocking;
+
+use super::admin::from_json;
+use super::caller::Caller;
+use super::edge::Edge;
+use super::headers::Headers;
+use super::{Response, map_group, query};
+use crate::router::Router;
+use crate::security::{InEffect, follow, steps};
+
+/// The body may have white space.
+const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
+
+pub(super) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
+    let [] = query::parameters(parts.uri.query(), [])?;
+    let current = current(edge).await?;
+    let head = format!(r#"{{"version":{},"policy":"#, current.version());
+    let body = [head.as_bytes(), &edge.resources.security.document(&current), b"}"].concat();
+    Ok(content("application/json", edge.resources.memory.hold(body.into())?))
+}
+
+pub(super) async fn put<R: Router>(
+    edge: &Edge<R>,
+    caller: &Caller,
+    parts: &Parts,
+    headers: &Headers<'_>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let [] = query::parameters(parts.uri.query(), [])?;
+    let fence = headers.operator_fence()?;
+    let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
+    edge.check_level(POLICY_LEVEL, "a policy")?;
+    let current = current(edge).await?;
+    let (base, from) = (current.version(), current.tls.members);
+    // A large policy would delay the other requests of this thread.
+    let parsed = spawn_blocking(move || parse(&body, base, from)).await;
+    let (document, to) = parsed.map_err(|_| Problem::temporary(Kind::NotReady, "this member is stopping"))??;
+    // This also covers a request that was started before the port was closed.
+    if to == MemberTlsStep::Required && !caller.is_admin() {
+        let detail = "`tls.members: Required` closes the admin port; send this request with the operator's certificate or the right \
+                      `admin`, to show that you keep access; nothing was changed";
+        return Err(Problem::new(Kind::Forbidden, detail));
+    }
+    if document == current.record.document() {
+        return Ok(version(base));
+    }
+    if to > from {
+        check_members(edge, from, to).await?;
+    }
+    let replace = Replace { fence: Some(fence), base, record: Record::new(base + 1, document) };
+    match map_group::ask(edge, Operation::ReplacePolicy(replace)).await? {
+        Reply::PolicyReplaced(Outcome::Replaced) => {
+            // If this fails, the member applies the policy a moment later, like the others.
+            let _ = follow::refresh(&edge.resources.security, &*edge.router).await;
+            Ok(version(base + 1))
+        }
+        Reply::PolicyReplaced(Outcome::Conflict(current)) => Err(changed(base, current)),
+        Reply::PolicyReplaced(Outcome::StaleFence(highest)) => {
+            Err(map_group::refused(&Refusal::StaleFence { given: fence, highest }))
+        }
+        Reply::OutcomeUnknown(cause) => {
+            Err(Problem::new(Kind::OutcomeUnknown, format!("{cause}; read the policy again")).because(cause.name()))
+        }
+        reply => Err(map_group::unanswered(&reply)),
+    }
+}
+
+/// The newest policy of the store.
+async fn current<R: Router>(edge: &Edge<R>) -> Result<Arc<InEffect>, Problem> {
+    let security = &edge.resources.security;
+    if edge.map()?.level >= POLICY_LEVEL {
+        follow::refresh(security, &*edge.router).await.map_err(|reply| map_group::unanswered(&reply))?;
+    }
+    Ok(security.in_effect())
+}
+
+/// The document to store, and its TLS step.
+fn parse(body: &[u8], base: u64, step: MemberTlsStep) -> Result<(Bytes, MemberTlsStep), Problem> {
+    let VersionedPolicy { version, policy } = from_json(body)?;
+    if version != base {
+        return Err(changed(version, base));
+    }
+    let invalid = |reason: String| Problem::new(Kind::InvalidPolicy, format!("{reason}; nothing was changed"));
+    policy.validate_after(step).map_err(|error| invalid(error.0))?;
+    let document = serde_json::to_vec(&policy).expect("strings and numbers always serialise");
+    if document.len() > MAX_POLICY_BYTES {
+        let reason = format!("the policy has {} bytes, and the limit is {MAX_POLICY_BYTES}", document.len());
+        return Err(invalid(reason).with("limit", MAX_POLICY_BYTES));
+    }
+    Ok((document.into(), policy.tls.members))
+}
+
+async fn check_members<R: Router>(edge: &Edge<R>, from: MemberTlsStep, to: MemberTlsStep) -> Result<(), Problem> {
+    let obstacles = steps::obstacles(&edge.resources.security, &*edge.map()?, from).await;
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    let first = obstacles[..obstacles.len().min(3)].join("; ");
+    let detail = format!("not all members are ready for `tls.members: {to}` ({first}); nothing was changed");
+    Err(Problem::temporary(Kind::TlsStepWaits, detail).with("reasons", obstacles))
+}
+
+fn changed(given: u64, current: u64) -> Problem {
+    let detail = format!("the policy has version {current}, not {given}; read it again; nothing was changed");
+    Problem::new(Kind::PolicyChanged, detail).with("given", given).with("current", current)
+}
+
+fn version(version: u64) -> Response {
+    json(format!(r#"{{"version":{version}}}"#).into_bytes())
+}

@@ -1,0 +1,9 @@
+//! TLS, credentials and access rules, with real members. Requests are plain HTTP without retries, so every failure is visible.
+
+mod connection;
+mod credentials;
+mod isolation;
+mod replication;
+mod routes;
+mod secured;
+mod transitions;
