@@ -10,7 +10,7 @@ import { InvalidRequest } from './errors.js';
  * Paths of files. With any of them, all endpoints use TLS. An empty path turns off the default.
  * @typedef {object} CredentialOptions
  * @property {string} [ca] The CA bundle that verifies members. The default is `$ANNULUS_CA`, or else the root certificates of Node.js.
- * @property {string} [tokenFile] The token that identifies this client. The default is `$ANNULUS_TOKEN_FILE`.
+ * @property {string} [tokenFile] The token that identifies this client. The default is `$ANNULUS_TOKEN_FILE`, unless `cert` is given.
  * @property {string} [cert] The certificate that identifies this client. The default is `$ANNULUS_CERT`.
  * @property {string} [certKey] The private key of `cert`. The default is `$ANNULUS_CERT_KEY`.
  */
@@ -28,7 +28,9 @@ import { InvalidRequest } from './errors.js';
  */
 export function readCredentials(endpoints, options) {
   const { env } = process;
-  const { ca = env.ANNULUS_CA, tokenFile = env.ANNULUS_TOKEN_FILE, cert = env.ANNULUS_CERT, certKey = env.ANNULUS_CERT_KEY } = options;
+  // Members prefer a token, so one from the environment would replace the identity that the caller chose.
+  const defaultTokenFile = options.cert ? '' : env.ANNULUS_TOKEN_FILE;
+  const { ca = env.ANNULUS_CA, tokenFile = defaultTokenFile, cert = env.ANNULUS_CERT, certKey = env.ANNULUS_CERT_KEY } = options;
   if (Boolean(cert) !== Boolean(certKey)) throw new InvalidRequest('a client certificate needs both `cert` and `certKey`');
   if (!(ca || tokenFile || cert || endpoints.some((text) => text.startsWith('https://')))) return {};
   if (endpoints.some((text) => text.startsWith('http://'))) {

@@ -45,6 +45,7 @@ const CHECKS = {
     Object.assign(process.env, variables());
     t.after(() => Object.keys(variables()).forEach((name) => delete process.env[name]));
     assert.equal(await new Client().increment('environment'), 1);
+    await assert.rejects(certified('user-bob').get('a'), /bob/);
   },
 
   async 'denials name their cause'() {

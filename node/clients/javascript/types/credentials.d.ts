@@ -6,7 +6,7 @@ export type CredentialOptions = {
      */
     ca?: string;
     /**
-     * The token that identifies this client. The default is `$ANNULUS_TOKEN_FILE`.
+     * The token that identifies this client. The default is `$ANNULUS_TOKEN_FILE`, unless `cert` is given.
      */
     tokenFile?: string;
     /**
@@ -26,7 +26,7 @@ export type Credentials = {
  * Paths of files. With any of them, all endpoints use TLS. An empty path turns off the default.
  * @typedef {object} CredentialOptions
  * @property {string} [ca] The CA bundle that verifies members. The default is `$ANNULUS_CA`, or else the root certificates of Node.js.
- * @property {string} [tokenFile] The token that identifies this client. The default is `$ANNULUS_TOKEN_FILE`.
+ * @property {string} [tokenFile] The token that identifies this client. The default is `$ANNULUS_TOKEN_FILE`, unless `cert` is given.
  * @property {string} [cert] The certificate that identifies this client. The default is `$ANNULUS_CERT`.
  * @property {string} [certKey] The private key of `cert`. The default is `$ANNULUS_CERT_KEY`.
  */

@@ -20,6 +20,9 @@ class Credentials:
     """The TLS settings and the token of a client. `context` is `None` for plain HTTP, and there is no token then."""
 
     def __init__(self, endpoints: Sequence[str], ca: File, token_file: File, cert: File, cert_key: File) -> None:
+        if cert and token_file is None:
+            # Members prefer a token, so one from the environment would replace the identity that the caller chose.
+            token_file = ""
         ca_path, token_path = _path(ca, "ANNULUS_CA"), _path(token_file, "ANNULUS_TOKEN_FILE")
         cert_path, key_path = _path(cert, "ANNULUS_CERT"), _path(cert_key, "ANNULUS_CERT_KEY")
         if bool(cert_path) != bool(key_path):

@@ -64,6 +64,7 @@ class Tls(unittest.TestCase):
         variables = {"ANNULUS_ENDPOINT": url, "ANNULUS_CA": self.store.ca, "ANNULUS_TOKEN_FILE": self.store.token_file}
         with mock.patch.dict(os.environ, variables), Client() as client:
             self.assertEqual(client.increment("environment"), 1)
+            self.assertRaisesRegex(AccessDenied, "bob", self.certified("user-bob").get, "a")
 
     def test_denials_name_their_cause(self) -> None:
         for client, expected in [
