@@ -241,6 +241,10 @@ impl Call<'_> {
             {
                 Verdict::Answered(answer)
             }
+            // The store has sent its ring with TLS, so this is probably temporary.
+            Err(Failure::PlainResponse) => {
+                Verdict::Elsewhere("it has too many connections, or no longer uses TLS".to_owned())
+            }
             sent => judge(self.safety, sent),
         }
     }

@@ -70,7 +70,9 @@ impl Failures {
     }
 
     pub(crate) fn only_tls_failed(&self) -> bool {
-        self.0.iter().all(|(_, failure)| matches!(failure, NoRing::NoResponse(Failure::Tls(_))))
+        self.0
+            .iter()
+            .all(|(_, failure)| matches!(failure, NoRing::NoResponse(Failure::Tls(_) | Failure::PlainResponse)))
     }
 
     /// The error of the first member that denied access.

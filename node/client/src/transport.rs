@@ -81,6 +81,9 @@ pub(crate) enum Failure {
     /// The handshake failed: the member has read no request.
     #[error("{TLS_FAILED}{0}")]
     Tls(String),
+    /// The response to the handshake was not TLS: nothing was sent.
+    #[error("{TLS_FAILED}the member does not use TLS on this port, or has too many connections")]
+    PlainResponse,
     /// The connection broke after bytes may have been sent.
     #[error("{0}")]
     Broken(String),
@@ -148,7 +151,7 @@ impl Transport {
             #[cfg(feature = "tls")]
             Self::Tls(https) => Box::pin(https.send(request))
                 .await
-                .map_err(|error| crate::tls::handshake_failure(&error).map_or_else(|| failure(&error), Failure::Tls)),
+                .map_err(|error| crate::tls::handshake_failure(&error).unwrap_or_else(|| failure(&error))),
         }
     }
 

@@ -103,7 +103,7 @@ pub(crate) fn judge(safety: Safety, ended: Result<Answer, Failure>) -> Verdict {
     let answer = match ended {
         Err(Failure::OpenFiles(reason)) => return Verdict::NotSent(reason),
         Err(failure @ Failure::Connect(_)) => return Verdict::Elsewhere(failure.to_string()),
-        Err(failure @ Failure::Tls(_)) => return Verdict::TlsFailed(failure.to_string()),
+        Err(failure @ (Failure::Tls(_) | Failure::PlainResponse)) => return Verdict::TlsFailed(failure.to_string()),
         Err(failure @ Failure::Broken(_)) => return doubtful(failure.to_string(), UnknownCause::ConnectionLost),
         Err(failure @ Failure::NoReply(_)) => return doubtful(failure.to_string(), UnknownCause::NoReply),
         Ok(answer) => answer,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use annulus_http::response::Response;
 use annulus_http::route::{Port, Relay, Route};
 use annulus_http::server::{Accepted, OnRejected, Server};
-use annulus_http::{Connection, Exchange, Listener};
-use http::header::HOST;
+use annulus_http::{Connection, Exchange, Listener, upload};
+use http::header::{EXPECT, HOST};
 use http::request::Parts;
 use http::{HeaderName, Method, Request, Version};
 use hyper::body::Incoming;
@@ -86,14 +86,16 @@ impl Edge {
     async fn respond(&self, port: Port, connection: &Connection, request: Request<Incoming>) -> Response {
         let started = Instant::now();
         let exchange = Exchange::new(connection, &request);
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
+        let framing = framing(&parts);
         let route = Route::of(port, parts.uri.path());
-        let result = match exchange.fault() {
-            None => self.answer(port, connection, route, parts, body).await,
+        let mut result = match exchange.fault() {
+            None => self.answer(port, connection, route, parts, &mut body).await,
             Some(fault) => Err(Problem::from(fault)),
         };
-        if let Err(problem) = &result {
-            self.metrics.problems.report(problem);
+        if let Err(problem) = result {
+            self.metrics.problems.report(&problem);
+            result = Err(upload::discard(&framing, &mut body, problem).await);
         }
         let response = exchange.finish(result, *self.stopping.borrow());
         self.metrics.observe(route, response.status().as_u16(), started.elapsed());
@@ -106,7 +108,7 @@ impl Edge {
         connection: &Connection,
         route: Route,
         parts: Parts,
-        body: Incoming,
+        body: &mut Incoming,
     ) -> Result<Response, Problem> {
         check_host(&parts)?;
         if route == Route::Unknown {
@@ -196,6 +198,14 @@ impl Edge {
             retries: self.client.directory().retries(),
         }
     }
+}
+
+/// A copy of what [`upload::discard`] reads, because handlers consume the request.
+fn framing(parts: &Parts) -> Parts {
+    let (mut copy, ()) = Request::new(()).into_parts();
+    copy.version = parts.version;
+    copy.headers.extend(parts.headers.get(EXPECT).map(|value| (EXPECT, value.clone())));
+    copy
 }
 
 /// Whether the store responds to requests for this route.

@@ -134,7 +134,7 @@ impl Resources {
     }
 
     /// Reads the body of a request that has at most `limit` bytes. Keep the reservation until the request has its response.
-    pub(super) async fn read_body(&self, body: Incoming, limit: usize) -> Result<(Bytes, Reservation), Problem> {
+    pub(super) async fn read_body(&self, body: &mut Incoming, limit: usize) -> Result<(Bytes, Reservation), Problem> {
         upload::read(body, upload::Limits { bytes: limit, memory: &self.memory, timeout: self.limits.body_timeout })
             .await
     }

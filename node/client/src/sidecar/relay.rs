@@ -181,7 +181,7 @@ pub(super) async fn read(edge: &Edge, route: Route, parts: Parts) -> Result<Resp
 }
 
 /// Answers a write of one key.
-pub(super) async fn write(edge: &Edge, parts: Parts, body: Incoming) -> Result<Response, Problem> {
+pub(super) async fn write(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let _place = edge.resources.admit(Route::Key)?;
     let read = edge.resources.read_body(body, MAX_KEY_BODY_BYTES).await;
     let (body, _room) = read.map_err(|problem| with_limit_of_store(edge, problem))?;
@@ -228,7 +228,7 @@ fn can_be_named(headers: &HeaderMap) -> bool {
 }
 
 /// Answers a transaction.
-pub(super) async fn txn(edge: &Edge, parts: Parts, body: Incoming) -> Result<Response, Problem> {
+pub(super) async fn txn(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let _place = edge.resources.admit(Route::NewTxn)?;
     let (body, _room) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     let query = parts.uri.query();
@@ -262,7 +262,7 @@ pub(super) async fn change_several(
     edge: &Edge,
     route: Route,
     parts: Parts,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let _place = edge.resources.admit(route)?;
     let (body, _room) = edge.resources.read_body(body, MAX_TOUCH_BODY_BYTES).await?;

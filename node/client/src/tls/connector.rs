@@ -17,6 +17,8 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::rustls::{self, AlertDescription};
 use tower_service::Service;
 
+use crate::transport::Failure;
+
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
@@ -52,29 +54,30 @@ impl Service<Uri> for HttpsConnector {
 }
 
 /// The cause of a failed handshake. `None` for all other errors, because the member may have read the request then.
-pub(crate) fn handshake_failure(error: &hyper_util::client::legacy::Error) -> Option<String> {
+pub(crate) fn handshake_failure(error: &hyper_util::client::legacy::Error) -> Option<Failure> {
     let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
     let cause = causes.find_map(|cause| cause.downcast_ref::<io::Error>())?;
-    annulus_tls::explain(cause).filter(|_| error.is_connect() || rejects_certificate(cause))
+    match cause.get_ref()?.downcast_ref()? {
+        rustls::Error::AlertReceived(alert) if let Some(reason) = rejection(*alert) => {
+            Some(Failure::Tls(format!("the member rejected the client certificate: {reason}")))
+        }
+        _ if !error.is_connect() => None,
+        rustls::Error::InvalidMessage(_) => Some(Failure::PlainResponse),
+        _ => annulus_tls::explain(cause).map(Failure::Tls),
+    }
 }
 
-/// With TLS 1.3, the rejection of the client's certificate arrives instead of the first response.
-fn rejects_certificate(error: &io::Error) -> bool {
-    use AlertDescription::{BadCertificate, CertificateExpired, CertificateRequired, CertificateUnknown};
-    use AlertDescription::{DecryptError, UnknownCA, UnsupportedCertificate};
-    let Some(rustls::Error::AlertReceived(alert)) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
-        return false;
-    };
-    [
-        BadCertificate,
-        CertificateExpired,
-        CertificateRequired,
-        CertificateUnknown,
-        DecryptError,
-        UnknownCA,
-        UnsupportedCertificate,
-    ]
-    .contains(alert)
+/// Why the client's certificate was rejected. With TLS 1.3, this alert arrives instead of the first response.
+fn rejection(alert: AlertDescription) -> Option<&'static str> {
+    match alert {
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => Some("it does not trust its CA"),
+        AlertDescription::CertificateExpired => Some("it has expired or is not valid yet"),
+        AlertDescription::CertificateRequired => Some("it is missing"),
+        AlertDescription::BadCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::UnsupportedCertificate => Some("it is not valid for clients"),
+        _ => None,
+    }
 }
 
 impl Connection for Stream {

@@ -77,8 +77,15 @@ fn read(path: &Path) -> Result<HeaderValue, Error> {
     let failed = |reason: &str| invalid("token file", &path.display().to_string(), reason);
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
-    read.map_err(|error| failed(&error.to_string()))?;
+    read.map_err(|error| match resembles_token(path) {
+        true => invalid("token file", "…", &format!("{error}; name a file, not the token itself")),
+        false => failed(&error.to_string()),
+    })?;
     bearer(&bytes).map_err(failed)
+}
+
+fn resembles_token(path: &Path) -> bool {
+    path.as_os_str().len() >= 32 && path.components().count() == 1
 }
 
 fn bearer(text: &[u8]) -> Result<HeaderValue, &'static str> {
@@ -108,6 +115,12 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn a_token_that_is_given_as_a_path_is_not_shown() {
+        let error = Token::new(Source::File("secret".repeat(6).into())).unwrap_err();
+        assert!(!error.to_string().contains("secret"), "{error}");
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_changed_file_replaces_the_token_unless_it_is_invalid() {

@@ -160,4 +160,6 @@ async fn a_sidecar_returns_a_denied_ring_and_drops_the_authorization_of_the_appl
         assert!(response.contains(&format!(" {status} ")) && response.contains(kind), "{response}");
     }
     assert!(authorizations(&fake).is_empty());
+    let unread_body = "PUT /v1/kv/k HTTP/1.1\r\nhost: a\r\ncontent-length: 1000000\r\n\r\n";
+    assert!(send(sidecar(&fake).await, unread_body).await.contains("connection: close"));
 }

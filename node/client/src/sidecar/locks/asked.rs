@@ -159,7 +159,7 @@ fn is_name(key: &str) -> bool {
 }
 
 /// Answers a wish for a lock.
-pub(in crate::sidecar) async fn acquire(edge: &Edge, parts: Parts, body: Incoming) -> Result<Response, Problem> {
+pub(in crate::sidecar) async fn acquire(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let place = edge.resources.admit(Route::Lock)?;
     let (body, room) = edge.resources.read_body(body, MAX_LOCK_BODY_BYTES).await?;
     let locks = &*edge.locks;
@@ -284,7 +284,7 @@ async fn acquire_as_it_is(edge: &Edge, parts: Parts, body: Bytes, renewal: Renew
 }
 
 /// Answers a wish of the application to renew a lock itself.
-pub(in crate::sidecar) async fn renew_one(edge: &Edge, parts: Parts, body: Incoming) -> Result<Response, Problem> {
+pub(in crate::sidecar) async fn renew_one(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let _place = edge.resources.admit(Route::LockRenew)?;
     let (body, _room) = edge.resources.read_body(body, MAX_LOCK_BODY_BYTES).await?;
     let named = named(Route::LockRenew, &parts);
@@ -320,7 +320,11 @@ fn heed_refusal(locks: &Locks, name: &Name, problem: &crate::Problem) {
 }
 
 /// Answers a wish of the application to renew many locks itself.
-pub(in crate::sidecar) async fn renew_many(edge: &Edge, parts: Parts, body: Incoming) -> Result<Response, Problem> {
+pub(in crate::sidecar) async fn renew_many(
+    edge: &Edge,
+    parts: Parts,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
     let _place = edge.resources.admit(Route::Renewals)?;
     let (body, _room) = edge.resources.read_body(body, MAX_RENEWALS_BODY_BYTES).await?;
     let time = time(edge, parts.uri.query());
