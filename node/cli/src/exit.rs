@@ -94,10 +94,9 @@ impl From<Error> for Failure {
             Error::Refused(problem) if problem.is_denied() => {
                 Self::Refused(format!("{error}\n  {}", access_remedy(problem)))
             }
-            Error::Unavailable { .. } if error.is_tls_failure() => Self::Unavailable(format!(
-                "{error}\n  Nothing was changed. --ca or ANNULUS_CA names the store's CA. For a store without TLS, use neither https:// nor \
-                 --ca, --token-file, --cert or their variables."
-            )),
+            Error::Unavailable { reason, .. } if error.is_tls_failure() => {
+                Self::Unavailable(format!("{error}\n  Nothing was changed. {}", tls_remedy(reason)))
+            }
             Error::InvalidKey(_) | Error::InvalidOption { .. } | Error::TwoClusters { .. } => {
                 Self::Usage(error.to_string())
             }
@@ -157,4 +156,18 @@ fn access_remedy(problem: &Problem) -> &'static str {
         "tls-disabled" => "Use neither https:// nor --ca, --token-file, --cert or their variables.",
         _ => "Use an https:// endpoint, and name the store's CA with --ca or ANNULUS_CA.",
     }
+}
+
+fn tls_remedy(reason: &str) -> &'static str {
+    let remedies = [
+        ("client certificate", "Check --cert or ANNULUS_CERT. `annulus certs` creates and renews certificates."),
+        (
+            "does not have the name",
+            "Use a name in the members' certificate, or add this one with `annulus certs --hosts`.",
+        ),
+        ("expired", "Check the clock, and renew the members' certificate with `annulus certs`."),
+        ("does not use TLS", "For plain HTTP, use neither https:// nor --ca, --token-file, --cert or their variables."),
+    ];
+    let found = remedies.into_iter().find(|(cause, _)| reason.contains(cause));
+    found.map_or("--ca or ANNULUS_CA names the store's CA.", |(_, remedy)| remedy)
 }

@@ -73,6 +73,11 @@ impl Editor {
                 "annulus: {name} has not confirmed the change. It uses its last policy until it reaches the other members."
             );
         }
+        if self.admin.policy().await.is_err_and(|error| error.is_denied()) {
+            eprintln!(
+                "annulus: these credentials no longer have the right `admin`; admin.crt of `annulus certs` always has it"
+            );
+        }
         Ok(stored.policy)
     }
 

@@ -25,6 +25,7 @@ async fn a_user_has_the_rights_of_the_rules_as_soon_as_a_command_returns() {
     admin.write("orders.yaml", ORDERS);
     admin.check("access apply -f orders.yaml", 0, "orders created");
     alice.run("put orders/1 one", 0);
+    alice.run("txn --put orders/3=three --get shared/1", 0);
     admin.check("access apply -f orders.yaml", 0, "orders unchanged");
     admin.check("access list", 0, "read,write keys \"orders/\"");
     admin.check("access check alice read shared/1", 0, "allowed by orders");
@@ -37,16 +38,15 @@ async fn a_user_has_the_rights_of_the_rules_as_soon_as_a_command_returns() {
     admin.check("status", 0, "clients: Authenticated, tls.clients: Required, tls.members: Required");
     admin.run("bench --secs 1 --clients 2", 0);
 
-    // The child gets the options as variables, also in another folder. Locks need only `hold`.
+    // The certificate replaces the shell's token, also for a child in another folder. Locks need only `hold`.
     admin.run("certs --dir store/tls --user alice", 0);
-    let plain = Shell { credentials: Credentials::default(), ..admin.clone() };
     let lock =
         "--ca store/tls/ca.crt --cert store/tls/user-alice.crt --cert-key store/tls/user-alice.key lock orders-a";
     let script =
         "cd / && \"$1\" put orders/2 two --fence \"$ANNULUS_FENCE\" && \"$1\" lock orders-a --wait 1s -E 9 -- true";
-    plain.write("script", script);
-    plain.check(&format!("{lock} -- sh script {}", annulus().get_program().display()), 9, "held by another");
-    plain.run(&format!("{lock} --no-wait -- true"), 0);
+    admin.write("script", script);
+    admin.check(&format!("{lock} -- sh script {}", annulus().get_program().display()), 9, "held by another");
+    admin.run(&format!("{lock} --no-wait -- true"), 0);
 
     admin.check("access delete orders other", 1, "no rule `other`");
     alice.check("get orders/2", 0, "two");
@@ -54,6 +54,7 @@ async fn a_user_has_the_rights_of_the_rules_as_soon_as_a_command_returns() {
     alice.check("get orders/2", 1, "403");
     admin.check("access token revoke alice", 0, "revoked");
     alice.check("get orders/2", 1, "401");
+    admin.check("access delete dev-admin", 0, "no longer have the right");
 }
 
 #[tokio::test]

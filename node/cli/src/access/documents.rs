@@ -91,8 +91,10 @@ fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, M
         let name = name.ok_or_else(|| object.mistake("the rule has no name; add metadata.name, or use --name"))?;
         let namespace = metadata.namespace.as_deref();
         let name = namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"));
+        let wrong_grant = allow.iter().position(|grant| annulus_access::Grant::from(grant).validate().is_err());
+        let place = wrong_grant.and_then(|index| object.field("spec")?.field("allow")?.items()?.nth(index));
         let rule = StorageAccessSpec { cluster, subjects, allow }.rule(namespace.unwrap_or("default"));
-        let rule = rule.map_err(|invalid| object.field("spec").unwrap_or(object).mistake(invalid.to_string()))?;
+        let rule = rule.map_err(|invalid| place.unwrap_or(object).mistake(invalid.to_string()))?;
         if rules.insert(name.clone(), rule).is_some() {
             return Err(object.mistake(format!("two rules have the name `{name}`; give each its own metadata.name")));
         }
@@ -122,9 +124,9 @@ mod tests {
         for (text, line, expected) in [
             (SPEC.replace("write", "wirte"), 5, "wirte"),
             (SPEC.replace("keys", "key"), 5, "unknown field `key`"),
-            (SPEC.replace("write", "hold"), 1, "allow[0]"),
+            (SPEC.replace("write", "hold"), 5, "allow[0]"),
             // A forgotten prefix must not mean all keys.
-            (SPEC.replace("orders/", ""), 1, "allow[0]"),
+            (SPEC.replace("orders/", ""), 5, "allow[0]"),
             (format!("{SPEC}---\n{SPEC}"), 7, "two rules have the name `file`"),
             (format!("{SPEC}---\n{}", SPEC.replace("demo", "other")), 7, "--cluster"),
             ("kind: Secret".to_owned(), 1, "no object of kind StorageAccess"),

@@ -38,6 +38,12 @@ async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Fai
     let before = editor.read().await?.policy.rules;
     warn_if_open(&editor.change(|policy| policy.rules.extend(rules.clone())).await?);
     for (name, rule) in &rules {
+        let prefixes = rule.allow.iter().flat_map(|grant| grant.keys.iter().chain(&grant.locks));
+        for prefix in prefixes.filter(|prefix| prefix.ends_with('*')) {
+            eprintln!(
+                "annulus: `*` in {prefix:?} is not a wildcard; without it, the prefix matches all names that start with it"
+            );
+        }
         let outcome = before.get(name).map_or("created", |old| if old == rule { "unchanged" } else { "replaced" });
         writeln!(io::stdout(), "{name} {outcome}")?;
     }

@@ -1,5 +1,6 @@
 //! Options for TLS and for the client's identity.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use annulus_client::{Builder, Client};
@@ -40,8 +41,8 @@ impl Credentials {
         builder
     }
 
-    /// The variables for a child process. Paths are absolute, because it may change its folder.
-    pub(crate) fn environment(&self) -> impl Iterator<Item = (&'static str, PathBuf)> {
+    /// The variables for a child process; `None`: it must not inherit that one. Paths are absolute, because it may change its folder.
+    pub(crate) fn environment(&self) -> impl Iterator<Item = (&'static str, Option<PathBuf>)> {
         let variables = [
             ("ANNULUS_CA", &self.ca),
             ("ANNULUS_TOKEN_FILE", &self.token_file),
@@ -49,6 +50,19 @@ impl Credentials {
             ("ANNULUS_CERT_KEY", &self.cert_key),
         ];
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        variables.into_iter().filter_map(move |(name, path)| Some((name, absolute(path.as_ref()?))))
+        variables.into_iter().map(move |(name, path)| (name, path.as_deref().map(absolute)))
+    }
+}
+
+/// The variables of one kind of identity, if an option names the other kind. With both, members would use the token.
+pub(super) fn overridden_variables(arguments: &[OsString]) -> &'static [&'static str] {
+    let options = arguments
+        .iter()
+        .take_while(|argument| *argument != "--")
+        .filter_map(|argument| super::connection_option(argument));
+    match ["--token-file", "--cert"].map(|name| options.clone().any(|option| option == name)) {
+        [true, false] => &["ANNULUS_CERT", "ANNULUS_CERT_KEY"],
+        [false, true] => &["ANNULUS_TOKEN_FILE"],
+        _ => &[],
     }
 }

@@ -131,19 +131,20 @@ fn connection_last(mut arguments: Vec<OsString>) -> Vec<OsString> {
 
 /// Parses arguments. The default of an option counts where its variable is empty.
 fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, clap::Error> {
-    let mut command = ignore_empty(T::command());
+    let mut command = ignore_variables(T::command(), credentials::overridden_variables(&arguments));
     let mut matches = command.try_get_matches_from_mut(arguments)?;
     T::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
-/// Makes a command ignore variables that are empty, such as `ANNULUS_ENDPOINT=`.
-fn ignore_empty(command: clap::Command) -> clap::Command {
+/// Makes a command ignore variables that are `overridden` or empty, such as `ANNULUS_ENDPOINT=`.
+fn ignore_variables(command: clap::Command, overridden: &[&str]) -> clap::Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.to_string_lossy().trim().is_empty());
-    let command = command.mut_args(|argument| match argument.get_env().is_some_and(is_empty) {
+    let is_ignored = |name: &OsStr| is_empty(name) || overridden.iter().any(|other| name == *other);
+    let command = command.mut_args(|argument| match argument.get_env().is_some_and(is_ignored) {
         true => argument.env(None::<&'static str>),
         false => argument,
     });
-    command.mut_subcommands(ignore_empty)
+    command.mut_subcommands(|subcommand| ignore_variables(subcommand, overridden))
 }
 
 /// Whether a program with this name was started as a plugin of kubectl.

@@ -74,10 +74,10 @@ pub(crate) struct Node {
     /// The zone it runs in
     #[arg(long)]
     pub(crate) zone: Option<String>,
-    /// Its certificate (PEM). The three TLS files are read again when they change
+    /// The member's certificate (PEM). The three TLS files are read again when they change
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// The key of its certificate
+    /// The key of that certificate
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
     /// The CAs of members, the operator and users
@@ -86,13 +86,13 @@ pub(crate) struct Node {
     /// The DNS name that only the certificates of members have [default: member.annulus.internal]
     #[arg(long, value_name = "NAME")]
     pub(crate) tls_member_name: Option<String>,
-    /// For a new store: Open, or Authenticated, which also requires TLS on all ports. `annulus security` changes an existing store
+    /// For a new store: Open (default), or Authenticated, which also requires TLS on all ports. `annulus security` changes an existing store
     #[arg(long, value_name = "MODE")]
     pub(crate) clients: Option<String>,
-    /// For a new store: TLS on the client port is Off, Optional or Required
+    /// For a new store: TLS on the client port is Off, Optional (default for Open) or Required
     #[arg(long, value_name = "MODE")]
     pub(crate) tls_clients: Option<String>,
-    /// For a new store: TLS on the peer and admin ports is Off or Required
+    /// For a new store: TLS on the peer and admin ports is Off (default for Open) or Required
     #[arg(long, value_name = "MODE")]
     pub(crate) tls_members: Option<String>,
     /// Append rejected requests and admin actions to this file, as JSON lines; - is stdout

@@ -15,8 +15,8 @@ use crate::output::Format;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Creates the files that DIR lacks, each as NAME.crt and NAME.key: ca, member (for all members), admin \
-                        (admin requests, but no keys or locks) and user-NAME. A certificate is renewed after two thirds of its \
-                        lifetime, or when its names change. The CA is valid for 10 years, and is never replaced.\n\n\
+                        (admin requests, but no keys or locks) and user-NAME. Run it again to renew the certificates that \
+                        are past two thirds of their lifetime. The CA is valid for 10 years, and is never replaced.\n\n\
                         Keep ca.key off the members: it can create any identity. Members and clients load renewed files without \
                         a restart."
 )]
@@ -24,7 +24,8 @@ pub(crate) struct Certs {
     /// Folder of the files
     #[arg(long, default_value = "certs", value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// DNS names and IP addresses of all members, separated by commas [default: as in member.crt, or localhost,127.0.0.1,::1]
+    /// DNS names and IP addresses of all members, separated by commas; they replace the previous ones
+    /// [default: as in member.crt, or localhost,127.0.0.1,::1]
     #[arg(long, value_delimiter = ',', value_name = "HOST,…", value_parser = host)]
     pub(crate) hosts: Vec<String>,
     /// Also create a client certificate for this user; can be repeated
@@ -72,7 +73,8 @@ pub(crate) enum Access {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Each document replaces the rule of the same name. Documents of other kinds are skipped. Example:\n\n  \
+    after_help = "Each document replaces the rule of the same name. Documents of other kinds are skipped. `keys` and \
+                        `locks` are prefixes without wildcards, and \"\" means all. Example:\n\n  \
                         spec:\n    subjects: [{user: alice}]\n    allow:\n      - {keys: orders/, can: [read, write]}\n      \
                         - {locks: orders-, can: [hold, inspect]}"
 )]

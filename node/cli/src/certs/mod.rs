@@ -34,11 +34,12 @@ pub(crate) fn run(arguments: &Certs) -> Result<(), Failure> {
     let path = |name: &str| shell_word(&arguments.dir.join(name));
     let row = |Entry { name, outcome, certificate }: &Entry| {
         let expiry = output::date(certificate.not_after_s);
-        vec![path(&format!("{name}.crt")), (*outcome).to_owned(), expiry, certificate.names.join(",")]
+        let fingerprint = format!("{:.8}", certificate.fingerprint);
+        vec![path(&format!("{name}.crt")), (*outcome).to_owned(), expiry, fingerprint, certificate.names.join(",")]
     };
     let rows: Vec<_> = entries.iter().map(row).collect();
     let mut out = io::stdout().lock();
-    writeln!(out, "{}", output::table(&["file", "result", "expires", "names"], &[], &rows).join("\n"))?;
+    writeln!(out, "{}", output::table(&["file", "result", "expires", "SHA-256", "names"], &[], &rows).join("\n"))?;
     let ca = path("ca.crt");
     let member_name =
         arguments.member_name.as_ref().map(|name| format!(" --tls-member-name {name}")).unwrap_or_default();
@@ -48,11 +49,12 @@ pub(crate) fn run(arguments: &Certs) -> Result<(), Failure> {
             "ca" => writeln!(out, "\nKeep {key} secret. Members and clients do not need it.")?,
             "member" => writeln!(
                 out,
-                "\nStart each member with:\n  annulus node --tls-ca {ca} --tls-cert {certificate} --tls-key {key}{member_name}"
+                "\nStart each member of a new store with:\n  annulus node --clients Authenticated --tls-ca {ca} --tls-cert {certificate} --tls-key {key}{member_name}\n\
+                 For an existing store, leave out --clients, and see `annulus security set --help`."
             )?,
             _ => writeln!(
                 out,
-                "\nUse {name}.crt with:\n  export ANNULUS_CA={ca} ANNULUS_CERT={certificate} ANNULUS_CERT_KEY={key}"
+                "\nUse {name}.crt with:\n  export ANNULUS_CA={ca} ANNULUS_CERT={certificate} ANNULUS_CERT_KEY={key} ANNULUS_TOKEN_FILE="
             )?,
         }
     }

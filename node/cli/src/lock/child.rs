@@ -52,7 +52,12 @@ impl Running {
         command.env("ANNULUS_FENCE", lock.fence().to_string());
         // What it does with the store is done where the lock is.
         command.env("ANNULUS_ENDPOINT", arguments.connect.endpoint.join(","));
-        command.envs(arguments.connect.credentials.environment());
+        for (name, path) in arguments.connect.credentials.environment() {
+            match path {
+                Some(path) => command.env(name, path),
+                None => command.env_remove(name),
+            };
+        }
         if !arguments.foreground {
             command.process_group(0);
             // Outside of the terminal's foreground group, reading from it would stop the command without a word.

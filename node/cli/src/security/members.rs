@@ -76,14 +76,19 @@ impl Reports {
 
     pub(super) fn table(&self) -> Vec<String> {
         let rows = self.0.iter().map(|(name, result)| match result {
-            Ok(Some(MemberSecurity { policy_version, plain_links, expires_at, .. })) => {
+            Ok(Some(MemberSecurity { policy_version, plain_links, expires_at, authorities, .. })) => {
                 let expiry = expires_at.map_or_else(|| "no certificate".to_owned(), output::date);
-                vec![name.clone(), policy_version.to_string(), plain_links.to_string(), expiry]
+                let trusted: Vec<String> = authorities.iter().map(|fingerprint| format!("{fingerprint:.8}")).collect();
+                vec![name.clone(), policy_version.to_string(), plain_links.to_string(), expiry, trusted.join(",")]
             }
             Ok(None) => vec![name.clone(), "older release".to_owned()],
             Err(_) => vec![name.clone(), "no response".to_owned()],
         });
-        output::table(&["member", "policy", "plain links", "certificate expires"], &[1, 2], &rows.collect::<Vec<_>>())
+        output::table(
+            &["member", "policy", "peer links without TLS", "certificate expires", "trusted CAs"],
+            &[1, 2],
+            &rows.collect::<Vec<_>>(),
+        )
     }
 }
 
