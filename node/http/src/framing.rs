@@ -129,7 +129,7 @@ impl Framing {
     }
 
     fn scan_line<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
-        let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
+        let Some(end) = memchr::memchr(b'\n', bytes) else {
             if self.line.len() + bytes.len() > MAX_LINE_BYTES {
                 self.state = State::Blind;
             } else {

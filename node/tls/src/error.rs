@@ -32,16 +32,16 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(error) => describe_certificate(error),
         rustls::Error::AlertReceived(UnknownCA | DecryptError) => {
-            "the other side does not trust the CA of this side's certificate".to_owned()
+            "the peer does not trust the CA of the local certificate".to_owned()
         }
         rustls::Error::AlertReceived(CertificateExpired) => {
-            "this side's certificate has expired or is not valid yet, by the clock of the other side".to_owned()
+            "the local certificate has expired or is not valid yet, by the peer's clock".to_owned()
         }
         rustls::Error::AlertReceived(BadCertificate | CertificateUnknown) => {
-            "the other side rejected this side's certificate".to_owned()
+            "the peer rejected the local certificate".to_owned()
         }
         rustls::Error::InvalidMessage(_) => {
-            "the other side does not use TLS on this port, or has too many connections".to_owned()
+            "the peer does not use TLS on this port, or has too many connections".to_owned()
         }
         other => other.to_string(),
     }

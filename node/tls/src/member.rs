@@ -185,7 +185,7 @@ impl Configs {
             .with_client_cert_verifier(clients)
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity))));
         server.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
-        server.ignore_client_order = true;
+        // `ignore_client_order` stays off. With it, rustls chooses P-384, which takes most of the time of a handshake.
         server.send_tls13_tickets = 1;
         let client = Arc::new(client_config(roots, Some(identity)));
         Ok(Self { server: Arc::new(server), client, certificate, authorities: Certificate::all_in(&ca.bytes) })

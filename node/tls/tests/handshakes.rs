@@ -29,6 +29,10 @@ async fn handshake(ca: &Authority, host: &str, client: Option<Pair>) -> Result<O
     let connector = Connector::new(Options { ca, identity, server_name: None }).unwrap();
     let (near, far) = duplex(65536);
     let (connected, accepted) = tokio::join!(connector.connect(host, near), server.accept(far));
+    if let Ok(stream) = &connected {
+        let group = stream.get_ref().1.negotiated_key_exchange_group().unwrap().name();
+        assert_eq!(group.as_str(), Some("X25519"), "the other groups are slower");
+    }
     connected.and(accepted).map(|(_, peer)| peer.map(|peer| peer.role)).map_err(|error| explain(&error).unwrap())
 }
 

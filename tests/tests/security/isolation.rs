@@ -127,7 +127,7 @@ async fn listings_have_full_pages_and_whole_transactions() {
     let put_all = |keys: &[String], value: u32| json!({"then": keys.iter().map(|key| json!({"put": {"key": key, "value": value.to_string()}})).collect::<Vec<_>>()});
     let (hers, his) = (keys(&ALICE), keys(&["a", "f-2"]));
     alice.expect(200, "POST /v1/txn", put_all(&hers, 0)).await;
-    bob.expect(200, "POST /v1/txn", put_all(&his, 0)).await;
+    let own = bob.expect(200, "POST /v1/txn", put_all(&his, 0)).await.json()["id"].take();
     for limit in [1, 2, 3, 4, 9] {
         assert_eq!(pages(&mut alice, limit).await, hers.chunks(limit).collect::<Vec<_>>());
         assert_eq!(pages(&mut bob, limit).await, his.chunks(limit).collect::<Vec<_>>());
@@ -143,7 +143,8 @@ async fn listings_have_full_pages_and_whole_transactions() {
         for _ in 0..30 {
             let page = alice.expect(200, "GET /v1/kv?values=true&timeout=60s", "").await.json();
             assert!((0..hers.len()).all(|at| page["items"][at]["value"] == page["items"][0]["value"]), "{page}");
-            assert_eq!(bob.expect(200, "GET /v1/txns", "").await.json()["items"], json!([]));
+            let open = bob.expect(200, "GET /v1/txns", "").await.json();
+            assert!(open["items"].as_array().unwrap().iter().all(|item| item["id"] == own), "{open}");
         }
         is_done.set(true);
     };

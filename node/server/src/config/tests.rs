@@ -154,7 +154,9 @@ fn what_has_no_default_is_asked_for() {
 
 #[test]
 fn every_setting_can_be_given_in_the_environment() {
-    let config = read("name: n1\ndata: /data\nlanes: 2\n").unwrap().complete().unwrap();
+    let tls = "{cert: a, key: b, ca: c, member_name: d, clients: Off, members: Accept}";
+    let config =
+        read(&format!("name: n1\ndata: /data\nlanes: 2\naudit_log: e\ntls: {tls}\n")).unwrap().complete().unwrap();
     let serde_yaml::Value::Mapping(printed) = serde_yaml::to_value(&config).unwrap() else { panic!("no mapping") };
     let mut values = BTreeMap::new();
     for (key, value) in printed {

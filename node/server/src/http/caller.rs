@@ -151,9 +151,7 @@ impl Caller {
             Can::Hold | Can::Inspect => " for a lock or prefix of this request",
             Can::Admin | Can::Metrics => "",
         };
-        let detail = format!(
-            "`{subject}` does not have the right `{can}`{object}; a StorageAccess can allow it; nothing was changed"
-        );
+        let detail = format!("`{subject}` does not have the right `{can}`{object}; nothing was changed");
         Problem::new(Kind::Forbidden, detail).with("subject", subject).with("right", can.to_string())
     }
 }

@@ -235,7 +235,7 @@ impl<R: Router + 'static> Edge<R> {
         });
         let result = self.answer(&caller, route, parts, headers, body).await.inspect_err(audit_forbidden);
         if let Some(action) = action {
-            action.finish(result.as_ref().map_or_else(|problem| problem.kind().status(), Response::status).as_u16());
+            action.finish(&result);
         }
         result.map_err(|problem| match headers.fence.map(Claim::read) {
             Some(Ok(claim)) => caller.hide_holders(claim.lock.bytes(), problem),

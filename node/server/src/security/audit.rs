@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use annulus_http::{Problem, Response};
 use crossbeam_channel::{Receiver, Sender};
 use prometheus_client::metrics::counter::Counter;
 use serde::Serialize;
@@ -53,6 +54,7 @@ struct Line<'a> {
 pub(crate) struct Action<'a> {
     audit: &'a Audit,
     event: Event<'a>,
+    reason: Option<&'static str>,
 }
 
 impl Audit {
@@ -79,7 +81,7 @@ impl Audit {
     }
 
     pub(crate) fn action<'a>(&'a self, event: Event<'a>) -> Action<'a> {
-        Action { audit: self, event }
+        Action { audit: self, event, reason: Some("the client disconnected; the outcome is unknown") }
     }
 
     fn queue(&self, audit: &'static str, event: Event<'_>, reason: Option<&str>, limit: usize) {
@@ -95,14 +97,18 @@ impl Audit {
 }
 
 impl Action<'_> {
-    pub(crate) fn finish(mut self, status: u16) {
-        self.event.status = Some(status);
+    pub(crate) fn finish(mut self, result: &Result<Response, Problem>) {
+        let (status, reason) = match result {
+            Ok(response) => (response.status(), None),
+            Err(problem) => (problem.kind().status(), Some(problem.kind().slug())),
+        };
+        (self.event.status, self.reason) = (Some(status.as_u16()), reason);
     }
 }
 
 impl Drop for Action<'_> {
     fn drop(&mut self) {
-        self.audit.queue("admin", self.event, None, QUEUE_LINES);
+        self.audit.queue("admin", self.event, self.reason, QUEUE_LINES);
     }
 }
 

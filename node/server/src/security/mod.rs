@@ -91,7 +91,9 @@ impl Default for Security {
 impl Security {
     pub(crate) fn new(tls: Option<MemberTls>, initial: Policy, audit: Audit) -> Self {
         let in_effect = RwLock::new(InEffect::new(Record::default(), &initial));
-        let (knows_policy, has_refreshed, has_tls_peer, plain_links) = Default::default();
+        // Without a certificate, a member can only join an open store.
+        let knows_policy = AtomicBool::new(tls.is_none());
+        let (has_refreshed, has_tls_peer, plain_links) = Default::default();
         Self { tls, initial, in_effect, knows_policy, has_refreshed, has_tls_peer, plain_links, audit }
     }
 

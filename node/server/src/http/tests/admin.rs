@@ -30,6 +30,10 @@ fn the_status_tells_how_the_member_is() {
                 "cluster": CLUSTER.to_string(), "epoch": 5, "ready": true, "not_ready": [], "lanes": 2, "replicas": 9,
                 "leaders": 3, "moves_in": 2, "evicted": false, "disk_bytes_free": 3_221_225_472_u64,
                 "disk_bytes_total": 10_737_418_240_u64, "data_bytes": 1_073_741_824_u64, "uptime_seconds": 60,
+                "security": {
+                    "policy_version": 0, "clients": "Open", "tls": {"clients": "Optional", "members": "Off"}, "plain_links": 0,
+                    "certificate": null, "expires_at": null, "authorities": [], "problem": null,
+                },
             })
         );
         *server.fake.map.borrow_mut() = None;
