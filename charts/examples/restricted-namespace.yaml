@@ -22,3 +22,18 @@ spec:
   networkPolicy:
     enabled: true
   deletionProtection: true
+  security:
+    clients: Authenticated
+---
+# Pods of this namespace with the ServiceAccount `default` can use all keys and locks.
+apiVersion: annulus.dev/v1alpha1
+kind: StorageAccess
+metadata:
+  name: guarded
+  namespace: stores
+spec:
+  cluster: guarded
+  subjects: [{serviceAccount: default}]
+  allow:
+  - {keys: "", can: [read, write]}
+  - {locks: "", can: [hold, inspect]}

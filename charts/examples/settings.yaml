@@ -35,3 +35,17 @@ spec:
       operator: Equal
       value: storage
       effect: NoSchedule
+  security:
+    clients: Authenticated
+---
+# Pods of this namespace with the ServiceAccount `default` can use all keys and locks.
+apiVersion: annulus.dev/v1alpha1
+kind: StorageAccess
+metadata:
+  name: tuned
+spec:
+  cluster: tuned
+  subjects: [{serviceAccount: default}]
+  allow:
+  - {keys: "", can: [read, write]}
+  - {locks: "", can: [hold, inspect]}

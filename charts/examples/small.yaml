@@ -22,3 +22,17 @@ spec:
     cacheBytes: 4MiB
   volumeRetention:
     whenDeleted: Delete
+  security:
+    clients: Authenticated
+---
+# Pods of this namespace with the ServiceAccount `default` can use all keys and locks.
+apiVersion: annulus.dev/v1alpha1
+kind: StorageAccess
+metadata:
+  name: small
+spec:
+  cluster: small
+  subjects: [{serviceAccount: default}]
+  allow:
+  - {keys: "", can: [read, write]}
+  - {locks: "", can: [hold, inspect]}

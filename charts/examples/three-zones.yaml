@@ -22,3 +22,17 @@ spec:
   volumeRetention:
     whenScaled: Delete
     whenDeleted: Retain
+  security:
+    clients: Authenticated
+---
+# Pods of this namespace with the ServiceAccount `default` can use all keys and locks.
+apiVersion: annulus.dev/v1alpha1
+kind: StorageAccess
+metadata:
+  name: zones
+spec:
+  cluster: zones
+  subjects: [{serviceAccount: default}]
+  allow:
+  - {keys: "", can: [read, write]}
+  - {locks: "", can: [hold, inspect]}

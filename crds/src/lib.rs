@@ -8,6 +8,7 @@
 //! Without the default feature `kubernetes` there are only the names and the plain types, for programs that read a
 //! StorageCluster and never talk to an API server. They then build without k8s-openapi and kube.
 
+mod convert;
 pub mod inject;
 #[cfg(feature = "kubernetes")]
 mod manifests;
@@ -15,10 +16,15 @@ mod manifests;
 pub mod objects;
 pub mod quantity;
 mod schema;
+pub mod security;
+pub mod storage_access;
 pub mod storage_cluster;
 
 #[cfg(feature = "kubernetes")]
 pub use manifests::{chart_templates, manifests};
+#[cfg(feature = "kubernetes")]
+pub use storage_access::StorageAccess;
+pub use storage_access::{StorageAccessSpec, StorageAccessStatus};
 #[cfg(feature = "kubernetes")]
 pub use storage_cluster::StorageCluster;
 pub use storage_cluster::{StorageClusterSpec, StorageClusterStatus};
@@ -60,6 +66,12 @@ pub mod annotations {
     pub const IMAGE: &str = "annulus.dev/image";
     /// On a cluster: any text; another text rolls all members, one after the other.
     pub const RESTARTED_AT: &str = "annulus.dev/restarted-at";
+    /// On a cluster: any text. Another text replaces the store's CA, with an overlap in which both are trusted.
+    pub const ROTATE_CA: &str = "annulus.dev/rotate-ca";
+    /// On the Secrets, ConfigMaps and the ServiceAccount of a store: its StorageCluster, as `NAME.NAMESPACE`.
+    pub const CLUSTER: &str = "annulus.dev/cluster";
+    /// On the members' Secret: a digest of its content. The operator copies it to pods, so that their kubelets update the files at once.
+    pub const CERTIFICATES: &str = "annulus.dev/certificates";
     /// On a pod: a digest of all in the cluster's spec that a pod is made of.
     pub const TEMPLATE: &str = "annulus.dev/template";
     /// On a volume: its member has left, and it is only kept.

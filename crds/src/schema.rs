@@ -26,3 +26,19 @@ pub(crate) fn duration(_: &mut SchemaGenerator) -> Schema {
 pub(crate) fn size(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": SIZE, "maxLength": 32 })
 }
+
+/// The name of a Kubernetes object.
+pub(crate) fn object_name(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "pattern": r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", "maxLength": 253 })
+}
+
+/// The lifetime of a certificate, such as `90d`.
+pub(crate) fn lifetime(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "pattern": r"^[0-9]{1,7}(m|h|d)$" })
+}
+
+/// Grants by namespace. The API server needs both bounds to estimate the cost of the grants' rules.
+pub(crate) fn limits(generator: &mut SchemaGenerator) -> Schema {
+    let grant = generator.subschema_for::<crate::storage_access::Grant>();
+    json_schema!({ "type": "object", "maxProperties": 128, "additionalProperties": { "type": "array", "maxItems": 64, "items": grant } })
+}

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(not(feature = "kubernetes"))]
 use crate::objects::{Condition, EnvVar, ResourceRequirements, Toleration};
+use crate::security::{Access, Security, SecurityStatus, Tls};
 use crate::{quantity, schema};
 
 /// Most members that a cluster may have.
@@ -57,6 +58,10 @@ pub const MAX_REPLICAS: i32 = 1000;
         .message("replicas is below replicationFactor: every key needs as many members as it has replicas; lower it no further than that"),
     validation = Rule::new("!has(oldSelf.storage) || self.storage.storageClassName == oldSelf.storage.storageClassName")
         .message("storage.storageClassName can't be changed: volumes stay in the class that they were made in"),
+    validation = Rule::new("!has(self.security) || self.security.clients == 'Open' || !has(self.tls) || (self.tls.members == 'Required' && (!has(self.tls.clients) || self.tls.clients != 'Off'))")
+        .message("security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off"),
+    validation = Rule::new("!has(self.tls) || !has(self.tls.clients) || self.tls.clients != 'Required' || self.tls.members != 'Off'")
+        .message("tls.clients Required needs certificates on all members: tls.members must not be Off"),
 ))]
 pub struct StorageClusterSpec {
     /// Number of members. The store keeps serving while it changes. Default: 3. Range: 1 to 1000, and at least replicationFactor.
@@ -108,8 +113,17 @@ pub struct StorageClusterSpec {
     /// When the operator replaces a member that is lost.
     #[serde(default)]
     pub replacement: Replacement,
-    /// A NetworkPolicy for the members. It allows clients only from pods of this namespace, and the other ports only to members and
-    /// the operator. It also blocks a Prometheus in another namespace.
+    /// Authentication of clients, and the audit log.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub security: Security,
+    /// Encryption and certificates. A change restarts no member.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tls: Tls,
+    /// Other namespaces that share the store.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub access: Access,
+    /// The NetworkPolicy of the members. With the defaults of the operator's chart, only members and the operator reach the peer and
+    /// admin ports, and every client reaches the client port.
     #[serde(default)]
     pub network_policy: NetworkPolicy,
     /// Protects this resource from deletion. With the admission policy of the operator's chart, the API server rejects a deletion.
@@ -117,7 +131,8 @@ pub struct StorageClusterSpec {
     #[serde(default)]
     pub deletion_protection: bool,
     /// Stops all changes by the operator, until it is false again. The status stays current, and moves that are in progress
-    /// continue. A deletion waits, too, unless the whole namespace is deleted. Default: false.
+    /// continue. A deletion waits, too, unless the whole namespace is deleted. Certificates, tokens and access rules are still
+    /// updated. Default: false.
     #[serde(default)]
     pub paused: bool,
 }
@@ -359,7 +374,7 @@ impl Default for Replacement {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct NetworkPolicy {
-    /// Whether the operator creates a NetworkPolicy. Default: false.
+    /// Whether only pods of this namespace and of access.namespaces reach the client port. Default: false.
     pub enabled: bool,
 }
 
@@ -413,12 +428,16 @@ pub struct StorageClusterStatus {
     /// Sidecars of applications that use this store. Absent: there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sidecars: Option<SidecarsStatus>,
+    /// Security settings that are in effect. Absent: the operator has not checked them yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityStatus>,
     /// Available: the store serves all keys at its Service. Progressing: the operator is changing something. Degraded: a member is
     /// not ready. RingBalanced: all moves have finished. ZonesBalanced: the members are distributed evenly over the
     /// zones. QuorumAtRisk: partitions have no quorum (QuorumLost), or would lose it if one more member fails (NoneToSpare), as while
     /// one of three members restarts. With a single replica of each key, it is False with the reason SingleReplica. DiskPressure: a
     /// disk is nearly full. ScaleDownBlocked: a member can't leave or be drained, because there is no space (DiskSpace), too few
     /// members would remain (ReplicationFactor, DrainRefused), or the store rejects it (QuorumAtRisk, StoreRefuses).
+    /// SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
     pub conditions: Vec<Condition>,
 }
 
@@ -498,7 +517,8 @@ pub struct PlanStatus {
     /// `StoreUnreachable` (no member reports the state of the store), `StoreLost` (all volumes are empty), `QuorumAtRisk` (a
     /// partition would lose its quorum), `MassFailure` (too many members are missing at the same time), `ReplacementBudget`
     /// (replacement.maxConcurrent members are being replaced), `DiskSpace` (the remaining members have too little space),
-    /// `DrainRefused` (too few members would remain), `StoreRefuses` (the store rejected the step).
+    /// `DrainRefused` (too few members would remain), `StoreRefuses` (the store rejected the step), `SecurityUnsupported`
+    /// (the image can't enforce spec.security or spec.tls, so no store is created).
     pub gate: String,
     /// The reason in words, and what to do.
     pub message: String,
@@ -511,6 +531,12 @@ pub struct PlanStatus {
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
 fn is_zero(number: &i32) -> bool {
     *number == 0
+}
+
+/// A field that is skipped this way has no default in the schema. The API server then does not add it to existing resources, which
+/// an older operator could no longer read.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 fn three() -> i32 {

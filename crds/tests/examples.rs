@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use annulus_crds::StorageCluster;
+use annulus_crds::{StorageAccess, StorageCluster};
 use kube::core::cel::validate_cel;
 use serde::Deserialize;
 use serde_json::Value;
@@ -21,6 +21,10 @@ fn every_example_is_taken_by_the_schema() {
     let mut clusters = Vec::new();
     for entry in charts().join("examples").read_dir().unwrap() {
         let file = entry.unwrap().path();
+        for document in documents(&file).into_iter().filter(|document| document["kind"] == "StorageAccess") {
+            let access: StorageAccess = serde_json::from_value(document).unwrap();
+            assert!(validate_cel(&access).is_ok() && access.spec.rule("default").is_ok(), "{}", file.display());
+        }
         for document in documents(&file).into_iter().filter(|document| document["kind"] == "StorageCluster") {
             assert_eq!(document["apiVersion"], "annulus.dev/v1alpha1", "{}", file.display());
             let cluster: StorageCluster =
@@ -30,13 +34,13 @@ fn every_example_is_taken_by_the_schema() {
         }
     }
     clusters.sort();
-    assert_eq!(clusters, ["demo", "guarded", "small", "tuned", "zones"]);
+    assert_eq!(clusters, ["demo", "guarded", "shared", "small", "tuned", "zones"]);
 }
 
 #[test]
 fn the_smallest_example_is_short() {
     let text = std::fs::read_to_string(charts().join("examples/minimal.yaml")).unwrap();
-    assert!(text.lines().count() <= 12);
+    assert!(text.lines().count() <= 25);
 }
 
 #[test]

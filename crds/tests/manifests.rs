@@ -30,6 +30,22 @@ fn the_charts_templates_are_the_manifests_and_helm_never_deletes_them() {
     }
 }
 
+#[test]
+fn an_upgrade_adds_no_field_that_an_older_operator_rejects() {
+    let crd: Value = serde_yaml::from_str(&annulus_crds::manifests()[0].1).unwrap();
+    let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"];
+    for field in ["security", "tls", "access"] {
+        assert!(spec[field].is_object() && spec[field]["default"].is_null(), "{field}");
+    }
+}
+
+#[test]
+fn no_value_is_a_boolean_only_in_yaml_1_1() {
+    for (file, manifest) in annulus_crds::manifests() {
+        assert!(!manifest.contains("- Off\n") && !manifest.contains(": Off\n"), "{file}");
+    }
+}
+
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).to_owned()
 }

@@ -1,6 +1,6 @@
 //! The rules of the schema, tried without a cluster: what the API server would say of a resource.
 
-use annulus_crds::StorageCluster;
+use annulus_crds::{StorageAccess, StorageCluster};
 use kube::core::cel::{validate_cel, validate_cel_update};
 use serde_json::{Value, json};
 
@@ -34,9 +34,32 @@ fn what_could_never_work_is_refused_with_its_reason() {
         (json!({"replicas": 4, "replicationFactor": 4}), "odd"),
         (json!({"partitions": 100}), "power of two"),
         (json!({"storage": {"size": "1Mi"}}), "64Mi at least"),
+        (json!({"security": {"clients": "Authenticated"}, "tls": {"members": "Connect"}}), "needs TLS"),
+        (json!({"security": {"clients": "Authenticated"}, "tls": {"clients": "Off"}}), "needs TLS"),
+        (json!({"tls": {"clients": "Required", "members": "Off"}}), "needs certificates"),
+        (json!({"access": {"limits": {"a": [{"keys": "a/", "can": ["hold"]}]}}}), "rights on keys"),
     ] {
         let refusal = created(spec.clone());
         assert!(refusal.contains(reason), "{spec}: {refusal}");
+    }
+}
+
+#[test]
+fn the_schema_and_the_store_reject_the_same_access_rules() {
+    let (user, read) = (json!({"user": "alice"}), json!({"keys": "", "can": ["read"]}));
+    for (subject, grant, reason) in [
+        (&json!({}), &read, "either serviceAccount or user"),
+        (&json!({"user": "alice", "serviceAccount": "app"}), &read, "either serviceAccount or user"),
+        (&json!({"user": "alice", "namespace": "a"}), &read, "no namespace"),
+        (&user, &json!({"keys": "", "locks": "", "can": ["read"]}), "either keys or locks"),
+        (&user, &json!({"keys": "", "can": ["admin"]}), "rights on keys"),
+        (&user, &json!({"locks": "", "can": ["write"]}), "rights on locks"),
+        (&user, &json!({"can": ["read"]}), "need keys"),
+    ] {
+        let spec = json!({"cluster": "demo", "subjects": [subject], "allow": [grant]});
+        let access = StorageAccess::new("rule", serde_json::from_value(spec).unwrap());
+        let errors = format!("{:?}", validate_cel(&access));
+        assert!(errors.contains(reason) && access.spec.rule("default").is_err(), "{subject} {grant}: {errors}");
     }
 }
 

@@ -58,6 +58,69 @@ spec:
           spec:
             description: The wanted state of a store.
             properties:
+              access:
+                description: Other namespaces that share the store.
+                properties:
+                  limits:
+                    additionalProperties:
+                      items:
+                        description: Rights on keys, on locks, or on the store.
+                        properties:
+                          can:
+                            description: 'With keys: read, write. With locks: hold, inspect. With neither: admin, metrics.'
+                            items:
+                              description: A right.
+                              enum:
+                              - read
+                              - write
+                              - hold
+                              - inspect
+                              - admin
+                              - metrics
+                              type: string
+                            maxItems: 6
+                            minItems: 1
+                            type: array
+                          keys:
+                            description: 'Prefix of keys. "" means all keys. There are no wildcards. Example: orders/.'
+                            maxLength: 1024
+                            nullable: true
+                            type: string
+                          locks:
+                            description: 'Prefix of names of locks. "" means all locks. Example: orders-.'
+                            maxLength: 1024
+                            nullable: true
+                            type: string
+                        required:
+                        - can
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'an entry has either keys or locks: write two entries'
+                          rule: '!has(self.keys) || !has(self.locks)'
+                        - message: the rights on keys are read and write
+                          rule: '!has(self.keys) || self.can.all(it, it in [''read'', ''write''])'
+                        - message: the rights on locks are hold and inspect
+                          rule: '!has(self.locks) || self.can.all(it, it in [''hold'', ''inspect''])'
+                        - message: read and write need keys, hold and inspect need locks; the empty prefix means all
+                          rule: has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])
+                      maxItems: 64
+                      type: array
+                    description: |-
+                      Rights that the StorageAccess resources of each listed namespace may grant. They never grant admin. Default for a namespace:
+                      all rights on the keys and locks that begin with its name and a slash. Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.
+                    maxProperties: 128
+                    type: object
+                  namespaces:
+                    description: |-
+                      Namespaces whose pods and StorageAccess resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the
+                      CA bundle. Example: ["team-a"].
+                    items:
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 128
+                    type: array
+                type: object
               deletionProtection:
                 default: false
                 description: |-
@@ -84,12 +147,12 @@ spec:
                 default:
                   enabled: false
                 description: |-
-                  A NetworkPolicy for the members. It allows clients only from pods of this namespace, and the other ports only to members and
-                  the operator. It also blocks a Prometheus in another namespace.
+                  The NetworkPolicy of the members. With the defaults of the operator's chart, only members and the operator reach the peer and
+                  admin ports, and every client reaches the client port.
                 properties:
                   enabled:
                     default: false
-                    description: 'Whether the operator creates a NetworkPolicy. Default: false.'
+                    description: 'Whether only pods of this namespace and of access.namespaces reach the client port. Default: false.'
                     type: boolean
                 type: object
               partitions:
@@ -110,7 +173,8 @@ spec:
                 default: false
                 description: |-
                   Stops all changes by the operator, until it is false again. The status stays current, and moves that are in progress
-                  continue. A deletion waits, too, unless the whole namespace is deleted. Default: false.
+                  continue. A deletion waits, too, unless the whole namespace is deleted. Certificates, tokens and access rules are still
+                  updated. Default: false.
                 type: boolean
               podTemplate:
                 default: {}
@@ -332,6 +396,48 @@ spec:
                     description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                     type: object
                 type: object
+              security:
+                description: Authentication of clients, and the audit log.
+                properties:
+                  audit:
+                    default: false
+                    description: |-
+                      Whether members log rejected requests and admin actions to standard output, as JSON lines. A change restarts the members one
+                      after the other. Default: false.
+                    type: boolean
+                  clients:
+                    default: Open
+                    description: |-
+                      Open: every client that reaches the store can read and change all keys and locks. Authenticated: a client needs an identity,
+                      and a StorageAccess that allows its request. A change restarts no member. Default: Open.
+                    enum:
+                    - Open
+                    - Authenticated
+                    type: string
+                  tokens:
+                    description: 'Tokens for clients outside Kubernetes. Example: [{"user": "alice", "secretName": "alice-token"}].'
+                    items:
+                      description: The token of a user.
+                      properties:
+                        secretName:
+                          description: |-
+                            Secret in this namespace. Its key 'token' has at least 16 random characters. During a rotation, its key 'previous' has the
+                            old token. Changes of the Secret take effect within about a minute.
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
+                        user:
+                          description: 'Name of the user in the subjects of a StorageAccess. Example: alice.'
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - secretName
+                      - user
+                      type: object
+                    maxItems: 64
+                    type: array
+                type: object
               settings:
                 default: {}
                 description: Settings of the members, as 'annulus node' has them.
@@ -399,6 +505,78 @@ spec:
                   rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0
                 - message: storage.size is more than 1Pi, and no volume is that large
                   rule: quantity(self.size).compareTo(quantity('1Pi')) <= 0
+              tls:
+                description: Encryption and certificates. A change restarts no member.
+                properties:
+                  caLifetime:
+                    description: |-
+                      Lifetime of the operator's CA for this store. It is replaced after two thirds of it, with an overlap in which both are trusted.
+                      Default: 3650d. Range: 30m to 3650d.
+                    pattern: ^[0-9]{1,7}(m|h|d)$
+                    type: string
+                  certificateLifetime:
+                    description: |-
+                      Lifetime of certificates. They are renewed after two thirds of it, without a restart. Default: 90d. Range: 10m to 3650d, and
+                      at least 1h with issuerRef.
+                    pattern: ^[0-9]{1,7}(m|h|d)$
+                    type: string
+                  clients:
+                    description: |-
+                      Connections that the client port accepts. "Off" (YAML needs the quotes): plain HTTP. Optional: HTTP and HTTPS. Required:
+                      HTTPS. With Optional or Required, new sidecars use HTTPS and send a token. Default: both are accepted, and sidecars use HTTPS
+                      only if security.clients is Authenticated.
+                    enum:
+                    - 'Off'
+                    - Optional
+                    - Required
+                    type: string
+                  extraNames:
+                    description: 'Additional DNS names and IP addresses in the members'' certificate. Example: ["store.example.com"].'
+                    items:
+                      maxLength: 253
+                      pattern: ^(\*\.)?[a-z0-9:]([-a-z0-9.:]*[a-z0-9])?$
+                      type: string
+                    maxItems: 32
+                    type: array
+                  issuerRef:
+                    description: |-
+                      Issuer of cert-manager that signs the certificates. Its Secrets must contain ca.crt. Every certificate of that CA is an
+                      identity in the store, so use a CA for this store alone. Default: the operator is the CA.
+                    nullable: true
+                    properties:
+                      group:
+                        description: 'API group of an external issuer. Default: cert-manager.io.'
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      kind:
+                        description: 'Issuer, ClusterIssuer, or the kind of an external issuer. Default: Issuer.'
+                        maxLength: 63
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      name:
+                        description: Name of the issuer.
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - name
+                    type: object
+                  members:
+                    default: Required
+                    description: |-
+                      Mutual TLS on the peer and admin ports. An existing store takes one step after the other, each when all members support it:
+                      "Off", Accept (members accept TLS), Connect (they connect with TLS), Required (they reject plain connections). A store that has
+                      reached Required stays there. Default: Required.
+                    enum:
+                    - 'Off'
+                    - Accept
+                    - Connect
+                    - Required
+                    type: string
+                type: object
               topology:
                 default:
                   spread: Preferred
@@ -470,6 +648,10 @@ spec:
               rule: self.replicationFactor <= self.replicas
             - message: 'storage.storageClassName can''t be changed: volumes stay in the class that they were made in'
               rule: '!has(oldSelf.storage) || self.storage.storageClassName == oldSelf.storage.storageClassName'
+            - message: 'security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off'
+              rule: '!has(self.security) || self.security.clients == ''Open'' || !has(self.tls) || (self.tls.members == ''Required'' && (!has(self.tls.clients) || self.tls.clients != ''Off''))'
+            - message: 'tls.clients Required needs certificates on all members: tls.members must not be Off'
+              rule: '!has(self.tls) || !has(self.tls.clients) || self.tls.clients != ''Required'' || self.tls.members != ''Off'''
           status:
             description: State of the store, as the operator saw it at lastChecked.
             nullable: true
@@ -487,6 +669,7 @@ spec:
                   one of three members restarts. With a single replica of each key, it is False with the reason SingleReplica. DiskPressure: a
                   disk is nearly full. ScaleDownBlocked: a member can't leave or be drained, because there is no space (DiskSpace), too few
                   members would remain (ReplicationFactor, DrainRefused), or the store rejects it (QuorumAtRisk, StoreRefuses).
+                  SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -648,7 +831,8 @@ spec:
                       'StoreUnreachable' (no member reports the state of the store), 'StoreLost' (all volumes are empty), 'QuorumAtRisk' (a
                       partition would lose its quorum), 'MassFailure' (too many members are missing at the same time), 'ReplacementBudget'
                       (replacement.maxConcurrent members are being replaced), 'DiskSpace' (the remaining members have too little space),
-                      'DrainRefused' (too few members would remain), 'StoreRefuses' (the store rejected the step).
+                      'DrainRefused' (too few members would remain), 'StoreRefuses' (the store rejected the step), 'SecurityUnsupported'
+                      (the image can't enforce spec.security or spec.tls, so no store is created).
                     type: string
                   member:
                     default: ''
@@ -684,6 +868,72 @@ spec:
                 default: ''
                 description: 'Whether all moves have finished: Balanced, Moving or Unknown.'
                 type: string
+              security:
+                description: 'Security settings that are in effect. Absent: the operator has not checked them yet.'
+                nullable: true
+                properties:
+                  audience:
+                    default: ''
+                    description: Audience that ServiceAccount tokens need.
+                    type: string
+                  caExpires:
+                    description: Time at which the newest CA expires.
+                    nullable: true
+                    type: string
+                  caRotation:
+                    description: 'Step of a replacement of the CA: DistributingCA or ReplacingCertificates. Absent: there is one CA.'
+                    nullable: true
+                    type: string
+                  certificateExpires:
+                    description: Time at which the first certificate that a member uses expires.
+                    nullable: true
+                    type: string
+                  clients:
+                    default: Open
+                    description: 'Whether clients need an identity: Open or Authenticated.'
+                    enum:
+                    - Open
+                    - Authenticated
+                    type: string
+                  membersBehind:
+                    description: Members that have not confirmed this version. They use the last one that they have received.
+                    items:
+                      type: string
+                    type: array
+                  message:
+                    description: The reason in words, and what to do.
+                    type: string
+                  observedGeneration:
+                    default: 0
+                    description: Generation of the spec that this status describes.
+                    format: int64
+                    type: integer
+                  policyVersion:
+                    default: 0
+                    description: 'Version of the settings and access rules in the store. 0: the store has none yet.'
+                    format: int64
+                    type: integer
+                  tlsClients:
+                    default: Optional
+                    description: 'Connections that the client port accepts: Off, Optional or Required.'
+                    enum:
+                    - 'Off'
+                    - Optional
+                    - Required
+                    type: string
+                  tlsMembers:
+                    default: 'Off'
+                    description: 'Step of mutual TLS between members: Off, Accept, Connect or Required. At Required, the admin port needs TLS and an identity.'
+                    enum:
+                    - 'Off'
+                    - Accept
+                    - Connect
+                    - Required
+                    type: string
+                  waitsFor:
+                    description: 'Reason why a part of spec.security, spec.tls or spec.access is not in effect, as in the condition SecurityReady. Empty: all is.'
+                    type: string
+                type: object
               selector:
                 default: ''
                 description: Label selector of the members' pods, for kubectl scale and autoscalers.

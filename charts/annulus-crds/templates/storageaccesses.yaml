@@ -1,0 +1,189 @@
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: storageaccesses.annulus.dev
+spec:
+  group: annulus.dev
+  names:
+    kind: StorageAccess
+    plural: storageaccesses
+    shortNames:
+    - sta
+    singular: storageaccess
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - description: The store
+      jsonPath: .spec.cluster
+      name: Cluster
+      type: string
+    - description: InEffect, NotEnforced, Pending or Rejected
+      jsonPath: .status.phase
+      name: Status
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - description: Reason why it is not in effect, and what to do
+      jsonPath: .status.message
+      name: Message
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Rights of ServiceAccounts and users on the keys and locks of a StorageCluster.
+        properties:
+          spec:
+            description: Rights of ServiceAccounts and users in one store. The rights of all StorageAccess resources add up.
+            properties:
+              allow:
+                description: 'The rights. Example: [{"keys": "orders/", "can": ["read", "write"]}].'
+                items:
+                  description: Rights on keys, on locks, or on the store.
+                  properties:
+                    can:
+                      description: 'With keys: read, write. With locks: hold, inspect. With neither: admin, metrics.'
+                      items:
+                        description: A right.
+                        enum:
+                        - read
+                        - write
+                        - hold
+                        - inspect
+                        - admin
+                        - metrics
+                        type: string
+                      maxItems: 6
+                      minItems: 1
+                      type: array
+                    keys:
+                      description: 'Prefix of keys. "" means all keys. There are no wildcards. Example: orders/.'
+                      maxLength: 1024
+                      nullable: true
+                      type: string
+                    locks:
+                      description: 'Prefix of names of locks. "" means all locks. Example: orders-.'
+                      maxLength: 1024
+                      nullable: true
+                      type: string
+                  required:
+                  - can
+                  type: object
+                  x-kubernetes-validations:
+                  - message: 'an entry has either keys or locks: write two entries'
+                    rule: '!has(self.keys) || !has(self.locks)'
+                  - message: the rights on keys are read and write
+                    rule: '!has(self.keys) || self.can.all(it, it in [''read'', ''write''])'
+                  - message: the rights on locks are hold and inspect
+                    rule: '!has(self.locks) || self.can.all(it, it in [''hold'', ''inspect''])'
+                  - message: read and write need keys, hold and inspect need locks; the empty prefix means all
+                    rule: has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])
+                maxItems: 256
+                minItems: 1
+                type: array
+              cluster:
+                description: 'The StorageCluster: NAME in this namespace, or NAME.NAMESPACE if its spec.access.namespaces lists this namespace. Example: demo.'
+                maxLength: 104
+                pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?$
+                type: string
+              subjects:
+                description: 'Identities that get the rights. Example: [{"serviceAccount": "orders"}, {"user": "alice"}].'
+                items:
+                  description: A ServiceAccount or a user.
+                  properties:
+                    namespace:
+                      description: 'Namespace of the ServiceAccount: that of the store, or one in its spec.access.namespaces. Default: that of this resource.'
+                      maxLength: 63
+                      nullable: true
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    serviceAccount:
+                      description: 'Name of a ServiceAccount. Example: orders.'
+                      maxLength: 253
+                      nullable: true
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                      type: string
+                    user:
+                      description: 'A user of the store''s spec.security.tokens, or the common name of a client certificate. Example: alice.'
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                  type: object
+                  x-kubernetes-validations:
+                  - message: a subject needs either serviceAccount or user
+                    rule: has(self.serviceAccount) != has(self.user)
+                  - message: a user has no namespace
+                    rule: '!has(self.user) || !has(self.__namespace__)'
+                maxItems: 64
+                minItems: 1
+                type: array
+            required:
+            - allow
+            - cluster
+            - subjects
+            type: object
+          status:
+            description: Whether the rights are in effect.
+            nullable: true
+            properties:
+              conditions:
+                default: []
+                description: 'Accepted: the rights are valid and within the limits of this namespace. Ready: the store has them.'
+                items:
+                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+              message:
+                default: ''
+                description: Reason why it is not in effect, and what to do.
+                type: string
+              observedGeneration:
+                default: 0
+                description: Generation of the spec that this status describes.
+                format: int64
+                type: integer
+              phase:
+                default: ''
+                description: |-
+                  InEffect: the store applies the rights. NotEnforced: the store has them, but it is Open, so all clients have all rights.
+                  Pending: the store does not have them yet. Rejected: this resource grants nothing until it is corrected.
+                type: string
+            type: object
+        required:
+        - spec
+        title: StorageAccess
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}

@@ -1,0 +1,254 @@
+//! The security fields of a StorageCluster, and the names that the operator, sidecars and `kubectl annulus` agree on.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::storage_access::Grant;
+use crate::{StorageClusterSpec, schema};
+
+/// Key of the CA bundle in ConfigMaps and Secrets.
+pub const CA_KEY: &str = "ca.crt";
+/// Key of the certificate in Secrets.
+pub const CERTIFICATE_KEY: &str = "tls.crt";
+/// Key of the certificate's private key in Secrets.
+pub const PRIVATE_KEY: &str = "tls.key";
+/// Key of the token in a Secret of `spec.security.tokens`.
+pub const TOKEN_KEY: &str = "token";
+/// Key of the token that stays valid during a rotation.
+pub const PREVIOUS_TOKEN_KEY: &str = "previous";
+/// Type of the condition that reports whether the security settings of the spec are in effect.
+pub const CONDITION: &str = "SecurityReady";
+
+/// Name of the ConfigMap with the store's CA bundle in `client_namespace`.
+pub fn ca_config_map(cluster: &str, store_namespace: &str, client_namespace: &str) -> String {
+    if client_namespace == store_namespace {
+        format!("{cluster}-ca")
+    } else {
+        format!("{cluster}.{store_namespace}-ca")
+    }
+}
+
+/// Name of the Secret that members mount.
+pub fn member_secret(cluster: &str) -> String {
+    format!("{cluster}-tls")
+}
+
+/// The DNS name that identifies the certificate of a member.
+pub fn member_name(cluster: &str, namespace: &str) -> String {
+    format!("{cluster}-members.{namespace}.svc")
+}
+
+/// Audience of ServiceAccount tokens for the store of this name.
+pub fn audience(cluster: &str, namespace: &str) -> String {
+    format!("annulus.dev/{namespace}/{cluster}")
+}
+
+/// Audience of ServiceAccount tokens for the store with this `status.clusterId`.
+pub fn audience_of_id(store_id: &str) -> String {
+    format!("annulus.dev/{store_id}")
+}
+
+/// Name of the ServiceAccount that `kubectl annulus` creates tokens for.
+pub fn admin_service_account(cluster: &str) -> String {
+    format!("{cluster}-admin")
+}
+
+/// Splits `NAME` or `NAME.NAMESPACE`, as written in `own_namespace`, into the name and the namespace of a StorageCluster.
+pub fn split_reference<'a>(reference: &'a str, own_namespace: &'a str) -> (&'a str, &'a str) {
+    reference.split_once('.').unwrap_or((reference, own_namespace))
+}
+
+impl StorageClusterSpec {
+    /// Whether new sidecars get https, the CA bundle and a token.
+    pub fn sidecars_use_tls(&self) -> bool {
+        self.security.clients == Clients::Authenticated || self.tls.clients.is_some_and(|tls| tls != TlsClients::Off)
+    }
+
+    /// Whether pods and StorageAccess resources of `client_namespace` may refer to this store.
+    pub fn admits_namespace(&self, store_namespace: &str, client_namespace: &str) -> bool {
+        store_namespace == client_namespace || self.access.namespaces.iter().any(|listed| listed == client_namespace)
+    }
+}
+
+/// Authentication of clients.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Security {
+    /// Open: every client that reaches the store can read and change all keys and locks. Authenticated: a client needs an identity,
+    /// and a StorageAccess that allows its request. A change restarts no member. Default: Open.
+    pub clients: Clients,
+    /// Whether members log rejected requests and admin actions to standard output, as JSON lines. A change restarts the members one
+    /// after the other. Default: false.
+    pub audit: bool,
+    /// Tokens for clients outside Kubernetes. Example: [{"user": "alice", "secretName": "alice-token"}].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub tokens: Vec<TokenSecret>,
+}
+
+/// Whether clients need an identity.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Clients {
+    /// Every client has all rights on keys and locks.
+    #[default]
+    Open,
+    /// Access rules apply.
+    Authenticated,
+}
+
+/// The token of a user.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TokenSecret {
+    /// Name of the user in the subjects of a StorageAccess. Example: alice.
+    #[schemars(length(min = 1, max = 253))]
+    pub user: String,
+    /// Secret in this namespace. Its key `token` has at least 16 random characters. During a rotation, its key `previous` has the
+    /// old token. Changes of the Secret take effect within about a minute.
+    #[schemars(schema_with = "schema::object_name")]
+    pub secret_name: String,
+}
+
+/// Encryption and certificates.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Tls {
+    /// Connections that the client port accepts. "Off" (YAML needs the quotes): plain HTTP. Optional: HTTP and HTTPS. Required:
+    /// HTTPS. With Optional or Required, new sidecars use HTTPS and send a token. Default: both are accepted, and sidecars use HTTPS
+    /// only if security.clients is Authenticated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "TlsClients")]
+    pub clients: Option<TlsClients>,
+    /// Mutual TLS on the peer and admin ports. An existing store takes one step after the other, each when all members support it:
+    /// "Off", Accept (members accept TLS), Connect (they connect with TLS), Required (they reject plain connections). A store that has
+    /// reached Required stays there. Default: Required.
+    pub members: TlsMembers,
+    /// Issuer of cert-manager that signs the certificates. Its Secrets must contain ca.crt. Every certificate of that CA is an
+    /// identity in the store, so use a CA for this store alone. Default: the operator is the CA.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer_ref: Option<IssuerRef>,
+    /// Additional DNS names and IP addresses in the members' certificate. Example: ["store.example.com"].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 253), pattern(r"^(\*\.)?[a-z0-9:]([-a-z0-9.:]*[a-z0-9])?$")))]
+    pub extra_names: Vec<String>,
+    /// Lifetime of certificates. They are renewed after two thirds of it, without a restart. Default: 90d. Range: 10m to 3650d, and
+    /// at least 1h with issuerRef.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::lifetime")]
+    pub certificate_lifetime: Option<String>,
+    /// Lifetime of the operator's CA for this store. It is replaced after two thirds of it, with an overlap in which both are trusted.
+    /// Default: 3650d. Range: 30m to 3650d.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::lifetime")]
+    pub ca_lifetime: Option<String>,
+}
+
+impl Default for Tls {
+    fn default() -> Self {
+        Self {
+            clients: None,
+            members: TlsMembers::Required,
+            issuer_ref: None,
+            extra_names: Vec::new(),
+            certificate_lifetime: None,
+            ca_lifetime: None,
+        }
+    }
+}
+
+/// Connections that the client port accepts.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TlsClients {
+    /// Plain HTTP.
+    Off,
+    /// HTTP and HTTPS.
+    #[default]
+    Optional,
+    /// HTTPS.
+    Required,
+}
+
+/// The steps from plain connections between members to mutual TLS.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TlsMembers {
+    /// Members need no certificate.
+    #[default]
+    Off,
+    /// All members accept TLS.
+    Accept,
+    /// Members connect with TLS.
+    Connect,
+    /// Members reject plain connections.
+    Required,
+}
+
+/// An issuer of cert-manager.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct IssuerRef {
+    /// Name of the issuer.
+    #[schemars(schema_with = "schema::object_name")]
+    pub name: String,
+    /// Issuer, ClusterIssuer, or the kind of an external issuer. Default: Issuer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub kind: Option<String>,
+    /// API group of an external issuer. Default: cert-manager.io.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub group: Option<String>,
+}
+
+/// Other namespaces that share the store.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Access {
+    /// Namespaces whose pods and StorageAccess resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the
+    /// CA bundle. Example: ["team-a"].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 128), inner(length(max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")))]
+    pub namespaces: Vec<String>,
+    /// Rights that the StorageAccess resources of each listed namespace may grant. They never grant admin. Default for a namespace:
+    /// all rights on the keys and locks that begin with its name and a slash. Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "schema::limits")]
+    pub limits: BTreeMap<String, Vec<Grant>>,
+}
+
+/// Security settings that are in effect.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SecurityStatus {
+    /// Generation of the spec that this status describes.
+    pub observed_generation: i64,
+    /// Whether clients need an identity: Open or Authenticated.
+    pub clients: Clients,
+    /// Connections that the client port accepts: Off, Optional or Required.
+    pub tls_clients: TlsClients,
+    /// Step of mutual TLS between members: Off, Accept, Connect or Required. At Required, the admin port needs TLS and an identity.
+    pub tls_members: TlsMembers,
+    /// Audience that ServiceAccount tokens need.
+    pub audience: String,
+    /// Version of the settings and access rules in the store. 0: the store has none yet.
+    pub policy_version: i64,
+    /// Members that have not confirmed this version. They use the last one that they have received.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members_behind: Vec<String>,
+    /// Time at which the first certificate that a member uses expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_expires: Option<String>,
+    /// Time at which the newest CA expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_expires: Option<String>,
+    /// Step of a replacement of the CA: DistributingCA or ReplacingCertificates. Absent: there is one CA.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_rotation: Option<String>,
+    /// Reason why a part of spec.security, spec.tls or spec.access is not in effect, as in the condition SecurityReady. Empty: all is.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub waits_for: String,
+    /// The reason in words, and what to do.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
