@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use annulus_crds::StorageCluster;
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Service};
+use annulus_crds::{StorageAccess, StorageCluster};
+use futures_util::FutureExt;
+use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -12,12 +13,21 @@ use kube::api::PartialObjectMeta;
 use kube::runtime::reflector::{ObjectRef, Store};
 
 use crate::inject::missing::MissingSidecars;
+use crate::watches::Troubles;
 
 /// What the watches have seen last.
 #[derive(Clone)]
 pub struct Caches {
     /// All clusters.
     pub clusters: Cache<StorageCluster>,
+    /// All access rules.
+    pub accesses: Cache<StorageAccess>,
+    /// Errors of their watch. The operator stays ready, because stores work without that CRD.
+    pub access_troubles: Troubles,
+    /// CA bundles.
+    pub config_maps: Cache<ConfigMap>,
+    /// Admin ServiceAccounts.
+    pub service_accounts: Cache<ServiceAccount>,
     /// Pods that are members'.
     pub pods: Cache<Pod>,
     /// Claims that are members'.
@@ -26,7 +36,7 @@ pub struct Caches {
     pub services: Cache<Service>,
     /// Budgets that are clusters'.
     pub budgets: Cache<PodDisruptionBudget>,
-    /// Network policies that are clusters'.
+    /// All network policies. Those of users lack their rules.
     pub policies: Cache<NetworkPolicy>,
     /// Pods that have a sidecar: their marks.
     pub sidecars: Cache<PartialObjectMeta<Pod>>,
@@ -61,6 +71,13 @@ impl<K: 'static + Resource<DynamicType = ()> + Clone> Cache<K> {
     /// One of which this is true.
     pub fn find(&self, is_it: impl Fn(&K) -> bool) -> Option<Arc<K>> {
         self.0.iter().find_map(|store| store.find(&is_it))
+    }
+
+    /// Whether every watch has finished its first list. Before that, a missing object may exist.
+    pub fn is_complete(&self) -> bool {
+        self.0
+            .iter()
+            .all(|store| matches!(tokio::task::unconstrained(store.wait_until_ready()).now_or_never(), Some(Ok(()))))
     }
 
     /// Whether there is none, or none was seen yet.

@@ -9,6 +9,7 @@
 //! ```
 //!
 //! `plan`, `resources`, `status` and `validate` are pure. Before anything is changed all of it is read anew, past the caches.
+//! Certificates and access rules have rounds of their own, in `security`.
 
 pub mod addresses;
 pub mod apply;
@@ -27,6 +28,7 @@ pub mod queue;
 pub mod reconcile;
 pub mod requests;
 pub mod resources;
+pub mod security;
 #[cfg(any(test, feature = "simulated"))]
 pub mod simulated;
 pub mod status;

@@ -31,7 +31,7 @@ struct Arguments {
     /// Where to answer /healthz, /readyz and /metrics
     #[arg(long, env = "ANNULUS_LISTEN", default_value = "[::]:8080")]
     listen: SocketAddr,
-    /// The namespace of the Lease by which one operator acts at a time
+    /// The namespace of the Lease by which one operator acts at a time, and of the Secrets with the keys of the CAs
     #[arg(long, env = "ANNULUS_LEASE_NAMESPACE", default_value = "default")]
     lease_namespace: String,
     /// The name of that Lease
@@ -40,6 +40,9 @@ struct Arguments {
     /// This operator's own name: that of its pod
     #[arg(long, env = "ANNULUS_IDENTITY", default_value_t = identity())]
     identity: String,
+    /// Give every store a NetworkPolicy that allows its peer and admin ports only to members and to the operator's pods
+    #[arg(long, env = "ANNULUS_MEMBER_NETWORK_POLICY")]
+    member_network_policy: bool,
     #[command(flatten)]
     inject: Inject,
     /// How log lines are written
@@ -187,6 +190,7 @@ async fn main() -> ExitCode {
         lease_namespace: arguments.lease_namespace,
         lease_name: arguments.lease_name,
         identity: arguments.identity,
+        isolates_members: arguments.member_network_policy,
         injection,
     };
     match operate::run(settings, told_to_end()).await {

@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use annulus_crds::StorageClusterStatus;
+use k8s_openapi::jiff::Timestamp;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -62,6 +63,7 @@ pub struct Metrics {
     members: Family<Cluster, Gauge>,
     ready: Family<Cluster, Gauge>,
     moves: Family<Cluster, Gauge>,
+    certificate_expiry: Family<Cluster, Gauge>,
     waits: Family<Waits, Gauge>,
     /// What is told in `waits`.
     gates: Mutex<BTreeMap<Key, String>>,
@@ -75,7 +77,7 @@ pub struct Metrics {
 }
 
 /// The conditions that every cluster has.
-const CONDITIONS: [&str; 8] = [
+const CONDITIONS: [&str; 9] = [
     "Available",
     "Progressing",
     "Degraded",
@@ -84,6 +86,7 @@ const CONDITIONS: [&str; 8] = [
     "QuorumAtRisk",
     "DiskPressure",
     "ScaleDownBlocked",
+    annulus_crds::security::CONDITION,
 ];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
@@ -102,6 +105,7 @@ impl Default for Metrics {
             members: Family::default(),
             ready: Family::default(),
             moves: Family::default(),
+            certificate_expiry: Family::default(),
             waits: Family::default(),
             gates: Mutex::default(),
             rolled: Family::default(),
@@ -124,6 +128,8 @@ impl Default for Metrics {
         registry.register("cluster_ready_members", "Those that are in the ring and caught up", metrics.ready.clone());
         registry.register("cluster_moves_left", "Replicas that are still to be moved", metrics.moves.clone());
         registry.register("cluster_waits", "What the next step of a cluster waits for: 1", metrics.waits.clone());
+        let expiry = "Time at which the first certificate of a cluster's members expires";
+        registry.register("cluster_certificate_expiry_timestamp_seconds", expiry, metrics.certificate_expiry.clone());
         registry.register("cluster_rolled", "Members that were rolled", metrics.rolled.clone());
         registry.register("sidecars", "Pods with a sidecar, by its version", metrics.sidecars.clone());
         let outdated = "Those whose sidecar is two minor versions or more behind the operator";
@@ -172,6 +178,10 @@ impl Metrics {
             }
         }
         let labels = Cluster { namespace, cluster };
+        match status.security.as_ref().and_then(|it| it.certificate_expires.as_ref()?.parse::<Timestamp>().ok()) {
+            Some(expiry) => drop(self.certificate_expiry.get_or_create(&labels).set(expiry.as_second())),
+            None => drop(self.certificate_expiry.remove(&labels)),
+        }
         let failed = status.phase == "Failing";
         let rolls = !failed && status.plan.as_ref().is_some_and(|plan| plan.step == "RollMember");
         self.rolled.get_or_create(&labels).inc_by(u64::from(rolls));
@@ -240,6 +250,7 @@ impl Metrics {
         self.errors.remove(&labels);
         self.members.remove(&labels);
         self.ready.remove(&labels);
+        self.certificate_expiry.remove(&labels);
         self.moves.remove(&labels);
         self.rolled.remove(&labels);
     }

@@ -10,6 +10,8 @@ use annulus_crds::{StorageClusterSpec, StorageClusterStatus};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::inject::sidecars::ByVersion;
+use crate::resources::network_policy::Network;
+use crate::security::settings::Settings;
 
 /// A cluster with all that belongs to it.
 #[derive(Debug, Clone)]
@@ -70,6 +72,10 @@ pub struct Cluster {
     pub image: String,
     /// The digest of what pods are to be made of.
     pub template: String,
+    /// Initial security settings of new pods; `None`: they get no certificate.
+    pub security: Option<Settings>,
+    /// Inputs of the NetworkPolicy.
+    pub network: Network,
     /// Members whose replicas are to move away while they stay members.
     pub drain: BTreeSet<String>,
     /// Members that leave first, in this order.

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::future::{self, Either};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::jiff::Timestamp;
-use kube::Client;
 use kube::api::Api;
 use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::ObjectRef;
+use kube::{Client, ResourceExt};
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::health::{self, Health};
 use crate::inject::{self, Injection};
@@ -23,6 +23,7 @@ use crate::observe::Defaults;
 use crate::queue::{self, Key, Outcome};
 use crate::reconcile::{Context, chain, reconcile};
 use crate::requests;
+use crate::security::{self, discovery};
 use crate::stores::{Http, Stores};
 use crate::watches::{self, Troubles};
 
@@ -30,6 +31,8 @@ use crate::watches::{self, Troubles};
 const CHANGES: usize = 1024;
 /// How long a round may take: it asks nodes, which have limits of their own, and ends well before that.
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
+/// Time until a round checks again whether the operator has its certificate.
+const CREDENTIALS_WAIT: Duration = Duration::from_millis(100);
 
 /// How an operator is to be.
 #[derive(Debug, Clone)]
@@ -46,6 +49,8 @@ pub struct Settings {
     pub lease_name: String,
     /// Its own name.
     pub identity: String,
+    /// Whether every store gets a NetworkPolicy for its peer and admin ports.
+    pub isolates_members: bool,
     /// How it puts sidecars into pods; `None`: it does not.
     pub injection: Option<Injection>,
 }
@@ -73,7 +78,7 @@ pub enum Error {
 pub async fn run(settings: Settings, stop: impl Future<Output = ()>) -> Result<(), Error> {
     let metrics = Metrics::default();
     let client = requests::client(metrics.requests()).await.map_err(Error::NoApi)?;
-    serve(client, metrics, Arc::new(Http), settings, stop).await
+    serve(client, metrics, Arc::new(Http::default()), settings, stop).await
 }
 
 /// Operates through this client, whose requests nobody counts, and reaches the stores this way.
@@ -128,7 +133,8 @@ async fn operate(
     let fence = held.generation;
 
     let (changed, changes) = mpsc::channel(CHANGES);
-    let caches = watches::start(&client, &settings.namespaces, &changed, &health.troubles);
+    let (security_changed, security_changes) = mpsc::channel(CHANGES);
+    let caches = watches::start(&client, &settings.namespaces, &changed, &security_changed, &health.troubles);
     let counted = caches.clone();
     let reporter = Reporter { controller: "annulus-operator".to_owned(), instance: Some(settings.identity.clone()) };
     let certificates_client = client.clone();
@@ -138,7 +144,8 @@ async fn operate(
         caches,
         stores,
         metrics: Arc::clone(&health.metrics),
-        defaults: Defaults { node_image: settings.node_image.clone(), clock: Arc::new(Timestamp::now) },
+        defaults: defaults(&settings),
+        security: Arc::default(),
         fence,
     };
     let fenced = Notify::new();
@@ -153,6 +160,8 @@ async fn operate(
             Some(lease::outspoken(&settings.lease_namespace, &settings.lease_name, fence))
         }
         () = working => None,
+        () = queue::run(security_changes, |key| security_round(&context, key)) => None,
+        () = follow_signer(&context, &security_changed) => None,
         () = keeping => None,
     };
     health.metrics.set_leads(false);
@@ -166,12 +175,46 @@ async fn operate(
     }
 }
 
+fn defaults(settings: &Settings) -> Defaults {
+    Defaults {
+        node_image: settings.node_image.clone(),
+        operator_namespace: settings.lease_namespace.clone(),
+        isolates_members: settings.isolates_members,
+        clock: Arc::new(Timestamp::now),
+    }
+}
+
+/// Reads the API server's keys regularly, and starts a security round for all stores when they change.
+async fn follow_signer(context: &Context, changed: &mpsc::Sender<Key>) {
+    loop {
+        if context.security.set_signer(discovery::read(&context.client).await) {
+            for cluster in context.caches.clusters.state() {
+                if changed.send((cluster.namespace().unwrap_or_default(), cluster.name_any())).await.is_err() {
+                    return;
+                }
+            }
+        }
+        sleep(discovery::INTERVAL).await;
+    }
+}
+
+async fn security_round(context: &Context, key: Key) -> Outcome {
+    timeout(ROUND_LIMIT, security::reconcile(context, &key)).await.unwrap_or_else(|_| {
+        tracing::warn!(namespace = key.0, cluster = key.1, "the security round took too long; it is tried again");
+        Outcome::Failed
+    })
+}
+
 async fn round(context: &Context, fenced: &Notify, key: Key) -> Outcome {
     let (namespace, name) = &key;
     let Some(resource) = context.caches.clusters.get(&ObjectRef::new(name).within(namespace)) else {
         context.metrics.forget(&key);
         return Outcome::Gone;
     };
+    // Without its certificate, a new operator would report a healthy store as unreachable.
+    if security::is_managed(&resource) && !context.security.is_loaded(&resource) {
+        return Outcome::Again(CREDENTIALS_WAIT);
+    }
     let began = Instant::now();
     let ended = timeout(ROUND_LIMIT, reconcile(context, &resource)).await;
     context.metrics.round(&key, began.elapsed(), !matches!(ended, Ok(Ok(_))));

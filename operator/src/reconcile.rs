@@ -17,6 +17,7 @@ use crate::model::Observed;
 use crate::observe::{self, Defaults, Freshness, facts, observe};
 use crate::plan::{Plan, plan, without};
 use crate::resources::field_managers;
+use crate::security;
 use crate::status::{describe, restarting, status};
 use crate::stores::Stores;
 use crate::validate::Problem;
@@ -44,6 +45,15 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// The generation of the operator's lease.
     pub fence: u64,
+    /// Certificates and keys, which the security rounds keep current.
+    pub security: Arc<security::State>,
+}
+
+impl Context {
+    /// The members of one store, for one round.
+    pub fn stores_of(&self, resource: &StorageCluster) -> Arc<dyn Stores> {
+        Arc::clone(&self.stores).with_credentials(self.security.credentials(resource))
+    }
 }
 
 /// Why a round could not be ended.
@@ -89,7 +99,8 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
     if was_let_go(resource) {
         return Ok(nothing);
     }
-    let (observed, problems) = look(context, resource, Freshness::Cached).await?;
+    let stores = &*context.stores_of(resource);
+    let (observed, problems) = look(context, stores, resource, Freshness::Cached).await?;
     let planned = plan(&observed);
     let has_all = apply::has_all(&context.caches, &facts(&observed.cluster, resource), &observed, &planned);
     if planned.is_empty() && has_all && is_held(resource, &observed) {
@@ -109,10 +120,9 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
     if was_let_go(&resource) {
         return Ok(nothing);
     }
-    let (mut observed, problems) = look(context, &resource, Freshness::Live).await?;
+    let (mut observed, problems) = look(context, stores, &resource, Freshness::Live).await?;
     let mut planned = plan(&observed);
-    let hands =
-        Hands { client: &context.client, caches: &context.caches, stores: &*context.stores, fence: context.fence };
+    let hands = Hands { client: &context.client, caches: &context.caches, stores, fence: context.fence };
     let facts = facts(&observed.cluster, &resource);
     let mut done = apply::apply(&hands, &resource, &facts, &observed, &planned).await;
     while let Some(rest) = without_refused(&mut observed, &planned, &done) {
@@ -166,10 +176,11 @@ fn without_refused(observed: &mut Observed, planned: &Plan, done: &Result<(), ap
 
 async fn look(
     context: &Context,
+    stores: &dyn Stores,
     resource: &StorageCluster,
     freshness: Freshness,
 ) -> Result<(Observed, Vec<Problem>), observe::Error> {
-    observe(&context.client, &context.caches, &*context.stores, &context.defaults, resource, freshness).await
+    observe(&context.client, &context.caches, stores, &context.defaults, resource, freshness).await
 }
 
 /// Whether the operator has done its part of a deletion. The resource may stay for somebody else's finalizer.
@@ -209,9 +220,11 @@ async fn publish_status(
         }
         let name = resource.name_any();
         let api = Api::<StorageCluster>::namespaced(context.client.clone(), &observed.cluster.namespace);
+        // The security rounds write that field.
+        let own = StorageClusterStatus { security: None, ..now.clone() };
         let applied = json!({
             "apiVersion": StorageCluster::api_version(&()), "kind": StorageCluster::kind(&()),
-            "metadata": {"name": name}, "status": now,
+            "metadata": {"name": name}, "status": own,
         });
         let parameters = PatchParams::apply(field_managers::STATUS).force();
         let patched = api.patch_status(&name, &parameters, &Patch::Apply(applied)).await;

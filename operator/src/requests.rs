@@ -8,6 +8,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tower::util::MapRequestLayer;
 
+use crate::security::discovery;
+
 /// What was asked, as Kubernetes names it in roles.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Asked {
@@ -33,6 +35,9 @@ pub async fn client(requests: Requests) -> Result<Client, Box<dyn std::error::Er
 /// What a request asks. A path is `/api/v1` or `/apis/GROUP/VERSION`, then `/namespaces/NAMESPACE` unless it is of all of them, then
 /// `/RESOURCE`, `/NAME` and `/SUBRESOURCE` as far as there are any.
 fn asked<B>(request: &Request<B>) -> Asked {
+    if [discovery::CONFIGURATION_PATH, discovery::KEYS_PATH].contains(&request.uri().path()) {
+        return Asked { verb: "get".to_owned(), resource: "openid".to_owned() };
+    }
     let mut path = request.uri().path().split('/').filter(|part| !part.is_empty());
     match path.next() {
         Some("api") => drop(path.next()),
@@ -81,6 +86,7 @@ mod tests {
             (Method::DELETE, "/api/v1/namespaces/a/pods/demo-1", "delete pods"),
             (Method::POST, "/api/v1/namespaces/a/persistentvolumeclaims", "create persistentvolumeclaims"),
             (Method::GET, "/api/v1/nodes", "list nodes"),
+            (Method::GET, "/openid/v1/jwks", "get openid"),
             (Method::GET, "/", "list "),
         ];
         for (method, uri, wanted) in cases {

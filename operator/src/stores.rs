@@ -1,22 +1,38 @@
 //! The way to the stores themselves: what the operator asks of nodes, behind a trait so that tests can put a simulated store there.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use annulus_access::VersionedPolicy;
 use annulus_client::admin::{Admin, Changed, Members};
 use annulus_client::node::{Bootstrap, Status};
 use annulus_client::{Client, ClusterId, Ring};
+use annulus_tls::Connector;
 use futures_util::future::BoxFuture;
 
 use crate::model::StoreView;
 
 /// How long the leader of the map may take for an answer, and a change to be agreed on.
 const DEADLINE: Duration = Duration::from_secs(8);
+/// The same for reading the policy. It is short, because newer access rules wait for the request.
+const POLICY_DEADLINE: Duration = Duration::from_secs(3);
 /// For how long a member takes no leader again after it was asked to hand them over: its pod is gone by then.
 const EVICTED_FOR: Duration = Duration::from_secs(60);
 
 /// What can be asked of the nodes of stores. Addresses are `host:port` of admin ports.
 pub trait Stores: Send + Sync {
+    /// The same for the members of one store. Requests for their status come first, and find out which of them use TLS.
+    fn with_credentials(self: Arc<Self>, credentials: Credentials) -> Arc<dyn Stores>;
+    /// Returns the security policy.
+    fn policy(&self, at: Vec<NodeAddress>) -> BoxFuture<'_, Result<VersionedPolicy, Error>>;
+    /// Replaces this version of the policy, and returns the new version.
+    fn put_policy(
+        &self,
+        at: Vec<NodeAddress>,
+        fence: u64,
+        policy: VersionedPolicy,
+    ) -> BoxFuture<'_, Result<u64, Error>>;
     /// What a node says of itself.
     fn status(&self, address: String) -> BoxFuture<'_, Result<Status, Error>>;
     /// What the leader of the map says, asked through any of these.
@@ -40,6 +56,15 @@ pub trait Stores: Send + Sync {
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>>;
     /// Whether a connection to this address, that of a Service, succeeds.
     fn accepts(&self, address: String) -> BoxFuture<'_, bool>;
+}
+
+/// The operator's identity in one store.
+#[derive(Debug, Clone, Default)]
+pub struct Credentials {
+    /// `None`: the operator has no certificate.
+    pub connector: Option<Connector>,
+    /// Whether the store has reached `tls.members: Required`. The operator then sends no plain request, whatever fails.
+    pub requires_tls: bool,
 }
 
 /// Where a node is reached.
@@ -93,32 +118,91 @@ impl From<annulus_client::Error> for Error {
 
 /// The nodes themselves, over HTTP.
 #[derive(Debug, Default)]
-pub struct Http;
-
-fn client(at: &[NodeAddress]) -> Result<Client, Error> {
-    Ok(Client::builder(at.iter().map(|node| node.client.clone())).deadline(DEADLINE).build()?)
+pub struct Http {
+    credentials: Credentials,
+    tls_addresses: Mutex<BTreeSet<String>>,
 }
 
-fn admin(at: &[NodeAddress]) -> Result<Admin, Error> {
-    Ok(client(at)?.admin_at(at.iter().map(|node| node.admin.as_str()))?.with_deadline(DEADLINE))
-}
+impl Http {
+    /// Admin addresses of the members that have responded over TLS.
+    fn tls_addresses(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.tls_addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 
-fn node(address: &str) -> Result<annulus_client::node::Nodes, Error> {
-    Ok(Client::builder([address]).build()?.nodes())
+    fn uses_tls(&self, admin_address: &str) -> bool {
+        self.credentials.requires_tls || self.tls_addresses().contains(admin_address)
+    }
+
+    fn build<'a>(&self, addresses: impl IntoIterator<Item = &'a str>, uses_tls: bool) -> Result<Client, Error> {
+        let builder = Client::builder(addresses).deadline(DEADLINE);
+        match (&self.credentials.connector, uses_tls) {
+            (_, false) => Ok(builder.build()?),
+            (Some(connector), true) => Ok(builder.tls(connector.clone()).build()?),
+            (None, true) => Err(Error::Unreachable("the operator has no certificate; see status.security".to_owned())),
+        }
+    }
+
+    fn client(&self, at: &[NodeAddress]) -> Result<Client, Error> {
+        self.build(at.iter().map(|node| node.client.as_str()), at.iter().all(|node| self.uses_tls(&node.admin)))
+    }
+
+    /// Any member forwards an admin request, so those with TLS are enough.
+    fn admin(&self, at: &[NodeAddress]) -> Result<Admin, Error> {
+        let with_tls: Vec<NodeAddress> = at.iter().filter(|node| self.uses_tls(&node.admin)).cloned().collect();
+        let at = if with_tls.is_empty() { at } else { &with_tls };
+        Ok(self.client(at)?.admin_at(at.iter().map(|node| node.admin.as_str()))?.with_deadline(DEADLINE))
+    }
+
+    fn node(&self, address: &str) -> Result<annulus_client::node::Nodes, Error> {
+        Ok(self.build([address], self.uses_tls(address))?.nodes())
+    }
 }
 
 impl Stores for Http {
+    fn with_credentials(self: Arc<Self>, credentials: Credentials) -> Arc<dyn Stores> {
+        Arc::new(Self { credentials, ..Self::default() })
+    }
+
+    fn policy(&self, at: Vec<NodeAddress>) -> BoxFuture<'_, Result<VersionedPolicy, Error>> {
+        Box::pin(async move { Ok(self.admin(&at)?.with_deadline(POLICY_DEADLINE).policy().await?) })
+    }
+
+    fn put_policy(
+        &self,
+        at: Vec<NodeAddress>,
+        fence: u64,
+        policy: VersionedPolicy,
+    ) -> BoxFuture<'_, Result<u64, Error>> {
+        Box::pin(async move { Ok(self.admin(&at)?.with_fence(Some(fence)).put_policy(&policy).await?) })
+    }
+
+    /// Before the store requires TLS, a plain request comes first, so that older releases never receive a handshake.
     fn status(&self, address: String) -> BoxFuture<'_, Result<Status, Error>> {
-        Box::pin(async move { Ok(node(&address)?.status(&address).await?) })
+        Box::pin(async move {
+            let first = self.node(&address)?.status(&address).await;
+            let has_certificate = match &first {
+                Ok(status) => status.security().is_some_and(|security| security.certificate.is_some()),
+                Err(error) => error.is_denied(),
+            };
+            if has_certificate
+                && !self.uses_tls(&address)
+                && let Ok(client) = self.build([address.as_str()], true)
+                && let Ok(status) = client.nodes().status(&address).await
+            {
+                self.tls_addresses().insert(address);
+                return Ok(status);
+            }
+            Ok(first?)
+        })
     }
 
     fn store_view(&self, cluster: ClusterId, nodes: Vec<NodeAddress>) -> BoxFuture<'_, Result<StoreView, Error>> {
         Box::pin(async move {
-            let plan = admin(&nodes)?.plan().await?;
+            let plan = self.admin(&nodes)?.plan().await?;
             // While replicas move, nodes go by maps that are a little older than the leader's.
             let mut newest: Option<Arc<Ring>> = None;
             for node in &nodes {
-                let Ok(ring) = client(std::slice::from_ref(node))?.ring().await else { continue };
+                let Ok(ring) = self.client(std::slice::from_ref(node))?.ring().await else { continue };
                 let is_newer = newest.as_ref().is_none_or(|newest| ring.epoch > newest.epoch);
                 if ring.cluster == cluster && is_newer {
                     newest = Some(ring);
@@ -133,11 +217,11 @@ impl Stores for Http {
     }
 
     fn bootstrap(&self, address: String, bootstrap: Bootstrap) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move { Ok(node(&address)?.bootstrap(&address, &bootstrap).await?) })
+        Box::pin(async move { Ok(self.node(&address)?.bootstrap(&address, &bootstrap).await?) })
     }
 
     fn set_members(&self, at: Vec<NodeAddress>, fence: u64, members: Members) -> BoxFuture<'_, Result<Changed, Error>> {
-        Box::pin(async move { Ok(admin(&at)?.with_fence(Some(fence)).put_members(&members).await?) })
+        Box::pin(async move { Ok(self.admin(&at)?.with_fence(Some(fence)).put_members(&members).await?) })
     }
 
     fn set_replication_factor(
@@ -148,7 +232,7 @@ impl Stores for Http {
         factor: u32,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            admin(&at)?.with_fence(Some(fence)).set_replication_factor(factor, Some(epoch)).await?;
+            self.admin(&at)?.with_fence(Some(fence)).set_replication_factor(factor, Some(epoch)).await?;
             Ok(())
         })
     }
@@ -161,14 +245,14 @@ impl Stores for Http {
         drains: bool,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let admin = admin(&at)?.with_fence(Some(fence));
+            let admin = self.admin(&at)?.with_fence(Some(fence));
             if drains { admin.drain(&member).await } else { admin.undrain(&member).await }?;
             Ok(())
         })
     }
 
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>> {
-        Box::pin(async move { Ok(node(&address)?.evict(&address, Some(EVICTED_FOR)).await?.leaders_left) })
+        Box::pin(async move { Ok(self.node(&address)?.evict(&address, Some(EVICTED_FOR)).await?.leaders_left) })
     }
 
     fn accepts(&self, address: String) -> BoxFuture<'_, bool> {

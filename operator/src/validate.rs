@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use annulus_crds::{StorageClusterSpec, quantity};
+use annulus_crds::{StorageCluster, StorageClusterSpec, quantity};
 
 use crate::model::{Member, Observed, Store, Volume};
 use crate::resources::{affinity, was_made};
+use crate::security::hindrance::Reason;
+use crate::security::settings::Settings;
 
 /// Something in the spec that does not take effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,6 +92,19 @@ pub fn names(observed: &Observed) -> Option<Problem> {
     let message =
         format!("the cluster has no member {name:?}, and never had one; its members are {}", members.join(", "));
     Some(Problem { field, message, blocks_scale_down: false })
+}
+
+/// The spec restricts clients, the pods can't enforce that, and no rolling update is about to change them.
+pub fn unenforced(observed: &Observed, resource: &StorageCluster) -> Option<Problem> {
+    let status = resource.status.as_ref()?.security.as_ref()?;
+    let is_unsupported = [Reason::ImageTooOld, Reason::RestartNeeded].iter().any(|it| it.name() == status.waits_for);
+    let is_rolled =
+        observed.members.values().filter_map(|it| it.pod.as_ref()).all(|pod| pod.template == observed.cluster.template);
+    (is_unsupported && is_rolled && Settings::wanted(&resource.spec).restrict_clients()).then(|| Problem {
+        field: "spec.security",
+        message: status.message.clone(),
+        blocks_scale_down: false,
+    })
 }
 
 fn partitions(spec: &mut StorageClusterSpec, store: &Store, report: &mut impl FnMut(&'static str, String)) {

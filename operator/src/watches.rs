@@ -5,13 +5,15 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use annulus_crds::{StorageCluster, inject, labels};
+use annulus_crds::security::split_reference;
+use annulus_crds::{StorageAccess, StorageAccessSpec, StorageCluster, annotations, inject, labels};
 use futures_util::stream::{BoxStream, StreamExt};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{Api, PartialObjectMeta};
 use kube::core::DeserializeGuard;
-use kube::runtime::reflector::{self, Store};
+use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
@@ -48,21 +50,29 @@ impl Troubles {
 }
 
 /// Starts all watches, in these namespaces or in all. Returns what they keep; `changed` hears of every cluster of which
-/// something has changed.
+/// something has changed. `security_changed` is the same for the security rounds.
 pub fn start(
     client: &Client,
     namespaces: &BTreeSet<String>,
     changed: &mpsc::Sender<Key>,
+    security_changed: &mpsc::Sender<Key>,
     troubles: &Troubles,
 ) -> Caches {
-    let watch = Watch { client, namespaces, changed, troubles };
+    let watch = Watch { client, namespaces, queues: std::slice::from_ref(changed), troubles };
+    let both = Watch { queues: &[changed.clone(), security_changed.clone()], ..watch };
+    let security = Watch { queues: std::slice::from_ref(security_changed), ..watch };
+    let access_troubles = Troubles::default();
     Caches {
-        clusters: watch.clusters(),
-        pods: watch.owned("pods"),
+        clusters: both.clusters(),
+        accesses: Watch { troubles: &access_troubles, ..security }.accesses(),
+        access_troubles,
+        config_maps: security.owned("configmaps"),
+        service_accounts: security.owned("serviceaccounts"),
+        pods: both.owned("pods"),
         volumes: watch.owned("persistentvolumeclaims"),
         services: watch.owned("services"),
         budgets: watch.owned("poddisruptionbudgets"),
-        policies: watch.owned("networkpolicies"),
+        policies: watch.policies(),
         sidecars: watch.sidecars(),
         missing_sidecars: MissingSidecars::default(),
         nodes: watch.of_all("nodes", without_images),
@@ -73,7 +83,7 @@ pub fn start(
 struct Watch<'a> {
     client: &'a Client,
     namespaces: &'a BTreeSet<String>,
-    changed: &'a mpsc::Sender<Key>,
+    queues: &'a [mpsc::Sender<Key>],
     troubles: &'a Troubles,
 }
 
@@ -103,6 +113,43 @@ impl Watch<'_> {
         Cache::new(stores.collect())
     }
 
+    /// Access rules. One that can't be read gets an empty spec, so that its previous version does not stay in effect.
+    fn accesses(&self) -> Cache<StorageAccess> {
+        let read = |guard: DeserializeGuard<StorageAccess>| {
+            let empty = |metadata| StorageAccess { metadata, spec: StorageAccessSpec::default(), status: None };
+            let mut access = guard.0.unwrap_or_else(|invalid| empty(invalid.metadata));
+            // kubectl keeps a second copy of the spec there.
+            access.metadata.annotations = None;
+            Some(access)
+        };
+        let stores = self.apis::<DeserializeGuard<StorageAccess>>().into_iter().map(|api| {
+            let events = watcher(api, watcher::Config::default()).default_backoff();
+            let events =
+                events.filter_map(move |event| std::future::ready(event.map(|it| convert(it, read)).transpose()));
+            self.keep("storageaccesses", events.boxed(), |access: &StorageAccess| {
+                let (name, namespace) = split_reference(&access.spec.cluster, access.metadata.namespace.as_ref()?);
+                Some((namespace.to_owned(), name.to_owned()))
+            })
+        });
+        Cache::new(stores.collect())
+    }
+
+    /// Network policies, also those of users: `observe/network.rs` needs their selectors.
+    fn policies(&self) -> Cache<NetworkPolicy> {
+        let shorten = |policy: &mut NetworkPolicy| {
+            if cluster_of(policy).is_none()
+                && let Some(spec) = &mut policy.spec
+            {
+                (spec.ingress, spec.egress, policy.metadata.annotations) = (None, None, None);
+            }
+        };
+        let stores = self.apis::<NetworkPolicy>().into_iter().map(|api| {
+            let events = watcher(api, watcher::Config::default()).default_backoff().modify(shorten);
+            self.keep("networkpolicies", events.boxed(), cluster_of)
+        });
+        Cache::new(stores.collect())
+    }
+
     /// Objects that the operator has made.
     fn owned<K>(&self, kind: &'static str) -> Cache<K>
     where
@@ -117,9 +164,7 @@ impl Watch<'_> {
         let config = watcher::Config::default().labels(&format!("{}={}", labels::MANAGED_BY, labels::MANAGER));
         let stores = self.apis::<K>().into_iter().map(|api| {
             let events = watcher(api, config.clone()).default_backoff().boxed();
-            self.keep(kind, events, |object: &K| {
-                Some((object.namespace()?, object.labels().get(labels::INSTANCE)?.clone()))
-            })
+            self.keep(kind, events, cluster_of)
         });
         Cache::new(stores.collect())
     }
@@ -156,38 +201,57 @@ impl Watch<'_> {
         K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
         K::DynamicType: Eq + Hash + Clone,
     {
-        let (reader, writer) = reflector::store();
-        let (changed, troubles) = (self.changed.clone(), self.troubles.clone());
+        let (reader, mut writer) = reflector::store();
+        let (cached, queues, troubles) = (reader.clone(), self.queues.to_vec(), self.troubles.clone());
         // Who wrote which field fills half of an object, and nobody here reads it.
-        let events = events.map(|event| event.map(|event| event.modify(|object| object.managed_fields_mut().clear())));
-        let mut events = Box::pin(reflector::reflector(writer, events));
+        let mut events = events.modify(|object| object.managed_fields_mut().clear()).boxed();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
-                let object = match event {
-                    Ok(
-                        watcher::Event::Apply(object)
-                        | watcher::Event::InitApply(object)
-                        | watcher::Event::Delete(object),
-                    ) => object,
-                    Ok(watcher::Event::Init) => continue,
-                    Ok(watcher::Event::InitDone) => {
-                        troubles.set(kind, None);
-                        continue;
-                    }
+                let event = match event {
+                    Ok(event) => event,
                     Err(error) => {
                         troubles.set(kind, Some(explained(kind, &error)));
                         continue;
                     }
                 };
-                troubles.set(kind, None);
-                if let Some(key) = key(&object)
-                    && changed.send(key).await.is_err()
-                {
-                    return;
+                // The previous version can belong to another cluster, and a new list can lack objects.
+                let mut objects = affected(&cached, &event);
+                writer.apply_watcher_event(&event);
+                objects.extend(affected(&cached, &event));
+                if !matches!(event, watcher::Event::Init) {
+                    troubles.set(kind, None);
+                }
+                let keys: BTreeSet<Key> = objects.iter().filter_map(|object| key(object)).collect();
+                for queue in &queues {
+                    for key in &keys {
+                        if queue.send(key.clone()).await.is_err() {
+                            return;
+                        }
+                    }
                 }
             }
         });
         reader
+    }
+}
+
+/// The cached objects that an event changes. A list replaces the cache only at its end.
+fn affected<K: Resource<DynamicType = ()> + Clone>(cached: &Store<K>, event: &watcher::Event<K>) -> Vec<Arc<K>> {
+    match event {
+        watcher::Event::Apply(object) | watcher::Event::Delete(object) => {
+            Vec::from_iter(cached.get(&ObjectRef::from_obj(object)))
+        }
+        watcher::Event::InitDone => cached.state(),
+        watcher::Event::Init | watcher::Event::InitApply(_) => Vec::new(),
+    }
+}
+
+/// The cluster for which the operator has created an object.
+fn cluster_of<K: Resource>(object: &K) -> Option<Key> {
+    object.labels().get(labels::MANAGED_BY).filter(|manager| *manager == labels::MANAGER)?;
+    match object.annotations().get(annotations::CLUSTER).and_then(|reference| reference.split_once('.')) {
+        Some((name, namespace)) => Some((namespace.to_owned(), name.to_owned())),
+        None => Some((object.namespace()?, object.labels().get(labels::INSTANCE)?.clone())),
     }
 }
 
@@ -214,6 +278,10 @@ fn readable(event: watcher::Event<DeserializeGuard<StorageCluster>>) -> Option<w
             None
         }
     };
+    convert(event, read)
+}
+
+fn convert<A, B>(event: watcher::Event<A>, read: impl Fn(A) -> Option<B>) -> Option<watcher::Event<B>> {
     Some(match event {
         watcher::Event::Apply(object) => watcher::Event::Apply(read(object)?),
         watcher::Event::Delete(object) => watcher::Event::Delete(read(object)?),
@@ -234,6 +302,9 @@ pub(crate) fn explained(kind: &str, error: &watcher::Error) -> String {
     match api.map(|status| status.code) {
         Some(404) if kind == "storageclusters" => {
             "the custom resource StorageCluster is not installed: install the chart annulus-crds".to_owned()
+        }
+        Some(404) if kind == "storageaccesses" => {
+            "the custom resource StorageAccess is not installed: upgrade the chart annulus-crds".to_owned()
         }
         Some(403) => format!(
             "the operator may not list and watch {kind}: its role lacks that permission; install the chart annulus-operator of this version"

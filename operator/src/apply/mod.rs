@@ -26,6 +26,7 @@ use crate::model::{Leftovers, Observed};
 use crate::observe::{address, addresses};
 use crate::plan::{Action, Plan, Step, Stop};
 use crate::resources::{self, ADMIN_PORT, Facts, MemberName, field_managers};
+use crate::security;
 use crate::stores::{self, Stores};
 
 pub use shared::is_within;
@@ -223,6 +224,9 @@ impl Cluster<'_> {
     }
 
     async fn let_go(&self) -> Result<(), Error> {
+        let Hands { client, caches, .. } = self.hands;
+        let removed = security::remove(client, caches, self.resource, &self.facts.network.operator_namespace).await;
+        removed.map_err(failed("deleted", "the CA of", &self.facts.name))?;
         let kept: Vec<&str> =
             self.resource.finalizers().iter().map(String::as_str).filter(|it| *it != FINALIZER).collect();
         self.set_finalizers(&kept).await

@@ -57,7 +57,9 @@ where
 
 fn has_policy(caches: &Caches, facts: &Facts) -> bool {
     let known = caches.policies.get(&ObjectRef::new(&facts.name).within(&facts.namespace));
-    known.is_some_and(|policy| policy.owner_references().iter().any(|owner| owner.uid == facts.uid))
+    // Before all policies are known, it is not known whether this one is wanted.
+    caches.policies.is_complete()
+        && known.is_some_and(|policy| policy.owner_references().iter().any(|owner| owner.uid == facts.uid))
 }
 
 async fn ensure<K>(

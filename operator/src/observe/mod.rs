@@ -5,6 +5,7 @@
 
 mod identity;
 mod kubernetes;
+mod network;
 mod resize;
 mod trouble;
 mod zones;
@@ -28,7 +29,9 @@ use tokio::time::timeout;
 use crate::caches::Caches;
 use crate::inject::sidecars;
 use crate::model::{Cluster, Leftovers, Member, Observed, Store};
+use crate::resources::network_policy::{Isolation, Network};
 use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts};
+use crate::security::settings;
 use crate::stores::{NodeAddress, Stores};
 use crate::validate::{self, Problem};
 
@@ -88,6 +91,12 @@ pub async fn observe(
         store(stores, &cluster, &members).await
     };
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
+    let answers =
+        members.values().filter_map(|member| member.answer.as_ref()).filter(|it| it.cluster == Some(cluster.id));
+    cluster.security = settings::for_new_pods(resource, answers.map(|answer| answer.security().unwrap_or_default()));
+    if defaults.isolates_members {
+        cluster.network.isolation = network::isolation(&caches.policies, &cluster);
+    }
     cluster.template = resources::template::digest(&facts(&cluster, resource));
     let sidecars = sidecars::of(&caches.sidecars, &cluster.namespace, &cluster.name);
     let missing_sidecars = caches.missing_sidecars.of(&cluster.namespace, &cluster.name);
@@ -109,6 +118,7 @@ pub async fn observe(
         now_s,
     };
     problems.extend(validate::names(&observed));
+    problems.extend(validate::unenforced(&observed, resource));
     Ok((observed, problems))
 }
 
@@ -130,6 +140,10 @@ async fn is_service_silent(caches: &Caches, stores: &dyn Stores, cluster: &Clust
 pub struct Defaults {
     /// The image of members whose cluster names none.
     pub node_image: String,
+    /// The operator's namespace, which has the keys of the CAs.
+    pub operator_namespace: String,
+    /// Whether every store gets a NetworkPolicy for its peer and admin ports.
+    pub isolates_members: bool,
     /// The time; tests stop it.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
 }
@@ -150,6 +164,8 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         spec: cluster.spec.clone(),
         image: cluster.image.clone(),
         restarted_at: resource.annotations().get(annotations::RESTARTED_AT).cloned(),
+        security: cluster.security,
+        network: cluster.network.clone(),
     }
 }
 
@@ -169,6 +185,8 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         spec: resource.spec.clone(),
         image: defaults.node_image.clone(),
         template: String::new(),
+        security: None,
+        network: Network { operator_namespace: defaults.operator_namespace.clone(), isolation: Isolation::None },
         drain: named(annotations::DRAIN).into_iter().collect(),
         remove: named(annotations::REMOVE),
         deleting: resource.metadata.deletion_timestamp.is_some(),

@@ -3,6 +3,7 @@
 use super::{Gate, Plan, Step, Wait, make_new, stranded, upkeep, why_new_is_silent, why_silent};
 use crate::addresses;
 use crate::model::{Member, Observed, START_SECONDS, Store};
+use crate::security::settings::Settings;
 
 pub(super) fn plan(observed: &Observed) -> Plan {
     let mut plan = Plan::default();
@@ -58,6 +59,16 @@ fn bootstrap(observed: &Observed, members: &[(&String, &Member)], wanted: usize,
         match &member.answer {
             Some(answer) if answer.cluster.is_some() => {
                 plan.wait = Some(foreign(name, observed));
+                return;
+            }
+            Some(answer)
+                if answer.security().is_none() && Settings::wanted(&observed.cluster.spec).restrict_clients() =>
+            {
+                let message = format!(
+                    "the image of {name} can't enforce spec.security and spec.tls, so the store is not created: set spec.image to a newer \
+                     release"
+                );
+                plan.wait = Some(Wait::new(Gate::SecurityUnsupported, Some(name), message));
                 return;
             }
             Some(answer) => specs.push(addresses::spec(&observed.cluster, name, answer.id, zone(member), None)),

@@ -48,6 +48,8 @@ pub enum Gate {
     DrainRefused,
     /// The store does not do what it was asked.
     StoreRefuses,
+    /// The image of a new store can't enforce its security settings.
+    SecurityUnsupported,
 }
 
 /// How a gate is passed.
@@ -63,7 +65,7 @@ pub enum Passes {
 
 impl Gate {
     /// All of them.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Paused,
         Self::DeletionProtected,
         Self::PodsStopping,
@@ -86,6 +88,7 @@ impl Gate {
         Self::DiskSpace,
         Self::DrainRefused,
         Self::StoreRefuses,
+        Self::SecurityUnsupported,
     ];
 
     /// The table: its name in the status, which stays as it is, and how it is passed.
@@ -112,6 +115,7 @@ impl Gate {
             Self::ReplacementBudget => ("ReplacementBudget", Passes::WithHelp),
             Self::DiskSpace => ("DiskSpace", Passes::WithHelp),
             Self::DrainRefused => ("DrainRefused", Passes::WithHelp),
+            Self::SecurityUnsupported => ("SecurityUnsupported", Passes::WithHelp),
             Self::StoreRefuses => ("StoreRefuses", Passes::WithHelp),
         }
     }

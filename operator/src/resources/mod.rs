@@ -7,7 +7,7 @@
 //!             └─ once ────────────▶ Service {cluster}               clients; members that are ready
 //!                                   Service {cluster}-members       the members' own addresses, ready or not
 //!                                   PodDisruptionBudget {cluster}
-//!                                   NetworkPolicy {cluster}         if asked for
+//!                                   NetworkPolicy {cluster}
 //! ```
 //!
 //! All of them are applied on the server's side, so what is not said here is left as it is there. An owner reference is on all
@@ -32,6 +32,9 @@ use annulus_crds::{StorageCluster, StorageClusterSpec, annotations, labels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use kube::Resource;
 
+use crate::security::settings::Settings;
+use network_policy::Network;
+
 pub use name::{last_of_names, member_name, new_members, was_made};
 
 /// The port that clients reach a member at.
@@ -49,6 +52,8 @@ pub mod field_managers {
     pub const ACCESS: &str = "annulus-operator/access";
     /// The status of a cluster.
     pub const STATUS: &str = "annulus-operator/status";
+    /// Certificates, CA bundles, the admin ServiceAccount, and `status.security`.
+    pub const SECURITY: &str = "annulus-operator/security";
     /// The finalizer on a cluster.
     pub const FINALIZER: &str = "annulus-operator/finalizer";
 }
@@ -73,6 +78,10 @@ pub struct Facts {
     pub image: String,
     /// The value of [`annotations::RESTARTED_AT`].
     pub restarted_at: Option<String>,
+    /// Initial security settings of new pods; `None`: they get no certificate.
+    pub security: Option<Settings>,
+    /// Inputs of the NetworkPolicy.
+    pub network: Network,
 }
 
 /// A member, by its name and its number.
@@ -98,7 +107,7 @@ pub fn selector_text(cluster: &str) -> String {
 }
 
 /// The labels of every object of a cluster.
-fn cluster_labels(cluster: &str) -> BTreeMap<String, String> {
+pub fn cluster_labels(cluster: &str) -> BTreeMap<String, String> {
     owned([(labels::NAME, labels::APP), (labels::INSTANCE, cluster), (labels::MANAGED_BY, labels::MANAGER)])
 }
 

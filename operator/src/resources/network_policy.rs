@@ -1,4 +1,4 @@
-//! Who may reach the members.
+//! The NetworkPolicy of the members.
 
 use annulus_crds::labels;
 use k8s_openapi::api::networking::v1::{
@@ -9,43 +9,75 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Facts, owned};
 
-/// Lets members reach each other, pods of their namespace reach them as clients, and the operator reach what it needs; nobody
-/// else. `None`: no policy is asked for, and one that is there is to go.
-///
-/// Which namespace the operator is in is not known here, so its pods are told by their label alone.
+/// The inputs of the policy that are not in the spec.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Network {
+    /// Namespace of the operator's pods.
+    pub operator_namespace: String,
+    /// The policy without `spec.networkPolicy.enabled`.
+    pub isolation: Isolation,
+}
+
+/// The default policy of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// There is none.
+    #[default]
+    None,
+    /// It leaves the client port to the user's policies.
+    WithoutClients,
+    /// It allows the client port to all sources.
+    WithAllClients,
+}
+
+/// Allows the peer port only to members, and the admin port also to the operator. `None`: the store must have no policy.
 pub fn network_policy(facts: &Facts) -> Option<NetworkPolicy> {
-    if !facts.spec.network_policy.enabled {
-        return None;
-    }
     let pods = |selector| NetworkPolicyPeer { pod_selector: Some(selector), ..NetworkPolicyPeer::default() };
     let operator = NetworkPolicyPeer {
-        namespace_selector: Some(LabelSelector::default()),
-        pod_selector: Some(LabelSelector {
-            match_labels: Some(owned([(labels::NAME, labels::MANAGER)])),
-            match_expressions: None,
-        }),
-        ip_block: None,
+        pod_selector: Some(selector(labels::NAME, labels::MANAGER)),
+        ..namespace(&facts.network.operator_namespace)
+    };
+    let members = rule(Some(vec![pods(facts.label_selector())]), &["client", "admin", "peer"]);
+    let operator = rule(Some(vec![operator]), &["client", "admin"]);
+    // The lists differ in their order, because `is_within` does not notice that only `from` was removed.
+    let ingress = if facts.spec.network_policy.enabled {
+        let listed = facts.spec.access.namespaces.iter().map(|name| namespace(name));
+        let clients = [pods(LabelSelector::default())].into_iter().chain(listed).collect();
+        vec![members, rule(Some(clients), &["client"]), operator]
+    } else {
+        match facts.network.isolation {
+            Isolation::None => return None,
+            Isolation::WithoutClients => vec![members, operator],
+            Isolation::WithAllClients => vec![members, operator, rule(None, &["client"])],
+        }
     };
     Some(NetworkPolicy {
         metadata: facts.metadata(facts.name.clone()),
         spec: Some(NetworkPolicySpec {
             pod_selector: Some(facts.label_selector()),
             policy_types: Some(vec!["Ingress".to_owned()]),
-            ingress: Some(vec![
-                rule(pods(facts.label_selector()), &["client", "admin", "peer"]),
-                rule(pods(LabelSelector::default()), &["client"]),
-                rule(operator, &["client", "admin"]),
-            ]),
+            ingress: Some(ingress),
             egress: None,
         }),
     })
 }
 
-fn rule(from: NetworkPolicyPeer, ports: &[&str]) -> NetworkPolicyIngressRule {
+fn selector(key: &str, value: &str) -> LabelSelector {
+    LabelSelector { match_labels: Some(owned([(key, value)])), match_expressions: None }
+}
+
+fn namespace(name: &str) -> NetworkPolicyPeer {
+    NetworkPolicyPeer {
+        namespace_selector: Some(selector("kubernetes.io/metadata.name", name)),
+        ..NetworkPolicyPeer::default()
+    }
+}
+
+fn rule(from: Option<Vec<NetworkPolicyPeer>>, ports: &[&str]) -> NetworkPolicyIngressRule {
     let port = |name: &&str| NetworkPolicyPort {
         port: Some(IntOrString::String((*name).to_owned())),
         protocol: Some("TCP".to_owned()),
         end_port: None,
     };
-    NetworkPolicyIngressRule { from: Some(vec![from]), ports: Some(ports.iter().map(port).collect()) }
+    NetworkPolicyIngressRule { from, ports: Some(ports.iter().map(port).collect()) }
 }

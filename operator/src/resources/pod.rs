@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use annulus_crds::annotations;
 use annulus_crds::storage_cluster::PullPolicy;
+use annulus_crds::{annotations, security};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, EnvVar, HTTPGetAction, Lifecycle, LifecycleHandler, LocalObjectReference,
-    PersistentVolumeClaimVolumeSource, Pod, PodSecurityContext, PodSpec, Probe, SeccompProfile, SecurityContext,
-    SleepAction, Volume, VolumeMount,
+    PersistentVolumeClaimVolumeSource, Pod, PodSecurityContext, PodSpec, Probe, SeccompProfile, SecretVolumeSource,
+    SecurityContext, SleepAction, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -18,6 +18,9 @@ use super::{ADMIN_PORT, CLIENT_PORT, Facts, MemberName, PEER_PORT, template, unl
 pub const CONTAINER: &str = "node";
 /// Where a member's volume is.
 pub const DATA: &str = "/var/lib/annulus";
+/// Name and path of the volume with the certificate.
+const TLS_VOLUME: &str = "tls";
+const TLS_PATH: &str = "/etc/annulus/tls";
 /// The user and the group that a member runs as.
 pub const USER: i64 = 65532;
 
@@ -52,7 +55,7 @@ pub fn pod(facts: &Facts, member: &MemberName) -> Pod {
             enable_service_links: Some(false),
             security_context: Some(pod_security()),
             containers: vec![container(facts, member)],
-            volumes: Some(vec![volume(member)]),
+            volumes: Some([volume(member)].into_iter().chain(tls_volume(facts)).collect()),
             affinity: Some(merged_affinity(facts, member.zone.as_deref())),
             topology_spread_constraints: Some(topology_spread(facts)),
             tolerations: unless_empty(tolerations(facts)),
@@ -93,11 +96,7 @@ fn container(facts: &Facts, member: &MemberName) -> Container {
         env: Some(environment(facts, member)),
         ports: Some(vec![port("client", CLIENT_PORT), port("admin", ADMIN_PORT), port("peer", PEER_PORT)]),
         resources: facts.spec.resources.clone(),
-        volume_mounts: Some(vec![VolumeMount {
-            name: "data".to_owned(),
-            mount_path: DATA.to_owned(),
-            ..VolumeMount::default()
-        }]),
+        volume_mounts: Some(mounts(facts)),
         // A start that is under way takes connections and answers none, so an attempt lasts as long as its timeout.
         startup_probe: Some(probe("/healthz", 2, 2, START_SECONDS / 2)),
         // Restarting a member that is only slow makes it slower: a minute without an answer.
@@ -136,13 +135,29 @@ fn environment(facts: &Facts, member: &MemberName) -> Vec<EnvVar> {
         ("ANNULUS_ON_DAMAGE", "quarantine".to_owned()),
         ("ANNULUS_LOG_FORMAT", "json".to_owned()),
     ];
-    let given = facts.spec.settings.variables();
+    let given = facts.spec.settings.variables().chain(security_variables(facts));
     let ours = about.into_iter().chain(given).map(|(name, value)| EnvVar {
         name: name.to_owned(),
         value: Some(value),
         value_from: None,
     });
     ours.chain(users_variables(&facts.spec.pod_template.env)).collect()
+}
+
+/// Releases without TLS ignore these variables.
+fn security_variables(facts: &Facts) -> impl Iterator<Item = (&'static str, String)> {
+    let tls = facts.security.into_iter().flat_map(|settings| {
+        [
+            ("ANNULUS_TLS_CERT", format!("{TLS_PATH}/{}", security::CERTIFICATE_KEY)),
+            ("ANNULUS_TLS_KEY", format!("{TLS_PATH}/{}", security::PRIVATE_KEY)),
+            ("ANNULUS_TLS_CA", format!("{TLS_PATH}/{}", security::CA_KEY)),
+            ("ANNULUS_TLS_MEMBER_NAME", security::member_name(&facts.name, &facts.namespace)),
+            ("ANNULUS_TLS_MEMBERS", settings.members.to_string()),
+            ("ANNULUS_TLS_CLIENTS", settings.client_tls.to_string()),
+            ("ANNULUS_CLIENTS", settings.clients.to_string()),
+        ]
+    });
+    tls.chain(facts.spec.security.audit.then(|| ("ANNULUS_AUDIT_LOG", "-".to_owned())))
 }
 
 /// The user's variables without ours. Of two with one name the last counts, as it does in a pod; applying both would be refused.
@@ -156,6 +171,28 @@ fn users_variables(given: &[EnvVar]) -> impl Iterator<Item = EnvVar> {
         .map(|(_, variable)| variable)
         .filter(|v| !is_reserved_variable(&v.name))
         .cloned()
+}
+
+/// Whether a pod was created with the members' certificate.
+pub fn mounts_certificate(pod: &Pod) -> bool {
+    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.name == TLS_VOLUME)
+}
+
+fn mounts(facts: &Facts) -> Vec<VolumeMount> {
+    let mount = |name: &str, path: &str| VolumeMount {
+        name: name.to_owned(),
+        mount_path: path.to_owned(),
+        ..VolumeMount::default()
+    };
+    let tls = facts.security.map(|_| VolumeMount { read_only: Some(true), ..mount(TLS_VOLUME, TLS_PATH) });
+    [mount("data", DATA)].into_iter().chain(tls).collect()
+}
+
+/// The Secret is not optional: without it, the kubelet waits instead of starting a member that exits.
+fn tls_volume(facts: &Facts) -> Option<Volume> {
+    let secret_name = Some(security::member_secret(&facts.name));
+    let secret = SecretVolumeSource { secret_name, default_mode: Some(0o440), ..SecretVolumeSource::default() };
+    facts.security.map(|_| Volume { name: TLS_VOLUME.to_owned(), secret: Some(secret), ..Volume::default() })
 }
 
 fn volume(member: &MemberName) -> Volume {

@@ -43,6 +43,9 @@ fn fields(spec: &StorageClusterSpec) -> Map<String, Value> {
         topology,
         pod_template,
         settings,
+        security,
+        tls: _,
+        access: _,
         image: _,
         replicas: _,
         replication_factor: _,
@@ -56,7 +59,7 @@ fn fields(spec: &StorageClusterSpec) -> Map<String, Value> {
     } = &spec;
     let fields = json!({
         "imagePullPolicy": image_pull_policy, "resources": resources, "topology": topology,
-        "podTemplate": pod_template, "settings": settings,
+        "podTemplate": pod_template, "settings": settings, "audit": security.audit,
     });
     let Value::Object(mut fields) = fields else { unreachable!("it was written as an object") };
     // What a spec leaves out is absent there, too.
@@ -109,7 +112,11 @@ mod tests {
     #[test]
     fn what_needs_no_restart_does_not_change_it() {
         let before = digest(&full());
-        let changes: [fn(&mut Facts); 13] = [
+        let changes: [fn(&mut Facts); 17] = [
+            |facts| facts.security = None,
+            |facts| facts.spec.security.clients = annulus_crds::security::Clients::Authenticated,
+            |facts| facts.spec.tls.extra_names.push("store.example".to_owned()),
+            |facts| facts.spec.access.namespaces.push("team-a".to_owned()),
             |facts| facts.spec.replicas = 9,
             |facts| facts.spec.replication_factor = 1,
             |facts| facts.spec.partitions = 4096,
@@ -141,8 +148,9 @@ mod tests {
 
     #[test]
     fn what_a_pod_is_made_of_changes_it() {
-        let changes: [fn(&mut Facts); 15] = [
+        let changes: [fn(&mut Facts); 16] = [
             |_| {},
+            |facts| facts.spec.security.audit = true,
             |facts| facts.image = "registry.example/annulus:1.0.1".to_owned(),
             |facts| facts.restarted_at = Some("later".to_owned()),
             |facts| facts.restarted_at = None,

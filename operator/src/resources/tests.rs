@@ -22,6 +22,11 @@ pub(crate) fn default() -> Facts {
         spec: serde_json::from_value(json!({})).unwrap(),
         image: "registry.example/annulus:1.0.0".to_owned(),
         restarted_at: None,
+        security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
+        network: Network {
+            operator_namespace: "annulus-system".to_owned(),
+            isolation: network_policy::Isolation::WithAllClients,
+        },
     }
 }
 
@@ -193,7 +198,12 @@ fn a_pod_passes_restricted_pod_security() {
         assert_eq!((pod.sysctls, pod.se_linux_options, own.proc_mount), (None, None, None));
         assert_eq!((own.seccomp_profile, own.se_linux_options), (None, None));
         assert!(container.ports.unwrap().iter().all(|port| port.host_port.is_none()));
-        assert!(spec.volumes.unwrap().iter().all(|volume| volume.persistent_volume_claim.is_some()));
+        assert!(
+            spec.volumes
+                .unwrap()
+                .iter()
+                .all(|volume| volume.persistent_volume_claim.is_some() || volume.secret.is_some())
+        );
         assert_eq!((spec.automount_service_account_token, spec.service_account_name), (Some(false), None));
     }
 }
@@ -207,7 +217,7 @@ fn every_variable_that_is_set_is_one_that_a_member_knows() {
     for name in &ours {
         assert!(known.contains(&format!("\"{name}\";")), "{name}");
     }
-    assert_eq!(ours.len(), 16);
+    assert_eq!(ours.len(), 23);
 }
 
 #[test]
@@ -261,7 +271,7 @@ fn a_budget_says_how_many_members_stay() {
 
 #[test]
 fn no_policy_is_made_unless_it_is_asked_for() {
-    assert_eq!(network_policy::network_policy(&default()), None);
+    assert_eq!(network_policy::network_policy(&Facts { network: Network::default(), ..default() }), None);
     assert!(network_policy::network_policy(&full()).is_some());
 }
 

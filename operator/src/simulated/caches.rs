@@ -12,6 +12,7 @@ use super::Cluster;
 use crate::caches::{Cache, Caches};
 use crate::inject::missing::MissingSidecars;
 use crate::inject::sidecars;
+use crate::watches::Troubles;
 
 impl Cluster {
     /// What the operator's watches of a namespace would have seen by now.
@@ -26,13 +27,17 @@ impl Cluster {
         });
         Caches {
             clusters: self.cached(namespace, |_| true),
+            accesses: self.cached(None, |_| true),
+            access_troubles: Troubles::default(),
+            config_maps: self.cached(None, is_managed),
+            service_accounts: self.cached(namespace, is_managed),
             sidecars: cache(marks),
             missing_sidecars: MissingSidecars::default(),
             pods: cache(pods.iter().filter(|pod| is_managed(*pod)).cloned()),
             volumes: self.cached(namespace, is_managed),
             services: self.cached(namespace, is_managed),
             budgets: self.cached(namespace, is_managed),
-            policies: self.cached(namespace, is_managed),
+            policies: self.cached(namespace, |_| true),
             nodes: self.cached(None, |_| true),
             classes: self.cached(None, |_| true),
         }

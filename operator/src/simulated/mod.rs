@@ -104,6 +104,8 @@ struct Server {
     watch_end: WatchEnd,
     bookmarks: u64,
     machines: Machines,
+    /// Ids of the keys that sign ServiceAccount tokens.
+    signing_keys: Vec<String>,
 }
 
 /// No call of ours panics halfway through a change, so a poisoned lock holds sound data; the test that panicked fails anyway.
@@ -131,6 +133,7 @@ impl Cluster {
             watch_end: WatchEnd::Closed,
             bookmarks: 0,
             machines: Machines::default(),
+            signing_keys: vec!["first".to_owned()],
         };
         Self { server: Arc::new(Mutex::new(server)) }
     }
@@ -161,6 +164,11 @@ impl Cluster {
     /// A client of a session of its own. It has to be called in a tokio runtime, as all that makes a `kube::Client`.
     pub fn client(&self) -> kube::Client {
         self.session().client()
+    }
+
+    /// Replaces the keys that sign ServiceAccount tokens.
+    pub fn set_signing_keys(&self, ids: &[&str]) {
+        self.lock().signing_keys = ids.iter().map(|id| (*id).to_owned()).collect();
     }
 
     /// Has a fault happen.

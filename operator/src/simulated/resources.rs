@@ -47,7 +47,7 @@ const fn custom(resource: Resource) -> Resource {
     resource
 }
 
-static RESOURCES: [Resource; 16] = [
+static RESOURCES: [Resource; 18] = [
     with_status(plain("", "v1", "nodes", "Node", false)),
     with_status(plain("", "v1", "namespaces", "Namespace", false)),
     with_status(plain("", "v1", "pods", "Pod", true)),
@@ -70,6 +70,8 @@ static RESOURCES: [Resource; 16] = [
         false,
     )),
     custom(plain("annulus.dev", "v1alpha1", "storageclusters", "StorageCluster", true)),
+    custom(plain("annulus.dev", "v1alpha1", "storageaccesses", "StorageAccess", true)),
+    custom(plain("cert-manager.io", "v1", "certificates", "Certificate", true)),
 ];
 
 /// One of the server's resources.

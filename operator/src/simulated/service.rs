@@ -75,6 +75,12 @@ impl Session {
                 &json!({"major": "1", "minor": "33", "gitVersion": "v1.33.0", "platform": "simulated"}),
             ));
         }
+        if matches!(parts.uri.path(), "/.well-known/openid-configuration" | "/openid/v1/jwks") {
+            *server.requests.entry("Get openid".to_owned()).or_default() += 1;
+            let keys: Vec<Value> =
+                server.signing_keys.iter().map(|id| json!({"kid": id, "kty": "RSA", "use": "sig"})).collect();
+            return Ok(full(200, &json!({"issuer": "https://kubernetes.default.svc", "keys": keys})));
+        }
         let call = match Call::parse(parts) {
             Ok(call) => call,
             Err(error) => return Ok(refused(&error)),

@@ -1,9 +1,10 @@
 //! The conditions of a StorageCluster.
 
+use annulus_access::Clients;
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
-use annulus_crds::StorageClusterStatus;
 use annulus_crds::storage_cluster::MemberStatus;
+use annulus_crds::{StorageClusterStatus, security};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
@@ -11,23 +12,24 @@ use super::describe;
 use super::members::{hindrance, loses_volume, resize_trouble, restarting};
 use crate::model::{Leftovers, Member, Observed, StoreView};
 use crate::plan::{Passes, Plan, at_risk, uneven};
+use crate::security::hindrance::Reason;
 use crate::validate::Problem;
 
 /// A condition without its times.
 struct Finding {
     kind: &'static str,
     holds: Option<bool>,
-    reason: &'static str,
+    reason: String,
     message: String,
 }
 
 impl Finding {
-    fn new(kind: &'static str, holds: bool, reason: &'static str, message: impl Into<String>) -> Self {
-        Self { kind, holds: Some(holds), reason, message: message.into() }
+    fn new(kind: &'static str, holds: bool, reason: &str, message: impl Into<String>) -> Self {
+        Self { kind, holds: Some(holds), reason: reason.to_owned(), message: message.into() }
     }
 
     fn unknown(kind: &'static str, message: &str) -> Self {
-        Self { kind, holds: None, reason: "Unknown", message: message.to_owned() }
+        Self { kind, holds: None, reason: "Unknown".to_owned(), message: message.to_owned() }
     }
 }
 
@@ -44,7 +46,7 @@ pub(super) fn conditions(
     let view = observed.store_view();
     let (lost, last) = view.map(|view| at_risk(observed, view)).unwrap_or_default();
     let findings = [
-        available(observed, view, lost),
+        available(observed, view, lost, before),
         progressing(plan, problems, failure),
         degraded(observed, status),
         ring_balanced(view),
@@ -52,6 +54,7 @@ pub(super) fn conditions(
         quorum_at_risk(observed, view, lost, last),
         disk_pressure(observed, before),
         scale_down_blocked(plan, problems),
+        security_ready(observed, before),
     ];
     let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
     findings.into_iter().map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
@@ -67,14 +70,45 @@ fn condition(finding: Finding, generation: i64, now: &Time, before: &StorageClus
     Condition {
         type_: finding.kind.to_owned(),
         status: status.to_owned(),
-        reason: finding.reason.to_owned(),
+        reason: finding.reason,
         message: finding.message,
         observed_generation: Some(generation),
         last_transition_time: known.map_or_else(|| now.clone(), |known| known.last_transition_time.clone()),
     }
 }
 
-fn available(observed: &Observed, view: Option<&StoreView>, lost: usize) -> Finding {
+fn security_ready(observed: &Observed, before: &StorageClusterStatus) -> Finding {
+    let kind = security::CONDITION;
+    match &before.security {
+        None => Finding::unknown(kind, "not checked yet; if this stays, upgrade the chart annulus-crds"),
+        Some(status) if status.observed_generation < observed.cluster.generation => {
+            Finding::unknown(kind, "not checked yet")
+        }
+        Some(status) if status.waits_for.is_empty() => {
+            Finding::new(kind, true, "InEffect", "the security settings are in effect")
+        }
+        Some(status) => Finding::new(kind, false, &status.waits_for, &status.message),
+    }
+}
+
+/// Whether a new store still rejects all clients, because it has no access rules yet.
+pub(super) fn lacks_rules(observed: &Observed, before: &StorageClusterStatus) -> bool {
+    let was_available = before.conditions.iter().any(|it| it.type_ == "Available" && it.status == "True");
+    let ready = observed.members.values().filter(|member| member.is_ready());
+    let mut reports = ready.filter_map(|member| member.answer.as_ref()?.security());
+    // Version 1 usually has only the initial settings, which the store writes itself.
+    let is_initial = |version: u64| match (version, &before.security) {
+        (1, Some(status)) => {
+            let unwritten = [Reason::NotMade, Reason::StoreUnreachable, Reason::StepWaits];
+            status.policy_version != 1 || unwritten.iter().any(|reason| reason.name() == status.waits_for)
+        }
+        _ => version == 0,
+    };
+    !was_available
+        && reports.any(|report| report.clients == Clients::Authenticated && is_initial(report.policy_version))
+}
+
+fn available(observed: &Observed, view: Option<&StoreView>, lost: usize, before: &StorageClusterStatus) -> Finding {
     let (holds, reason, message) = match view {
         None if observed.is_ending() => (false, "Deleting", "the StorageCluster is being deleted".to_owned()),
         None if observed.cluster.leftovers != Leftovers::None => {
@@ -87,6 +121,12 @@ fn available(observed: &Observed, view: Option<&StoreView>, lost: usize) -> Find
             let is_ready = |member: &PlannedMember| observed.members.get(&member.name).is_some_and(Member::is_ready);
             if !view.plan.members.iter().any(is_ready) {
                 (false, "NoneReady", "no pod passes its readiness probe, so the Service has no endpoints".to_owned())
+            } else if lacks_rules(observed, before) {
+                (
+                    false,
+                    "NoAccessRules",
+                    "the members wait for their first access rules; see status.security".to_owned(),
+                )
             } else if observed.is_service_silent {
                 let message = format!("the Service {} does not accept connections yet", observed.cluster.name);
                 (false, "ServiceNotReady", message)

@@ -36,7 +36,7 @@ pub fn status(
     let epoch = store.map(|store| i64::try_from(store.plan.epoch).unwrap_or(i64::MAX));
     let mut status = StorageClusterStatus {
         observed_generation: observed.cluster.generation,
-        phase: phase(observed, plan, problems, failure).to_owned(),
+        phase: phase(observed, plan, problems, failure, before).to_owned(),
         replicas: i32::try_from(replicas).unwrap_or(i32::MAX),
         ready_replicas: i32::try_from(ready).unwrap_or(i32::MAX),
         selector: crate::resources::selector_text(&observed.cluster.name),
@@ -56,6 +56,7 @@ pub fn status(
         members,
         plan: plan_status(plan, store, failure),
         sidecars: sidecars::status(&observed.sidecars, observed.missing_sidecars, sidecars::VERSION),
+        security: before.security.clone(),
         conditions: Vec::new(),
     };
     status.conditions = conditions::conditions(observed, plan, problems, failure, &status, before);
@@ -88,7 +89,13 @@ fn numbered(plan: &Plan, failure: Option<&str>) -> u64 {
     made.max().filter(|_| failure.is_none()).unwrap_or_default()
 }
 
-fn phase(observed: &Observed, plan: &Plan, problems: &[Problem], failure: Option<&str>) -> &'static str {
+fn phase(
+    observed: &Observed,
+    plan: &Plan,
+    problems: &[Problem],
+    failure: Option<&str>,
+    before: &StorageClusterStatus,
+) -> &'static str {
     if observed.cluster.deleting {
         return "Deleting";
     }
@@ -123,7 +130,7 @@ fn phase(observed: &Observed, plan: &Plan, problems: &[Problem], failure: Option
         "Invalid"
     } else if !plan.is_empty() {
         "Mending"
-    } else if plan.wait.is_some() || observed.is_service_silent {
+    } else if plan.wait.is_some() || observed.is_service_silent || conditions::lacks_rules(observed, before) {
         "Waiting"
     } else {
         "Running"

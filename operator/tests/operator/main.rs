@@ -6,13 +6,18 @@
 //!  objects ────▶ scene                  the same, while somebody changes or takes the cluster's own objects
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
+//!  access, certificates, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
+//!  transport                            requests to members over sockets
 //!  settings                             the command line and its variables
 //! ```
 //!
 //! `cargo test -p annulus-operator --test operator planner` runs one of them.
 
+mod access;
 mod adopting;
+mod certificates;
 mod injecting;
+mod member_security;
 mod nodes;
 mod objects;
 mod planner;
@@ -20,5 +25,7 @@ mod reconciler;
 mod scene;
 mod settings;
 mod store;
+mod tls_steps;
+mod transport;
 mod watching;
 mod world;

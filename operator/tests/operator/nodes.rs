@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use annulus_access::VersionedPolicy;
 use annulus_client::admin::{Changed, Members};
 use annulus_client::node::{Bootstrap, Status};
 use annulus_client::{ClusterId, MemberId};
@@ -14,6 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use serde_json::json;
 
+use crate::member_security::Security;
 use crate::store::Store;
 
 pub const NAMESPACE: &str = "default";
@@ -22,6 +24,7 @@ pub const NAMESPACE: &str = "default";
 pub struct Nodes {
     cluster: Cluster,
     inner: Mutex<Inner>,
+    security: Mutex<Security>,
 }
 
 #[derive(Default)]
@@ -37,7 +40,7 @@ struct Inner {
 impl Nodes {
     /// Those of a cluster.
     pub fn new(cluster: &Cluster) -> Arc<Self> {
-        let nodes = Arc::new(Self { cluster: cluster.clone(), inner: Mutex::default() });
+        let nodes = Arc::new(Self { cluster: cluster.clone(), inner: Mutex::default(), security: Mutex::default() });
         let readiness = Arc::clone(&nodes);
         cluster.set_ready(move |pod| readiness.is_ready(pod));
         nodes
@@ -45,6 +48,10 @@ impl Nodes {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap()
+    }
+
+    pub fn security(&self) -> MutexGuard<'_, Security> {
+        self.security.lock().unwrap()
     }
 
     /// How often nodes and the store were asked something until now.
@@ -79,6 +86,7 @@ impl Nodes {
 
     /// A second passes.
     pub fn round(&self) {
+        self.security().update(&self.cluster);
         let up = self.up();
         let mut inner = self.lock();
         let Inner { store, disks, .. } = &mut *inner;
@@ -112,6 +120,25 @@ impl Nodes {
 }
 
 impl Stores for Nodes {
+    fn with_credentials(self: Arc<Self>, credentials: stores::Credentials) -> Arc<dyn Stores> {
+        self.security().credentials = credentials;
+        self
+    }
+
+    fn policy(&self, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<VersionedPolicy, stores::Error>> {
+        Box::pin(async move { self.change(|_| Ok(())).map(|()| self.security().policy()) })
+    }
+
+    fn put_policy(
+        &self,
+        _: Vec<NodeAddress>,
+        _: u64,
+        policy: VersionedPolicy,
+    ) -> BoxFuture<'_, Result<u64, stores::Error>> {
+        let members = self.lock().disks.values().filter(|(_, is_member)| *is_member).count();
+        Box::pin(async move { self.security().put(policy, members) })
+    }
+
     fn status(&self, address: String) -> BoxFuture<'_, Result<Status, stores::Error>> {
         self.lock().asked += 1;
         Box::pin(async move {
@@ -122,9 +149,14 @@ impl Stores for Nodes {
             let name = named.next().map(|pod| pod.name_any()).unwrap_or_default();
             let (id, is_member) =
                 self.running().get(&name).copied().ok_or_else(|| stores::Error::Unreachable(address.clone()))?;
+            if self.security().frozen.contains(&name) {
+                std::future::pending::<()>().await;
+            }
+            let security = self.security().report(&name);
             let cluster = self.lock().store.as_ref().map(|store| store.map.cluster.to_string()).filter(|_| is_member);
-            Ok(serde_json::from_value(json!({"id": id.to_string(), "name": name, "cluster": cluster, "version": "1"}))
-                .unwrap())
+            let status =
+                json!({"id": id.to_string(), "name": name, "cluster": cluster, "version": "1", "security": security});
+            Ok(serde_json::from_value(status).unwrap())
         })
     }
 
@@ -146,6 +178,7 @@ impl Stores for Nodes {
                 *is_member |= store.map.member(*id).is_some();
             }
             inner.store = Some(store);
+            self.security().bootstrap();
             Ok(())
         })
     }

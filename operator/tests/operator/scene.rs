@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use annulus_crds::security::SecurityStatus;
 use annulus_crds::{StorageCluster, StorageClusterStatus};
 use annulus_operator::caches::Caches;
 use annulus_operator::metrics::Metrics;
 use annulus_operator::observe::Defaults;
 use annulus_operator::reconcile::{Context, Error, Round, reconcile};
+use annulus_operator::security::{self, discovery};
 use annulus_operator::simulated::{Cluster, Session};
 use annulus_operator::stores::Stores;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
@@ -19,6 +21,7 @@ use serde_json::{Value, json};
 use crate::nodes::{NAMESPACE, Nodes};
 
 pub const NAME: &str = "demo";
+pub const OPERATOR_NAMESPACE: &str = "annulus-system";
 
 /// A cluster, its nodes, and an operator that can be replaced.
 pub struct Scene {
@@ -28,9 +31,11 @@ pub struct Scene {
     pub fence: u64,
     /// What the operator's caches show is this many rounds old.
     pub lag: usize,
+    /// `None`: the operator runs no security rounds, as an older release.
+    pub security: Option<Arc<security::State>>,
     past: Vec<Caches>,
     /// What the resource was created with.
-    created: StorageCluster,
+    pub created: StorageCluster,
 }
 
 impl Scene {
@@ -44,7 +49,71 @@ impl Scene {
         cluster.create::<StorageCluster>(&created).unwrap();
         let nodes = Nodes::new(&cluster);
         let session = cluster.session();
-        Self { cluster, nodes, session, fence: 1, lag: 0, past: Vec::new(), created }
+        Self { cluster, nodes, session, fence: 1, lag: 0, security: None, past: Vec::new(), created }
+    }
+
+    /// A scene with security rounds.
+    pub fn with_security(mut spec: Value) -> Self {
+        spec["partitions"] = json!(2);
+        Self { security: Some(Arc::default()), ..Self::new(1, spec) }
+    }
+
+    /// The same, after the spec has taken effect.
+    pub async fn secured(spec: Value) -> Self {
+        let mut scene = Self::with_security(spec);
+        scene.until_secure().await;
+        scene
+    }
+
+    pub fn security_status(&self) -> SecurityStatus {
+        self.status().security.unwrap_or_default()
+    }
+
+    /// Runs at least one round.
+    pub async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+        for _ in 0..200 {
+            self.round().await;
+            if holds(self) {
+                return;
+            }
+        }
+        panic!("timed out: {what}: {:#?}", self.status());
+    }
+
+    pub async fn until_secure(&mut self) {
+        self.until("SecurityReady", |scene| {
+            let is_ready =
+                scene.status().conditions.iter().any(|it| it.type_ == "SecurityReady" && it.status == "True");
+            let status = scene.security_status();
+            is_ready && scene.is_settled() && status.waits_for.is_empty() && status.ca_rotation.is_none()
+        })
+        .await;
+    }
+
+    pub async fn until_waiting_for(&mut self, reason: &str) -> String {
+        self.until(reason, |scene| {
+            scene.status().conditions.iter().any(|it| it.type_ == "SecurityReady" && it.reason == reason)
+        })
+        .await;
+        self.security_status().message
+    }
+
+    /// Moves the clock, and runs a few rounds.
+    pub async fn skip(&mut self, seconds: i64) {
+        self.cluster.advance(seconds);
+        for _ in 0..3 {
+            self.round().await;
+        }
+    }
+
+    pub fn annotate(&self, key: &str, value: &str) {
+        self.cluster
+            .patch::<StorageCluster>(NAMESPACE, NAME, &json!({"metadata": {"annotations": {key: value}}}))
+            .unwrap();
+    }
+
+    pub fn pod_uids(&self) -> Vec<Option<String>> {
+        self.pods().iter().map(ResourceExt::uid).collect()
     }
 
     /// Another operator takes over.
@@ -53,6 +122,7 @@ impl Scene {
         self.session = self.cluster.session();
         self.fence += 1;
         self.past.clear();
+        self.security = self.security.as_ref().map(|_| Arc::default());
     }
 
     pub fn resource(&self) -> Option<StorageCluster> {
@@ -120,11 +190,18 @@ impl Scene {
             stores: Arc::clone(&self.nodes) as Arc<dyn Stores>,
             defaults: Defaults {
                 node_image: "annulus/node:1".to_owned(),
+                operator_namespace: OPERATOR_NAMESPACE.to_owned(),
+                isolates_members: self.security.is_some(),
                 clock: Arc::new(move || Timestamp::from_second(clock.now_seconds()).unwrap()),
             },
             fence: self.fence,
+            security: self.security.clone().unwrap_or_default(),
             metrics: Arc::new(Metrics::default()),
         };
+        if let Some(state) = &self.security {
+            state.set_signer(discovery::read(&context.client).await);
+            security::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;
+        }
         let ended = reconcile(&context, &resource).await;
         self.nothing_is_lost(&needed);
         Some(ended)

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::access::{grant, phase};
 use crate::nodes::{NAMESPACE, Nodes};
-use annulus_crds::{StorageCluster, StorageClusterStatus};
+use annulus_crds::{StorageAccess, StorageCluster, StorageClusterStatus};
 use annulus_operator::operate::{self, Settings};
 use annulus_operator::simulated::{Cluster, Fault, Rule, Verb, WatchDelay, WatchEnd};
 use annulus_operator::stores::Stores;
@@ -76,6 +77,7 @@ impl Scene {
             lease_namespace: "annulus-system".to_owned(),
             lease_name: "annulus-operator".to_owned(),
             identity: "operator-1".to_owned(),
+            isolates_members: true,
             injection: None,
         };
         let stores = Arc::clone(&self.nodes) as Arc<dyn Stores>;
@@ -200,7 +202,7 @@ async fn whatever_happens_to_its_watches_the_operator_comes_to_the_same_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_settled_operator_asks_for_nothing_but_watches_and_its_lease() {
+async fn a_settled_operator_sends_only_its_regular_requests() {
     for how in [WatchEnd::Closed, WatchEnd::Broken] {
         let scene = Scene::new(1);
         let body = async {
@@ -217,7 +219,10 @@ async fn a_settled_operator_asks_for_nothing_but_watches_and_its_lease() {
                     scene.cluster.end_watches(how);
                 }
             }
-            let requests = scene.cluster.take_requests();
+            let mut requests = scene.cluster.take_requests();
+            for polled in ["Get secrets", "Get openid"] {
+                assert!(requests.remove(polled).unwrap_or_default() <= 4, "{polled}: two per minute");
+            }
             let others: Vec<_> = requests
                 .iter()
                 .filter(|(what, _)| !what.starts_with("Watch ") && !what.ends_with(" leases.coordination.k8s.io"))
@@ -227,11 +232,58 @@ async fn a_settled_operator_asks_for_nothing_but_watches_and_its_lease() {
             assert!(checks <= 3 && is_check, "the time of the last check is written once per minute: {others:?}");
             let renewed = scene.cluster.take_writes().len();
             assert!((35..=50).contains(&renewed), "the lease was renewed {renewed} times in two minutes");
-            // Eight kinds, each begun anew once.
+            // Eleven kinds, each begun anew once.
             let watches: u64 =
                 requests.iter().filter(|(what, _)| what.starts_with("Watch ")).map(|(_, times)| times).sum();
-            assert!((8..=16).contains(&watches), "{watches} watches were begun");
+            assert!((11..=22).contains(&watches), "{watches} watches were begun");
         };
         scene.operated(body).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rules_change_within_two_seconds_while_a_member_does_not_respond() {
+    let scene = Scene::new(1);
+    let rule_after_two_seconds = async || {
+        scene.second().await;
+        scene.second().await;
+        scene.nodes.security().policy().policy.rules.contains_key("default/app")
+    };
+    let refer_to = |cluster: &str| {
+        scene.cluster.patch::<StorageAccess>(NAMESPACE, "app", &json!({"spec": {"cluster": cluster}})).unwrap()
+    };
+    let body = async {
+        scene.settle("at first").await;
+        let lost = scene.cluster.names::<Pod>(NAMESPACE).remove(0);
+        scene.nodes.security().frozen.insert(lost.clone());
+        scene.change(&json!({"security": {"clients": "Authenticated"}}));
+        grant(&scene.cluster, NAMESPACE, "");
+        assert!(rule_after_two_seconds().await);
+        assert!(rule_after_two_seconds().await);
+        assert_eq!(scene.status().security.unwrap().members_behind, [lost]);
+        refer_to("other");
+        assert!(!rule_after_two_seconds().await);
+        assert_eq!(phase(&scene.cluster, NAMESPACE), "Pending ClusterNotFound");
+        refer_to(NAME);
+        assert!(rule_after_two_seconds().await);
+        scene.cluster.delete::<StorageAccess>(NAMESPACE, "app").unwrap();
+        assert!(!rule_after_two_seconds().await);
+    };
+    scene.operated(body).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_that_cannot_list_rules_keeps_them_and_scales_the_store() {
+    let scene = Scene::new(1);
+    scene.change(&json!({"security": {"clients": "Authenticated"}}));
+    grant(&scene.cluster, NAMESPACE, "");
+    scene.operated(scene.settle("at first")).await;
+    let before = scene.nodes.security().policy();
+    assert!(before.policy.rules.contains_key("default/app"));
+    scene.cluster.inject(Rule::new(Fault::Missing).of::<StorageAccess>());
+    scene.change(&json!({"replicas": 4}));
+    scene.operated(scene.settle("without the CRD")).await;
+    assert_eq!(scene.nodes.security().policy(), before);
+    let message = scene.status().security.unwrap().message;
+    assert!(message.contains("upgrade the chart annulus-crds"), "{message}");
 }

@@ -164,6 +164,8 @@ impl World {
                 id: cluster_id(),
                 leftovers: model::Leftovers::None,
                 generation: 1,
+                security: None,
+                network: Default::default(),
                 spec,
                 image: "annulus/node:1".to_owned(),
                 template: self.template.clone(),

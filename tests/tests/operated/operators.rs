@@ -100,7 +100,13 @@ impl Process {
             client,
             caches: lock(&heard.caches).clone(),
             stores: Arc::clone(line) as Arc<dyn Stores>,
-            defaults: Defaults { node_image: "annulus/node:1".to_owned(), clock: Arc::new(now) },
+            security: Arc::default(),
+            defaults: Defaults {
+                node_image: "annulus/node:1".to_owned(),
+                operator_namespace: "annulus-system".to_owned(),
+                isolates_members: true,
+                clock: Arc::new(now),
+            },
             fence,
             metrics: Arc::default(),
         };

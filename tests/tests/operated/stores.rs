@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use annulus_access::VersionedPolicy;
 use annulus_client::ClusterId;
 use annulus_client::admin::{Changed, Members};
 use annulus_client::node::{Bootstrap, MemberSpec, Status};
@@ -13,7 +14,7 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::{Command, Desired, Intent, Map, Member, MemberState, Refusal};
 use annulus_core::partition::Consistency;
 use annulus_operator::model::StoreView;
-use annulus_operator::stores::{Error, NodeAddress, Stores};
+use annulus_operator::stores::{Credentials, Error, NodeAddress, Stores};
 use annulus_tests::simulator::admin::{AdminAnswer, AdminAsks};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -160,6 +161,18 @@ impl Line {
 }
 
 impl Stores for Line {
+    fn with_credentials(self: Arc<Self>, _: Credentials) -> Arc<dyn Stores> {
+        self
+    }
+
+    fn policy(&self, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<VersionedPolicy, Error>> {
+        unreachable!("the simulator runs no security rounds")
+    }
+
+    fn put_policy(&self, _: Vec<NodeAddress>, _: u64, _: VersionedPolicy) -> BoxFuture<'_, Result<u64, Error>> {
+        unreachable!("the simulator runs no security rounds")
+    }
+
     fn status(&self, address: String) -> BoxFuture<'_, Result<Status, Error>> {
         Box::pin(async move { self.status_of(&address).await })
     }

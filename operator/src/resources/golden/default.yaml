@@ -169,6 +169,20 @@ spec:
       value: quarantine
     - name: ANNULUS_LOG_FORMAT
       value: json
+    - name: ANNULUS_TLS_CERT
+      value: /etc/annulus/tls/tls.crt
+    - name: ANNULUS_TLS_KEY
+      value: /etc/annulus/tls/tls.key
+    - name: ANNULUS_TLS_CA
+      value: /etc/annulus/tls/ca.crt
+    - name: ANNULUS_TLS_MEMBER_NAME
+      value: demo-members.stores.svc
+    - name: ANNULUS_TLS_MEMBERS
+      value: Required
+    - name: ANNULUS_TLS_CLIENTS
+      value: Optional
+    - name: ANNULUS_CLIENTS
+      value: Open
     image: registry.example/annulus:1.0.0
     lifecycle:
       preStop:
@@ -216,6 +230,9 @@ spec:
     volumeMounts:
     - mountPath: /var/lib/annulus
       name: data
+    - mountPath: /etc/annulus/tls
+      name: tls
+      readOnly: true
   enableServiceLinks: false
   hostname: demo-xtr5c
   restartPolicy: Always
@@ -258,3 +275,61 @@ spec:
   - name: data
     persistentVolumeClaim:
       claimName: demo-xtr5c
+  - name: tls
+    secret:
+      defaultMode: 288
+      secretName: demo-tls
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  labels:
+    app.kubernetes.io/instance: demo
+    app.kubernetes.io/managed-by: annulus-operator
+    app.kubernetes.io/name: annulus
+  name: demo
+  namespace: stores
+  ownerReferences:
+  - apiVersion: annulus.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: StorageCluster
+    name: demo
+    uid: 6a0b1c2d-3e4f-4a5b-8c6d-7e8f9a0b1c2d
+spec:
+  ingress:
+  - from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/component: member
+          app.kubernetes.io/instance: demo
+          app.kubernetes.io/name: annulus
+    ports:
+    - port: client
+      protocol: TCP
+    - port: admin
+      protocol: TCP
+    - port: peer
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: annulus-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: annulus-operator
+    ports:
+    - port: client
+      protocol: TCP
+    - port: admin
+      protocol: TCP
+  - ports:
+    - port: client
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/component: member
+      app.kubernetes.io/instance: demo
+      app.kubernetes.io/name: annulus
+  policyTypes:
+  - Ingress

@@ -198,6 +198,20 @@ spec:
       value: 128MiB
     - name: ANNULUS_ELECTION_TIMEOUT
       value: 1s
+    - name: ANNULUS_TLS_CERT
+      value: /etc/annulus/tls/tls.crt
+    - name: ANNULUS_TLS_KEY
+      value: /etc/annulus/tls/tls.key
+    - name: ANNULUS_TLS_CA
+      value: /etc/annulus/tls/ca.crt
+    - name: ANNULUS_TLS_MEMBER_NAME
+      value: demo-members.stores.svc
+    - name: ANNULUS_TLS_MEMBERS
+      value: Required
+    - name: ANNULUS_TLS_CLIENTS
+      value: Optional
+    - name: ANNULUS_CLIENTS
+      value: Open
     - name: RUST_BACKTRACE
       value: '1'
     - name: NODE_NAME
@@ -258,6 +272,9 @@ spec:
     volumeMounts:
     - mountPath: /var/lib/annulus
       name: data
+    - mountPath: /etc/annulus/tls
+      name: tls
+      readOnly: true
   enableServiceLinks: false
   hostname: demo-xtr5c
   imagePullSecrets:
@@ -309,6 +326,10 @@ spec:
   - name: data
     persistentVolumeClaim:
       claimName: demo-xtr5c
+  - name: tls
+    secret:
+      defaultMode: 288
+      secretName: demo-tls
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -347,7 +368,9 @@ spec:
     - port: client
       protocol: TCP
   - from:
-    - namespaceSelector: {}
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: annulus-system
       podSelector:
         matchLabels:
           app.kubernetes.io/name: annulus-operator

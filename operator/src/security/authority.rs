@@ -1,0 +1,66 @@
+//! The operator's CA for one store. Its key never leaves the operator's namespace.
+
+use annulus_crds::{StorageCluster, annotations};
+use annulus_tls::Certificate;
+use annulus_tls::issue::{self, Authority, Validity};
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt;
+
+use super::hindrance::{Hindrance, Reason};
+use super::objects::{Objects, annotation, failed, pair};
+use super::request::Request;
+use super::rotation::is_due;
+use super::round::is_managed;
+
+/// UID of the StorageCluster. A later one with the same name may have another owner, so it gets another CA.
+const CLUSTER_UID: &str = "annulus.dev/cluster-uid";
+
+pub(super) fn secret_name(objects: &Objects<'_>) -> String {
+    format!("annulus-ca.{}", objects.reference())
+}
+
+/// Returns the CA, after creating or replacing it if necessary. A requested replacement waits while `is_rotating`.
+pub(super) async fn load(
+    objects: &Objects<'_>,
+    request: &Request,
+    is_rotating: bool,
+    now_s: i64,
+) -> Result<Authority, Hindrance> {
+    let (name, uid) = (secret_name(objects), objects.resource.uid().unwrap_or_default());
+    let requested = annotation(objects.resource, annotations::ROTATE_CA);
+    let validity = Validity::starting(now_s, request.ca_lifetime_s);
+    let found = objects.read::<Secret>(objects.operator_namespace, &name).await?;
+    if let Some(secret) = found.as_ref().filter(|secret| annotation(*secret, CLUSTER_UID) == uid)
+        && let Some(pair) = pair(secret)
+        && let [certificate] = &Certificate::all_in(pair.certificate.as_bytes())[..]
+    {
+        let is_as_requested = (requested.is_empty() || requested == annotation(secret, annotations::ROTATE_CA))
+            && certificate.not_after_s - certificate.not_before_s == validity.not_after_s - validity.not_before_s;
+        if !is_due(certificate, now_s) && (is_as_requested || is_rotating) {
+            return Ok(Authority(pair));
+        }
+    }
+    check_cluster(objects).await?;
+    let authority = Authority::new(&format!("annulus {}", objects.reference()), validity)?;
+    let annotations = [(CLUSTER_UID, uid.as_str()), (annotations::ROTATE_CA, requested)];
+    objects
+        .write(found.as_ref(), &objects.secret(objects.operator_namespace, &name, &authority.0, &annotations))
+        .await?;
+    tracing::info!(namespace = objects.namespace, cluster = objects.name, "created a CA");
+    Ok(authority)
+}
+
+/// The cache can still have a deleted StorageCluster. A CA that is created for it would never be deleted.
+async fn check_cluster(objects: &Objects<'_>) -> Result<(), Hindrance> {
+    match objects.api::<StorageCluster>(objects.namespace).get_opt(objects.name).await {
+        Ok(Some(now)) if now.uid() == objects.resource.uid() && is_managed(&now) => Ok(()),
+        Ok(_) => Err(Reason::NotMade.because("the StorageCluster is being deleted")),
+        Err(error) => Err(failed::<StorageCluster>("read", objects.namespace, objects.name, &error)),
+    }
+}
+
+impl From<issue::Error> for Hindrance {
+    fn from(error: issue::Error) -> Self {
+        Reason::CertificateInvalid.because(format!("{error}; check spec.tls"))
+    }
+}

@@ -1,0 +1,84 @@
+//! Certificates from cert-manager, for `spec.tls.issuerRef`.
+//!
+//! Members never mount cert-manager's Secrets. It replaces the certificate and the CA in one write, and members that receive this at
+//! different times would reject each other. The operator copies both in the order of `rotation`.
+
+use std::net::IpAddr;
+
+use annulus_crds::security::{CA_KEY, IssuerRef};
+use annulus_tls::issue::Pair;
+use annulus_tls::operator_name;
+use k8s_openapi::api::core::v1::Secret;
+use kube::CustomResource;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::hindrance::{Hindrance, Reason};
+use super::objects::{Objects, pair, text};
+use super::request::Request;
+
+#[derive(CustomResource, Deserialize, Serialize, Clone, Debug)]
+#[kube(group = "cert-manager.io", version = "v1", kind = "Certificate", namespaced, schema = "disabled")]
+pub(super) struct CertificateSpec {
+    #[serde(flatten)]
+    fields: Value,
+}
+
+/// A certificate with the CA that has signed it.
+pub(super) struct Issued {
+    pub(super) pair: Pair,
+    pub(super) ca: String,
+}
+
+/// Requests the certificates of the members and the operator, and returns them in this order.
+pub(super) async fn load(
+    objects: &Objects<'_>,
+    issuer: &IssuerRef,
+    request: &Request,
+) -> Result<[Issued; 2], Hindrance> {
+    let spec = |names: &[String], usages: &[&str]| {
+        let (addresses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
+        let (kind, group) =
+            (issuer.kind.as_deref().unwrap_or("Issuer"), issuer.group.as_deref().unwrap_or("cert-manager.io"));
+        json!({
+            "dnsNames": names, "ipAddresses": (!addresses.is_empty()).then_some(addresses), "usages": usages,
+            "duration": format!("{}h{}m0s", request.lifetime_s / 3600, request.lifetime_s / 60 % 60),
+            "privateKey": {"algorithm": "ECDSA", "size": 256, "encoding": "PKCS8", "rotationPolicy": "Always"},
+            "issuerRef": {"name": issuer.name, "kind": kind, "group": group},
+        })
+    };
+    let usages = ["digital signature", "client auth", "server auth"];
+    let member = certificate(objects, "member", spec(&request.names, &usages)).await;
+    let operator = certificate(objects, "operator", spec(&[operator_name(&request.member_name)], &usages[..2])).await;
+    Ok([member?, operator?])
+}
+
+async fn certificate(objects: &Objects<'_>, role: &str, mut fields: Value) -> Result<Issued, Hindrance> {
+    let (namespace, name) = (objects.namespace, format!("{}-tls-{role}", objects.name));
+    let metadata = objects.metadata(namespace, &name);
+    // Read first, because cert-manager would overwrite a foreign Secret.
+    let secret = objects.read::<Secret>(namespace, &name).await?;
+    fields["secretName"] = json!(name);
+    fields["secretTemplate"] = json!({"labels": metadata.labels, "annotations": metadata.annotations});
+    let wanted = Certificate { metadata: metadata.clone(), spec: CertificateSpec { fields } };
+    let written = async { objects.write(objects.read(namespace, &name).await?.as_ref(), &wanted).await };
+    written
+        .await
+        .map_err(|error| error.reason.because(format!("spec.tls.issuerRef needs cert-manager: {}", error.message)))?;
+    let Some((secret, pair)) = secret.as_ref().and_then(|secret| Some((secret, pair(secret)?))) else {
+        return Err(Reason::CertificatePending.because(format!(
+            "cert-manager has not written Secret {name} yet; see `kubectl describe certificate {name} --namespace {namespace}`"
+        )));
+    };
+    if secret.metadata.owner_references.is_none() {
+        // By default, cert-manager leaves the Secret when its Certificate is deleted.
+        objects.write(Some(secret), &Secret { metadata, ..Secret::default() }).await?;
+    }
+    let ca = text(secret, CA_KEY).unwrap_or_default();
+    if annulus_tls::Certificate::all_in(ca.as_bytes()).is_empty() || ca == pair.certificate {
+        return Err(Reason::CertificateInvalid.because(format!(
+            "Secret {name} has no CA under {CA_KEY}: set spec.tls.issuerRef to an issuer with a private CA, not ACME or SelfSigned"
+        )));
+    }
+    Ok(Issued { pair, ca })
+}

@@ -1,0 +1,125 @@
+//! Composes the policy of a store, and writes it.
+
+use std::collections::BTreeMap;
+
+use annulus_access::{Can, Grant, Policy, Rule, Subject, VersionedPolicy};
+use annulus_crds::security::{admin_service_account, audience, audience_of_id};
+
+use super::discovery::Signer;
+use super::hindrance::{Hindrance, Reason};
+use super::objects::Objects;
+use super::rules::{self, Verdict};
+use super::settings::Settings;
+use super::tokens::Tokens;
+use crate::stores::{self, NodeAddress, Stores};
+
+/// It has no slash, so it differs from the rules of all StorageAccess resources.
+const ADMIN_RULE: &str = "kubectl-annulus";
+
+/// The parts of a policy. For a part that is `None`, the store keeps what it has.
+pub(super) struct Parts<'a> {
+    pub(super) objects: &'a Objects<'a>,
+    pub(super) store_id: &'a str,
+    pub(super) verdicts: Option<&'a [Verdict]>,
+    pub(super) signer: Option<&'a Signer>,
+    pub(super) tokens: &'a Tokens,
+    /// Whether the admin ServiceAccount belongs to this store. A foreign one of that name gets no rights.
+    pub(super) has_admin: Option<bool>,
+    /// Whether `tls.members` may rise.
+    pub(super) supports_tls: bool,
+}
+
+impl Parts<'_> {
+    /// Updates the store and `current`. Rules are written before a TLS step, which the store may reject.
+    pub(super) async fn write(
+        &self,
+        stores: &dyn Stores,
+        at: &[NodeAddress],
+        fence: u64,
+        current: &mut VersionedPolicy,
+    ) -> Result<(), stores::Error> {
+        let mut policy = self.compose(&current.policy);
+        let (step, target) = (policy.tls.members, self.target(&policy));
+        for step in [step, step.towards(target.members)] {
+            target.at_step(step).write_to(&mut policy);
+            if policy != current.policy {
+                let replacement = VersionedPolicy { version: current.version, policy: policy.clone() };
+                let version = stores.put_policy(at.to_vec(), fence, replacement).await?;
+                *current = VersionedPolicy { version, policy: policy.clone() };
+                tracing::info!(
+                    namespace = self.objects.namespace,
+                    cluster = self.objects.name,
+                    version,
+                    "updated the policy"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn target(&self, policy: &Policy) -> Settings {
+        let spec = &self.objects.resource.spec;
+        let (current, mut target) = (Settings::of_policy(policy), Settings::wanted(spec));
+        if !self.supports_tls {
+            target.members = target.members.min(current.members);
+        }
+        // Without rules or keys, the change to Authenticated would reject all running applications.
+        if self.verdicts.is_none() || policy.service_accounts.keys.is_empty() {
+            target.clients = target.clients.min(current.clients);
+        }
+        if spec.paused { current } else { target }
+    }
+
+    fn compose(&self, current: &Policy) -> Policy {
+        let mut service_accounts = current.service_accounts.clone();
+        service_accounts.audiences =
+            vec![audience(self.objects.name, self.objects.namespace), audience_of_id(self.store_id)];
+        if let Some(Signer { issuer, keys }) = self.signer {
+            (service_accounts.issuers, service_accounts.keys) = (vec![issuer.clone()], keys.clone());
+        }
+        Policy {
+            service_accounts,
+            tokens: self.tokens.replacing(&current.tokens),
+            rules: self.rules(&current.rules),
+            ..*current
+        }
+    }
+
+    fn rules(&self, current: &BTreeMap<String, Rule>) -> BTreeMap<String, Rule> {
+        let Objects { resource, name, namespace, .. } = *self.objects;
+        let is_allowed = |(name, rule): &(String, Rule)| {
+            name.split_once('/')
+                .is_some_and(|(origin, _)| rules::check_rule(&resource.spec, namespace, origin, rule).is_ok())
+        };
+        let mut rules: BTreeMap<String, Rule> = match self.verdicts {
+            Some(verdicts) => verdicts.iter().filter_map(|it| Some((it.name.clone(), it.rule.clone().ok()?))).collect(),
+            None => current.clone().into_iter().filter(is_allowed).collect(),
+        };
+        if self.has_admin.unwrap_or_else(|| current.contains_key(ADMIN_RULE)) {
+            let subjects = vec![Subject::service_account(namespace, admin_service_account(name))];
+            let allow = vec![Grant::store(&[Can::Admin]), Grant::locks("", &[Can::Inspect])];
+            rules.insert(ADMIN_RULE.to_owned(), Rule { subjects, allow });
+        }
+        rules
+    }
+}
+
+impl From<stores::Error> for Hindrance {
+    fn from(error: stores::Error) -> Self {
+        const TEMPORARY: [&str; 4] = ["tls-step-waits", "update-unfinished", "policy-changed", "change-in-progress"];
+        match error {
+            stores::Error::Refused { reason, message } if TEMPORARY.contains(&reason.as_str()) => {
+                Reason::StepWaits.because(message)
+            }
+            stores::Error::Refused { message, .. } => {
+                Reason::PolicyRejected.because(format!("the store rejected the policy: {message}"))
+            }
+            stores::Error::Unreachable(cause) => {
+                // The cause differs between attempts, and each new message would be a write of the status.
+                tracing::debug!(cause, "the policy can't be updated");
+                Reason::StoreUnreachable
+                    .because("the store does not respond; its members keep their last settings and rules")
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! `status.security` of a StorageCluster, and its events. The main round derives the condition SecurityReady from it.
+
+use annulus_access::{Clients, MemberTlsStep};
+use annulus_crds::StorageCluster;
+use annulus_crds::security::{SecurityStatus, audience};
+use k8s_openapi::jiff::Timestamp;
+use kube::Resource;
+use kube::api::{Patch, PatchParams};
+use kube::runtime::events::{EventType, Recorder};
+use serde_json::{Value, json};
+
+use super::hindrance::{Hindrance, Reason, listed};
+use super::objects::Objects;
+use super::settings::Settings;
+use super::state::Memory;
+use crate::events;
+use crate::resources::field_managers;
+use crate::text::shortened;
+
+const MAX_MESSAGE_BYTES: usize = 2048;
+const MAX_MESSAGES: usize = 3;
+
+/// The status for this policy version and its settings, and the most urgent reason why the spec is not in effect.
+pub(super) fn status(
+    objects: &Objects<'_>,
+    memory: &Memory,
+    (version, settings): (u64, Settings),
+    mut hindrances: Vec<Hindrance>,
+) -> (SecurityStatus, Option<Reason>) {
+    let (spec, members_behind) = (&objects.resource.spec, memory.members.behind(version));
+    let wanted = Settings::wanted(spec);
+    if hindrances.is_empty() {
+        hindrances.extend(difference(wanted, settings, spec.paused));
+    }
+    if !members_behind.is_empty() {
+        let message = format!("version {version} of the policy is not confirmed by {}", listed(&members_behind));
+        hindrances.push(Reason::MembersBehind.because(message));
+    }
+    hindrances.sort_by_key(|hindrance| hindrance.reason);
+    let reason = hindrances.first().map(|hindrance| hindrance.reason);
+    let exists = hindrances.iter().all(|hindrance| hindrance.reason != Reason::NotMade);
+    let mut messages: Vec<String> =
+        hindrances.into_iter().take(MAX_MESSAGES).map(|hindrance| hindrance.message).collect();
+    if exists && (wanted.clients, settings.clients) == (Clients::Authenticated, Clients::Open) {
+        messages.insert(0, "the store is still Open, so every client can read and change all keys".to_owned());
+    }
+    let (installed, rotation) = (memory.certificates.installed.as_ref(), memory.certificates.rotation());
+    let unconfirmed = installed.map(|installed| memory.members.unconfirmed(installed)).unwrap_or_default();
+    if rotation.is_some() && !unconfirmed.is_empty() {
+        messages.push(format!("the rotation of the CA waits for {}", listed(&unconfirmed)));
+    }
+    let in_use = memory.members.reports(None).filter_map(|report| report.expires_at);
+    let time = |time_s| Timestamp::from_second(time_s).ok().map(|time| time.to_string());
+    let status = SecurityStatus {
+        observed_generation: objects.resource.metadata.generation.unwrap_or_default(),
+        clients: settings.clients.into(),
+        tls_clients: settings.client_tls.into(),
+        tls_members: settings.members.into(),
+        audience: audience(objects.name, objects.namespace),
+        policy_version: i64::try_from(version).unwrap_or(i64::MAX),
+        members_behind,
+        certificate_expires: in_use.chain(installed.map(|it| it.certificate.not_after_s)).min().and_then(time),
+        ca_expires: installed.and_then(|it| time(it.authorities().last()?.not_after_s)),
+        ca_rotation: rotation.map(str::to_owned),
+        waits_for: reason.map(Reason::name).unwrap_or_default(),
+        message: shortened(&messages.join("; "), MAX_MESSAGE_BYTES),
+    };
+    (status, reason)
+}
+
+fn difference(wanted: Settings, current: Settings, is_paused: bool) -> Option<Hindrance> {
+    if wanted == current {
+        None
+    } else if is_paused {
+        Some(Reason::Paused.because("the settings change when spec.paused is false"))
+    } else if current.members == MemberTlsStep::Required && wanted.members < current.members {
+        Some(
+            Reason::InvalidSpec
+                .because("the store has reached Required, which can't be reverted: remove spec.tls.members"),
+        )
+    } else {
+        Some(Reason::StepWaits.because(format!("the settings change step by step; tls.members is {}", current.members)))
+    }
+}
+
+/// Writes the status if it has changed.
+pub(super) async fn publish(
+    objects: &Objects<'_>,
+    recorder: &Recorder,
+    pruned: &mut Option<SecurityStatus>,
+    now: SecurityStatus,
+    reason: Option<Reason>,
+) -> kube::Result<()> {
+    let recorded = objects.resource.status.as_ref().and_then(|status| status.security.as_ref());
+    let before = recorded.or(pruned.as_ref()).cloned().unwrap_or_default();
+    if before == now {
+        return Ok(());
+    }
+    // With an older CRD, an apply fails, while a merge patch is only pruned. It needs null to remove a field.
+    let mut fields = json!(now);
+    for key in ["membersBehind", "certificateExpires", "caExpires", "caRotation", "waitsFor", "message"] {
+        fields[key] = fields.get(key).cloned().unwrap_or(Value::Null);
+    }
+    let patch = json!({"metadata": {"uid": objects.resource.metadata.uid}, "status": {"security": fields}});
+    let parameters = PatchParams { field_manager: Some(field_managers::SECURITY.to_owned()), ..PatchParams::default() };
+    let api = objects.api::<StorageCluster>(objects.namespace);
+    let written = api.patch_status(objects.name, &parameters, &Patch::Merge(patch)).await?;
+    let regarding = objects.resource.object_ref(&());
+    if reason.is_some_and(|reason| !reason.is_temporary()) && now.waits_for != before.waits_for {
+        events::publish(recorder, &regarding, EventType::Warning, &now.waits_for, &now.message).await;
+    }
+    let describe = |it: &SecurityStatus| {
+        format!(
+            "security.clients is {:?}, tls.clients is {:?}, tls.members is {:?}",
+            it.clients, it.tls_clients, it.tls_members
+        )
+    };
+    if now.policy_version > 0 && describe(&now) != describe(&before) {
+        events::publish(recorder, &regarding, EventType::Normal, "SecurityChanged", &describe(&now)).await;
+    }
+    *pruned = written.status.is_none_or(|status| status.security.is_none()).then_some(now);
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! The names and lifetimes of the certificates that a spec asks for. Pure.
+
+use annulus_crds::security::{Tls, member_name};
+
+use super::hindrance::{Hindrance, Reason};
+
+const DAY_S: i64 = 86_400;
+const MAX_LIFETIME_S: i64 = 3650 * DAY_S;
+
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) member_name: String,
+    /// All names and addresses in the members' certificate.
+    pub(super) names: Vec<String>,
+    pub(super) lifetime_s: i64,
+    pub(super) ca_lifetime_s: i64,
+}
+
+impl Request {
+    /// A lifetime outside its range is replaced by the nearest valid one, and reported.
+    pub(super) fn new(cluster: &str, namespace: &str, tls: &Tls, hindrances: &mut Vec<Hindrance>) -> Self {
+        let mut lifetime = |field: &str, text: Option<&str>, min_s: i64, default_s: i64| {
+            let given_s = text.map_or(Some(default_s), seconds);
+            let used_s = given_s.unwrap_or(default_s).clamp(min_s, MAX_LIFETIME_S);
+            if given_s != Some(used_s) {
+                let (min, used) = (min_s / 60, used_s / 60);
+                let message = format!("spec.tls.{field} must be from {min}m to 3650d; the operator uses {used}m");
+                hindrances.push(Reason::InvalidSpec.because(message));
+            }
+            used_s
+        };
+        let min_s = if tls.issuer_ref.is_some() { 3600 } else { 600 };
+        let mut lifetime_s = lifetime("certificateLifetime", tls.certificate_lifetime.as_deref(), min_s, 90 * DAY_S);
+        let ca_lifetime_s = lifetime("caLifetime", tls.ca_lifetime.as_deref(), 1800, MAX_LIFETIME_S);
+        let member_name = member_name(cluster, namespace);
+        let services = [member_name.clone(), format!("*.{member_name}"), format!("{cluster}.{namespace}.svc")];
+        let mut names: Vec<String> =
+            services.iter().flat_map(|name| [name.clone(), format!("{name}.cluster.local")]).collect();
+        names.extend([format!("{cluster}.{namespace}"), cluster.to_owned()]);
+        if tls.issuer_ref.is_none() {
+            // For `kubectl port-forward`.
+            names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
+            // A CA signs during two thirds of its lifetime, so no certificate outlives its CA.
+            lifetime_s = lifetime_s.min(ca_lifetime_s / 3);
+        }
+        names.extend(tls.extra_names.iter().cloned());
+        Self { member_name, names, lifetime_s, ca_lifetime_s }
+    }
+}
+
+fn seconds(text: &str) -> Option<i64> {
+    let mut units = [('m', 60), ('h', 3600), ('d', DAY_S)].into_iter();
+    units.find_map(|(unit, unit_s)| text.strip_suffix(unit)?.parse::<i64>().ok()?.checked_mul(unit_s))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lifetime_outside_its_range_is_replaced_and_reported() {
+        for (text, lifetime_s, reports) in
+            [("2h", 7200, 0), ("0m", 600, 1), ("soon", 90 * DAY_S, 1), ("9999999d", MAX_LIFETIME_S / 3, 1)]
+        {
+            let (tls, mut hindrances) =
+                (Tls { certificate_lifetime: Some(text.to_owned()), ..Tls::default() }, Vec::new());
+            let request = Request::new("demo", "stores", &tls, &mut hindrances);
+            assert_eq!((request.lifetime_s, hindrances.len()), (lifetime_s, reports), "{text}");
+        }
+    }
+}

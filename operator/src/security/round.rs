@@ -1,0 +1,331 @@
+//! One security round for one store: Secrets, members, policy, certificates, status. A failure of one part does not stop the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_access::{MemberTlsStep, VersionedPolicy};
+use annulus_crds::security::{admin_service_account, ca_config_map, split_reference};
+use annulus_crds::{FINALIZER, StorageAccess, StorageCluster, annotations};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};
+use kube::runtime::events::EventType;
+use kube::runtime::reflector::ObjectRef;
+use kube::{Client, Resource, ResourceExt};
+
+use super::access_status::{self, Finding};
+use super::discovery::Signer;
+use super::hindrance::{Hindrance, Reason};
+use super::objects::{Objects, annotation};
+use super::policy::Parts;
+use super::request::Request;
+use super::rotation::Step;
+use super::rules::{self, Verdict};
+use super::settings::{self, Settings};
+use super::state::{Memory, SecretsRead};
+use super::tokens::Tokens;
+use super::{authority, bundles, report};
+use crate::caches::Caches;
+use crate::events;
+use crate::queue::{Key, Outcome};
+use crate::reconcile::{Context, chain};
+use crate::stores::{self, NodeAddress, Stores};
+
+/// Time until the next round while the store is expected to change.
+const SOON: Duration = Duration::from_millis(700);
+/// The same after the status has not changed for [`STALLED_AFTER_S`].
+const STALLED: Duration = Duration::from_secs(3);
+const STALLED_AFTER_S: u64 = 10;
+/// Time until the next round while the user has to act.
+const WAITING: Duration = Duration::from_secs(10);
+const QUIET: Duration = Duration::from_secs(30);
+/// Secrets are polled, because a watch needs the permission to list all of them.
+const READ_INTERVAL_S: u64 = 60;
+const RETRY_INTERVAL_S: u64 = 5;
+
+/// Whether the operator keeps certificates for this store. The finalizer guarantees that [`remove`] runs at its end.
+pub fn is_managed(resource: &StorageCluster) -> bool {
+    let keeps_running =
+        resource.metadata.deletion_timestamp.is_none() || resource.spec.paused || resource.spec.deletion_protection;
+    keeps_running && resource.finalizers().iter().any(|it| it == FINALIZER)
+}
+
+/// One round for the store with this name, which need not exist.
+pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
+    let ((namespace, name), now) = (key, (context.defaults.clock)());
+    let Some(resource) = context.caches.clusters.get(&ObjectRef::new(name).within(namespace)) else {
+        context.security.forget(key);
+        let all = accesses(&context.caches, name, namespace);
+        if context.caches.clusters.is_complete() {
+            let findings = all.iter().map(|access| (&**access, Finding::without_store(name, namespace)));
+            access_status::publish(&context.client, findings.collect(), now).await;
+        }
+        return if all.is_empty() { Outcome::Gone } else { Outcome::Again(WAITING) };
+    };
+    if !is_managed(&resource) {
+        return Outcome::Again(QUIET);
+    }
+    let mut hindrances = Vec::new();
+    let mut round = Round {
+        context,
+        objects: Objects::new(&context.client, &resource, &context.defaults.operator_namespace),
+        store_id: resource.status.as_ref().and_then(|status| status.cluster_id.as_deref()),
+        request: Request::new(name, namespace, &resource.spec.tls, &mut hindrances),
+        wanted: Settings::wanted(&resource.spec),
+        memory: context.security.replace(&resource, Memory::default()),
+        hindrances,
+        now_s: now.as_second(),
+    };
+    let again = round.run().await;
+    context.security.replace(&resource, round.memory);
+    Outcome::Again(again)
+}
+
+/// Deletes the objects of a store in other namespaces, which Kubernetes does not collect. A missing permission blocks no deletion.
+pub async fn remove(
+    client: &Client,
+    caches: &Caches,
+    resource: &StorageCluster,
+    operator_namespace: &str,
+) -> kube::Result<()> {
+    let objects = Objects::new(client, resource, operator_namespace);
+    let unless_forbidden = |result: kube::Result<()>| match result {
+        Err(kube::Error::Api(status)) if status.code == 403 => {
+            tracing::warn!(error = status.message, "an object of a deleted store may remain");
+            Ok(())
+        }
+        result => result,
+    };
+    for namespace in bundles::namespaces(&objects, &caches.config_maps) {
+        unless_forbidden(
+            objects.delete::<ConfigMap>(&namespace, &ca_config_map(objects.name, objects.namespace, &namespace)).await,
+        )?;
+    }
+    unless_forbidden(objects.delete::<Secret>(operator_namespace, &authority::secret_name(&objects)).await)
+}
+
+/// The resources that refer to a store. A deletion revokes at once, also if a finalizer keeps the resource.
+fn accesses(caches: &Caches, name: &str, namespace: &str) -> Vec<Arc<StorageAccess>> {
+    let mut all = caches.accesses.state();
+    all.retain(|access| {
+        let own_namespace = access.metadata.namespace.as_deref().unwrap_or_default();
+        access.metadata.deletion_timestamp.is_none()
+            && split_reference(&access.spec.cluster, own_namespace) == (name, namespace)
+    });
+    all
+}
+
+struct Round<'a> {
+    context: &'a Context,
+    objects: Objects<'a>,
+    store_id: Option<&'a str>,
+    request: Request,
+    wanted: Settings,
+    memory: Memory,
+    hindrances: Vec<Hindrance>,
+    now_s: i64,
+}
+
+impl Round<'_> {
+    async fn run(&mut self) -> Duration {
+        let context = self.context;
+        // A rotation must not take a pod that is missing in the cache for one that does not exist.
+        let knows_pods = context.caches.pods.is_complete();
+        self.read_secrets().await;
+        if !knows_pods {
+            return SOON;
+        }
+        let stores = context.stores_of(self.objects.resource);
+        let at = self.memory.members.probe(&*stores, self.store_id).await;
+        let verdicts = self.check_rules();
+        let (stored, delay) = self.sync_policy(&*stores, &at, verdicts.as_deref()).await;
+        let is_replacing = self.sync_certificates().await;
+        let policy = stored.as_ref().map(|stored| &stored.policy);
+        let findings =
+            verdicts.iter().flatten().filter_map(|it| Some((&*it.access, Finding::of(it, policy, delay.as_ref())?)));
+        access_status::publish(&context.client, findings.collect(), (context.defaults.clock)()).await;
+        // An older release is enough for a spec without TLS.
+        self.hindrances
+            .extend(delay.filter(|it| it.reason != Reason::ImageTooOld || self.wanted.members != MemberTlsStep::Off));
+        let again = self.publish_status(stored.as_ref()).await;
+        match if is_replacing { SOON } else { again } {
+            SOON if self.memory.changed_s.abs_diff(self.now_s) > STALLED_AFTER_S => STALLED,
+            again => again,
+        }
+    }
+
+    /// Reads the Secrets if that is due. A new pod makes it due, because it can't start without its Secret.
+    async fn read_secrets(&mut self) {
+        let Self { objects, memory, now_s, .. } = self;
+        let has_new_pod = memory.members.update(objects, &self.context.caches.pods);
+        let inputs =
+            (objects.resource.metadata.generation, annotation(objects.resource, annotations::ROTATE_CA).to_owned());
+        let is_current = memory.last_read.as_ref().is_some_and(|last| {
+            let interval_s = if last.hindrances.is_empty() { READ_INTERVAL_S } else { RETRY_INTERVAL_S };
+            last.inputs == inputs && last.at_s.abs_diff(*now_s) < interval_s
+        });
+        if has_new_pod || !is_current {
+            let mut hindrances = Vec::from_iter(memory.certificates.load(objects, &self.request, *now_s).await.err());
+            memory.tokens = Tokens::read(objects, &mut hindrances).await;
+            memory.last_read = Some(SecretsRead { at_s: *now_s, inputs, hindrances });
+            self.share_connector();
+        }
+        self.hindrances.extend(self.memory.last_read.iter().flat_map(|last| last.hindrances.clone()));
+    }
+
+    fn share_connector(&self) {
+        let connector = self.memory.certificates.connector(&self.request);
+        self.context
+            .security
+            .update_credentials(self.objects.resource, |it| it.connector = connector.or(it.connector.take()));
+    }
+
+    fn check_rules(&mut self) -> Option<Vec<Verdict>> {
+        let (Objects { resource, name, namespace, .. }, caches) = (&self.objects, &self.context.caches);
+        if caches.accesses.is_complete() {
+            // Both CRDs are installed together.
+            self.memory.pruned = None;
+            return Some(rules::check_all(&resource.spec, namespace, accesses(caches, name, namespace)));
+        }
+        let cause = caches.access_troubles.messages().pop();
+        self.hindrances.push(match cause {
+            Some(cause) => {
+                Reason::RulesUnknown.because(format!("the store keeps its last access rules, because {cause}"))
+            }
+            None => Reason::StepWaits.because("the operator is listing the StorageAccess resources"),
+        });
+        None
+    }
+
+    fn signer(&mut self) -> Option<Signer> {
+        let signer = self.context.security.signer()?;
+        if let Err(cause) = &signer
+            && self.wanted.members == MemberTlsStep::Required
+        {
+            let message = format!("the store keeps its last keys for ServiceAccount tokens, if it has any: {cause}");
+            self.hindrances.push(Reason::KeysUnknown.because(message));
+        }
+        signer.ok()
+    }
+
+    /// Returns whether the admin ServiceAccount belongs to this store, if that is known.
+    async fn ensure_admin(&mut self) -> Option<bool> {
+        let metadata = self.objects.metadata(self.objects.namespace, &admin_service_account(self.objects.name));
+        let account =
+            ServiceAccount { metadata, automount_service_account_token: Some(false), ..ServiceAccount::default() };
+        let Err(hindrance) = self.objects.ensure(&self.context.caches.service_accounts, account).await else {
+            return Some(true);
+        };
+        let is_foreign = hindrance.reason == Reason::NameTaken;
+        self.hindrances.push(hindrance);
+        is_foreign.then_some(false)
+    }
+
+    /// Returns the store's policy, and the reason why it is not the wanted one.
+    async fn sync_policy(
+        &mut self,
+        stores: &dyn Stores,
+        at: &[NodeAddress],
+        verdicts: Option<&[Verdict]>,
+    ) -> (Option<VersionedPolicy>, Option<Hindrance>) {
+        let (has_admin, signer) = (self.ensure_admin().await, self.signer());
+        let Some(store_id) = self.store_id else {
+            self.hindrances.extend(self.memory.members.old_images().filter(|_| self.wanted.restrict_clients()));
+            return (None, Some(Reason::NotMade.because("the store is not available yet")));
+        };
+        // A pod that has not joined can run an older image. It must not block the rules of a store that has a policy.
+        let has_policy = self.memory.members.reports(self.store_id).any(|report| report.policy_version > 0);
+        if let Some(old) = self.memory.members.old_images().filter(|_| !has_policy) {
+            return (None, Some(old));
+        }
+        let missing_mounts = self.memory.members.missing_mounts(&self.objects);
+        // With an older CRD, the user could not stop the steps, and `kubectl annulus` would not see them.
+        let supports_tls = missing_mounts.is_none() && self.memory.pruned.is_none();
+        let restart_helps = self.wanted.members != MemberTlsStep::Off && self.memory.certificates.installed.is_some();
+        self.hindrances.extend(missing_mounts.filter(|_| restart_helps));
+        if at.is_empty() {
+            return (None, Some(stores::Error::Unreachable("no member responds".to_owned()).into()));
+        }
+        let mut current = match stores.policy(at.to_vec()).await {
+            Ok(current) => current,
+            Err(error) => return (None, Some(error.into())),
+        };
+        let (objects, tokens) = (&self.objects, &self.memory.tokens);
+        let parts = Parts { objects, store_id, verdicts, signer: signer.as_ref(), tokens, has_admin, supports_tls };
+        let written = parts.write(stores, at, self.context.fence, &mut current).await;
+        (Some(current), written.err().map(Hindrance::from))
+    }
+
+    /// Returns whether members or clients are receiving other certificates.
+    async fn sync_certificates(&mut self) -> bool {
+        self.advance_certificates().await;
+        let Self { objects, memory, .. } = self;
+        let Some(installed) = &memory.certificates.installed else { return false };
+        let failures = bundles::publish(objects, &self.context.caches.config_maps, &installed.bundle).await;
+        // A namespace that rejects its ConfigMap must not block the rotation for all others.
+        let is_published = failures.iter().all(|failure| !failure.reason.is_temporary());
+        if is_published && memory.published.as_ref().is_none_or(|(bundle, _)| *bundle != installed.bundle) {
+            memory.published = Some((installed.bundle.clone(), self.now_s));
+        }
+        self.hindrances.extend(failures.into_iter().chain(memory.members.problem()));
+        memory.members.request_reload(objects, installed).await;
+        memory.certificates.rotation().is_some() || !memory.members.unconfirmed(installed).is_empty()
+    }
+
+    async fn advance_certificates(&mut self) {
+        let Self { objects, memory, now_s, .. } = self;
+        let Some(installed) = &memory.certificates.installed else { return };
+        let is_confirmed = memory.members.unconfirmed(installed).is_empty();
+        let published = memory.published.as_ref().filter(|(bundle, _)| *bundle == installed.bundle);
+        let published_for_s = published.map_or(0, |(_, since_s)| *now_s - since_s);
+        let (reason, note) =
+            match memory.certificates.advance(objects, &self.request, is_confirmed, published_for_s, *now_s).await {
+                Ok(None) => return,
+                Ok(Some(Step::AddCa)) => {
+                    ("CARotationStarted", "the CA bundle has a new CA; copies outside Kubernetes have to be updated")
+                }
+                Ok(Some(Step::Issue)) => ("CertificateIssued", "the members get a new certificate, without a restart"),
+                Ok(Some(Step::DropOldCas)) => ("CARotationFinished", "the old CA is no longer trusted"),
+                Err(hindrance) => {
+                    memory.last_read = None;
+                    return self.hindrances.push(hindrance);
+                }
+            };
+        self.share_connector();
+        events::publish(
+            &self.context.recorder,
+            &self.objects.resource.object_ref(&()),
+            EventType::Normal,
+            reason,
+            note,
+        )
+        .await;
+    }
+
+    /// Returns the time until the next round.
+    async fn publish_status(&mut self, stored: Option<&VersionedPolicy>) -> Duration {
+        let Self { context, objects, memory, .. } = self;
+        let (version, settings) = match stored {
+            Some(stored) => (stored.version, Settings::of_policy(&stored.policy)),
+            None => settings::newest(objects.resource, memory.members.reports(self.store_id)).unwrap_or_default(),
+        };
+        if stored.is_some() && settings.members == MemberTlsStep::Required {
+            context.security.update_credentials(objects.resource, |credentials| credentials.requires_tls = true);
+        }
+        let is_changing = self.hindrances.iter().any(|hindrance| hindrance.reason.is_temporary());
+        let (status, reason) =
+            report::status(objects, memory, (version, settings), std::mem::take(&mut self.hindrances));
+        let is_changing = is_changing || !status.members_behind.is_empty() || reason.is_some_and(Reason::is_temporary);
+        if settings::recorded(objects.resource).is_some_and(|before| *before != status) {
+            memory.changed_s = self.now_s;
+        }
+        if let Err(error) = report::publish(objects, &context.recorder, &mut memory.pruned, status, reason).await {
+            tracing::warn!(
+                namespace = objects.namespace,
+                cluster = objects.name,
+                error = chain(&error),
+                "the status can't be written"
+            );
+            return WAITING;
+        }
+        if is_changing { SOON } else { reason.map_or(QUIET, |_| WAITING) }
+    }
+}

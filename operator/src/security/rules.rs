@@ -1,0 +1,182 @@
+//! Decides which StorageAccess resources become rules of a store. Pure.
+//!
+//! A resource is accepted or rejected as a whole. The result never depends on the resources of another namespace.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use annulus_access::{Can, Grant, MAX_POLICY_BYTES, Rights, Rule};
+use annulus_crds::{StorageAccess, StorageClusterSpec};
+use kube::ResourceExt;
+
+/// Space for the rules of the store's namespace, and again for those of all listed namespaces. The rest is for tokens and keys.
+const SHARE_BYTES: usize = MAX_POLICY_BYTES / 32 * 15;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Rejection {
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+}
+
+pub(super) struct Verdict {
+    pub(super) access: Arc<StorageAccess>,
+    /// Name of the rule: `NAMESPACE/NAME`.
+    pub(super) name: String,
+    pub(super) rule: Result<Rule, Rejection>,
+}
+
+/// Checks the resources that refer to one store. If a namespace has too many rules, its oldest resources win.
+pub(super) fn check_all(
+    spec: &StorageClusterSpec,
+    store_namespace: &str,
+    mut all: Vec<Arc<StorageAccess>>,
+) -> Vec<Verdict> {
+    all.sort_by_cached_key(|access| (access.creation_timestamp(), access.name_any()));
+    let mut used_bytes = BTreeMap::<String, usize>::new();
+    let verdicts = all.into_iter().map(|access| {
+        let namespace = access.namespace().unwrap_or_default();
+        let name = format!("{namespace}/{}", access.name_any());
+        let rule = check(spec, store_namespace, &namespace, &access).and_then(|rule| {
+            let max_bytes = SHARE_BYTES / if namespace == store_namespace { 1 } else { spec.access.namespaces.len() };
+            let bytes = serde_json::to_vec(&(&name, &rule)).expect("a rule is plain data").len();
+            let used = used_bytes.entry(namespace.clone()).or_default();
+            if *used + bytes > max_bytes {
+                let message = format!(
+                    "the rules of namespace {namespace} would exceed {max_bytes} bytes: use fewer or shorter prefixes"
+                );
+                return Err(Rejection { reason: "TooLarge", message });
+            }
+            *used += bytes;
+            Ok(rule)
+        });
+        Verdict { access, name, rule }
+    });
+    verdicts.collect()
+}
+
+fn check(
+    spec: &StorageClusterSpec,
+    store_namespace: &str,
+    namespace: &str,
+    access: &StorageAccess,
+) -> Result<Rule, Rejection> {
+    let rule =
+        access.spec.rule(namespace).map_err(|error| Rejection { reason: "Invalid", message: error.to_string() })?;
+    check_rule(spec, store_namespace, namespace, &rule)?;
+    Ok(rule)
+}
+
+/// Checks that `namespace` may grant this rule.
+pub(super) fn check_rule(
+    spec: &StorageClusterSpec,
+    store_namespace: &str,
+    namespace: &str,
+    rule: &Rule,
+) -> Result<(), Rejection> {
+    let mut namespaces =
+        [namespace].into_iter().chain(rule.subjects.iter().filter_map(|subject| subject.namespace.as_deref()));
+    if let Some(unlisted) = namespaces.find(|namespace| !spec.admits_namespace(store_namespace, namespace)) {
+        let message = format!(
+            "namespace {unlisted} is not in spec.access.namespaces of the StorageCluster: its owner has to add it"
+        );
+        return Err(Rejection { reason: "NamespaceNotListed", message });
+    }
+    if namespace == store_namespace {
+        return Ok(());
+    }
+    let limits = limits(spec, namespace);
+    let rights = Rights::of(&limits);
+    for (index, grant) in rule.allow.iter().enumerate() {
+        let message = if grant.can.contains(&Can::Admin) {
+            format!("spec.allow[{index}]: only a StorageAccess in namespace {store_namespace} can grant admin")
+        } else if !rights.covers(grant) {
+            format!(
+                "spec.allow[{index}] exceeds the limits of namespace {namespace}, {}: narrow it, or have the store's owner change \
+                 spec.access.limits",
+                serde_json::to_string(&limits).expect("grants are plain data")
+            )
+        } else {
+            continue;
+        };
+        return Err(Rejection { reason: "BeyondLimits", message });
+    }
+    Ok(())
+}
+
+fn limits(spec: &StorageClusterSpec, namespace: &str) -> Vec<Grant> {
+    let prefix = format!("{namespace}/");
+    match spec.access.limits.get(namespace) {
+        Some(limits) => limits.iter().map(Grant::from).collect(),
+        None => vec![Grant::keys(&prefix, &[Can::Read, Can::Write]), Grant::locks(&prefix, &[Can::Hold, Can::Inspect])],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn access(namespace: &str, subject: &Value, allow: &Value) -> Arc<StorageAccess> {
+        let spec = json!({"cluster": "demo.stores", "subjects": [subject], "allow": allow});
+        Arc::new(
+            serde_json::from_value(json!({"metadata": {"name": "rule", "namespace": namespace}, "spec": spec}))
+                .unwrap(),
+        )
+    }
+
+    fn reasons(all: Vec<Arc<StorageAccess>>) -> Vec<&'static str> {
+        let limits = json!({"b": [{"keys": "shared/", "can": ["read"]}, {"can": ["admin"]}], "c": []});
+        let spec =
+            serde_json::from_value(json!({"access": {"namespaces": ["a", "b", "c"], "limits": limits}})).unwrap();
+        check_all(&spec, "stores", all)
+            .into_iter()
+            .map(|verdict| verdict.rule.err().map_or("", |it| it.reason))
+            .collect()
+    }
+
+    #[test]
+    fn a_namespace_grants_only_within_its_limits() {
+        for (namespace, grant, reason) in [
+            ("stores", json!({"can": ["admin"]}), ""),
+            ("stores", json!({"can": ["read"]}), "Invalid"),
+            ("a", json!({"keys": "a/orders/", "can": ["read", "write"]}), ""),
+            ("a", json!({"locks": "a/", "can": ["hold"]}), ""),
+            ("a", json!({"keys": "a", "can": ["read"]}), "BeyondLimits"),
+            ("a", json!({"locks": "", "can": ["inspect"]}), "BeyondLimits"),
+            ("a", json!({"can": ["metrics"]}), "BeyondLimits"),
+            ("b", json!({"keys": "shared/", "can": ["read"]}), ""),
+            ("b", json!({"keys": "shared/", "can": ["read", "write"]}), "BeyondLimits"),
+            ("b", json!({"can": ["admin"]}), "BeyondLimits"),
+            ("c", json!({"keys": "c/", "can": ["read"]}), "BeyondLimits"),
+            ("d", json!({"keys": "d/", "can": ["read"]}), "NamespaceNotListed"),
+        ] {
+            assert_eq!(
+                reasons(vec![access(namespace, &json!({"user": "alice"}), &json!([grant]))]),
+                [reason],
+                "{namespace} {grant}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_subject_is_of_an_unlisted_namespace() {
+        let subjects = [
+            json!({"serviceAccount": "app", "namespace": "b"}),
+            json!({"serviceAccount": "app", "namespace": "d"}),
+            json!({"user": "system:serviceaccount:d:app"}),
+        ];
+        let all = subjects.map(|subject| access("a", &subject, &json!([{"keys": "a/", "can": ["read"]}])));
+        assert_eq!(reasons(all.into()), ["", "NamespaceNotListed", "Invalid"]);
+    }
+
+    #[test]
+    fn large_rules_use_only_the_space_of_their_namespace() {
+        let large = |(namespace, prefix): (&str, &str)| {
+            let grant = json!({"keys": format!("{prefix:x<1000}"), "can": ["read"]});
+            access(namespace, &json!({"user": "alice"}), &json!(vec![grant; 256]))
+        };
+        let all = [("a", "a/"), ("a", "a/"), ("a", "a/"), ("b", "shared/"), ("stores", "")].map(large);
+        assert_eq!(reasons(all.into()), ["", "", "TooLarge", "", ""]);
+    }
+}

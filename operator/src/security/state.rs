@@ -1,0 +1,116 @@
+//! What the security rounds keep in memory. All of it can be read again, so a restart of the operator loses nothing.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use annulus_crds::StorageCluster;
+use annulus_crds::security::{SecurityStatus, TlsMembers};
+use kube::ResourceExt;
+
+use super::certificates::Certificates;
+use super::discovery::Signer;
+use super::hindrance::Hindrance;
+use super::members::Members;
+use super::settings;
+use super::tokens::Tokens;
+use crate::queue::Key;
+use crate::stores::Credentials;
+
+/// The state of all stores.
+#[derive(Default)]
+pub struct State(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    signer: Option<Result<Signer, String>>,
+    stores: BTreeMap<Key, Entry>,
+}
+
+#[derive(Default)]
+struct Entry {
+    uid: Option<String>,
+    /// `None` before the first attempt to read them.
+    credentials: Option<Credentials>,
+    memory: Memory,
+}
+
+/// What one round of a store passes to the next.
+#[derive(Default)]
+pub(super) struct Memory {
+    pub(super) certificates: Certificates,
+    pub(super) tokens: Tokens,
+    pub(super) members: Members,
+    pub(super) last_read: Option<SecretsRead>,
+    /// The bundle in the ConfigMaps, and the time since when they have it.
+    pub(super) published: Option<(String, i64)>,
+    /// Time of the last change of the status.
+    pub(super) changed_s: i64,
+    /// A status that the API server has dropped, because its CRD is older than the operator.
+    pub(super) pruned: Option<SecurityStatus>,
+}
+
+/// The last time that the Secrets of a store were read.
+pub(super) struct SecretsRead {
+    pub(super) at_s: i64,
+    /// The generation of the spec, and the annotation that requests a new CA.
+    pub(super) inputs: (Option<i64>, String),
+    pub(super) hindrances: Vec<Hindrance>,
+}
+
+impl State {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with_entry<T>(&self, resource: &StorageCluster, change: impl FnOnce(&mut Entry) -> T) -> T {
+        let mut inner = self.lock();
+        let entry = inner.stores.entry(key(resource)).or_default();
+        if entry.uid != resource.metadata.uid {
+            *entry = Entry { uid: resource.uid(), ..Entry::default() };
+        }
+        change(entry)
+    }
+
+    fn loaded(&self, resource: &StorageCluster) -> Option<Credentials> {
+        self.lock().stores.get(&key(resource)).filter(|entry| entry.uid == resource.metadata.uid)?.credentials.clone()
+    }
+
+    /// Whether a round has tried to read the operator's certificate for this store.
+    pub fn is_loaded(&self, resource: &StorageCluster) -> bool {
+        self.loaded(resource).is_some()
+    }
+
+    /// The operator's credentials for this store.
+    pub fn credentials(&self, resource: &StorageCluster) -> Credentials {
+        let mut credentials = self.loaded(resource).unwrap_or_default();
+        credentials.requires_tls |=
+            settings::recorded(resource).is_some_and(|it| it.tls_members == TlsMembers::Required);
+        credentials
+    }
+
+    /// Records the result of [`read`](super::discovery::read). Returns whether it has changed.
+    pub fn set_signer(&self, signer: Result<Signer, String>) -> bool {
+        self.lock().signer.replace(signer.clone()) != Some(signer)
+    }
+
+    pub(super) fn signer(&self) -> Option<Result<Signer, String>> {
+        self.lock().signer.clone()
+    }
+
+    pub(super) fn update_credentials(&self, resource: &StorageCluster, change: impl FnOnce(&mut Credentials)) {
+        self.with_entry(resource, |entry| change(entry.credentials.get_or_insert_default()));
+    }
+
+    /// Exchanges the memory of a store. If a round is cancelled before it returns its memory, the next one reads everything again.
+    pub(super) fn replace(&self, resource: &StorageCluster, memory: Memory) -> Memory {
+        self.with_entry(resource, |entry| std::mem::replace(&mut entry.memory, memory))
+    }
+
+    pub(super) fn forget(&self, key: &Key) {
+        self.lock().stores.remove(key);
+    }
+}
+
+fn key(resource: &StorageCluster) -> Key {
+    (resource.namespace().unwrap_or_default(), resource.name_any())
+}
