@@ -73,6 +73,12 @@ podAnnotations: {}
 networkPolicy:
   enabled: false
 
+# Gives every store a NetworkPolicy that allows its peer and admin ports only to its members and the operator. The policy allows the client
+# port to all sources, unless another NetworkPolicy selects the members. Turn it off if custom resources of your network plugin restrict
+# that port.
+memberNetworkPolicy:
+  enabled: true
+
 # Adds a sidecar that serves the store at 127.0.0.1 to new pods with the annotation annulus.dev/inject: CLUSTER, and to those whose namespace has
 # a label of that name and value. Pods of kube-system, kube-public, kube-node-lease and of this release's namespace get none.
 injection:
@@ -111,7 +117,7 @@ injection:
 deletionProtection:
   enabled: true
 
-# Extends the roles view, edit and admin of a namespace to its StorageClusters.
+# Extends the roles view, edit and admin of a namespace to its StorageClusters and StorageAccess resources.
 aggregateRoles:
   enabled: true
 
@@ -128,5 +134,7 @@ metrics:
   # Those that also work without the operator need kube-state-metrics.
   alerts:
     enabled: false
+    # Alerts when a certificate expires within this time. It must be less than a third of spec.tls.certificateLifetime of every store.
+    certificateExpiryHours: 336
     # Labels by which Prometheus finds the rules.
     labels: {}

@@ -48,8 +48,12 @@ const EVERYTHING: &[&str] = &[
 ];
 
 /// Values that leave out what can be left out.
-const LITTLE: &[&str] =
-    &["deletionProtection.enabled=false", "aggregateRoles.enabled=false", "injection.enabled=false"];
+const LITTLE: &[&str] = &[
+    "memberNetworkPolicy.enabled=false",
+    "deletionProtection.enabled=false",
+    "aggregateRoles.enabled=false",
+    "injection.enabled=false",
+];
 
 fn helm(values: &[&str]) -> Output {
     let values: Vec<&str> = values.iter().flat_map(|value| ["--set", value]).collect();
@@ -139,19 +143,22 @@ fn rules(documents: &[Value], kind: &str) -> Vec<(String, Value)> {
 }
 
 #[test]
-fn no_role_has_a_wildcard_or_reads_secrets_but_the_webhooks_own() {
+fn no_role_has_a_wildcard_or_lists_secrets_but_the_webhooks_own() {
     for values in [&[], EVERYTHING, LITTLE] {
         let documents = rendered(values);
         for role in of_kind(&documents, "ClusterRole").chain(of_kind(&documents, "Role")) {
             for rule in role["rules"].as_array().unwrap() {
                 let is_of_secrets = rule["resources"].to_string().contains("secrets");
                 let is_named = rule["resourceNames"] == json!(["annulus-operator-webhook"]);
-                let only_makes = rule["verbs"] == json!(["create"]);
+                let is_by_name = rule["verbs"] == json!(["get", "create", "patch"]);
+                let also_deletes = rule["verbs"] == json!(["get", "create", "patch", "delete"]);
                 let is_own = role["kind"] == "Role" && role["metadata"]["namespace"] == "annulus-system";
-                assert!(!is_of_secrets || (is_own && (is_named || only_makes)), "{role:#}");
+                assert!(!is_of_secrets || is_by_name || (is_own && (is_named || also_deletes)), "{role:#}");
             }
             let text = role["rules"].to_string();
-            for word in ["*", "pods/exec", "roles", "clusterroles", "bind", "escalate", "impersonate"] {
+            for word in
+                ["*", "pods/exec", "serviceaccounts/token", "roles", "clusterroles", "bind", "escalate", "impersonate"]
+            {
                 assert!(!text.contains(&format!("\"{word}\"")), "{word}: {role:#}");
             }
         }
@@ -168,6 +175,7 @@ fn with_a_list_of_namespaces_nothing_in_others_may_be_read_or_changed() {
         [
             json!({"apiGroups": [""], "resources": ["nodes"], "verbs": look}),
             json!({"apiGroups": ["storage.k8s.io"], "resources": ["storageclasses"], "verbs": look}),
+            json!({"nonResourceURLs": ["/.well-known/openid-configuration", "/openid/v1/jwks"], "verbs": ["get"]}),
             json!({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["get"], "resourceNames": ["team-a", "team-b"]}),
             json!({
                 "apiGroups": ["admissionregistration.k8s.io"], "resources": ["mutatingwebhookconfigurations"],
@@ -377,7 +385,7 @@ fn a_chart_around_this_one_chooses_whether_it_is_installed() {
     assert!(of_kind(&installed, "CustomResourceDefinition").next().is_none());
     let set = ["--set", "annulus-operator.enabled=false,annulus-crds.enabled=true"];
     let installed = documents(&template(&around, &set), "the other one");
-    assert!(of_kind(&installed, "CustomResourceDefinition").next().is_some() && installed.len() == 1);
+    assert!(of_kind(&installed, "CustomResourceDefinition").next().is_some() && installed.len() == 2);
 }
 
 #[test]

@@ -84,7 +84,10 @@ tolerate such nodes themselves.
   resources: [storageclusters]
   verbs: [get, list, watch, patch]
 - apiGroups: [annulus.dev]
-  resources: [storageclusters/status]
+  resources: [storageaccesses]
+  verbs: [list, watch]
+- apiGroups: [annulus.dev]
+  resources: [storageclusters/status, storageaccesses/status]
   verbs: [patch]
 # Where owner references are checked, one that blocks its owner's deletion takes this.
 - apiGroups: [annulus.dev]
@@ -93,6 +96,22 @@ tolerate such nodes themselves.
 - apiGroups: [""]
   resources: [pods, persistentvolumeclaims, services]
   verbs: [get, list, watch, create, patch, delete]
+# The members' certificate and the tokens of spec.security.tokens, by name.
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [get, create, patch]
+# CA bundles.
+- apiGroups: [""]
+  resources: [configmaps]
+  verbs: [get, list, watch, create, patch, delete]
+# The identity of `kubectl annulus`.
+- apiGroups: [""]
+  resources: [serviceaccounts]
+  verbs: [get, list, watch, create, patch]
+# For spec.tls.issuerRef.
+- apiGroups: [cert-manager.io]
+  resources: [certificates]
+  verbs: [get, create, patch]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]

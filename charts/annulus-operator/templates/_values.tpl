@@ -63,6 +63,8 @@ resources:
     memory: 64Mi
 networkPolicy:
   enabled: false
+memberNetworkPolicy:
+  enabled: true
 injection:
   enabled: true
   failurePolicy: Ignore
@@ -89,5 +91,6 @@ metrics:
     labels: {}
   alerts:
     enabled: false
+    certificateExpiryHours: 336
     labels: {}
 {{- end -}}

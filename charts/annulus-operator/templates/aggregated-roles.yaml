@@ -11,7 +11,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [annulus.dev]
-  resources: [storageclusters, storageclusters/status, storageclusters/scale]
+  resources: [storageclusters, storageclusters/status, storageclusters/scale, storageaccesses, storageaccesses/status]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -24,7 +24,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [annulus.dev]
-  resources: [storageclusters]
+  resources: [storageclusters, storageaccesses]
   verbs: [create, update, patch, delete, deletecollection]
 - apiGroups: [annulus.dev]
   resources: [storageclusters/scale]

@@ -93,6 +93,22 @@ spec:
       annotations:
         summary: {{ "{{ $value }} pods ask for a sidecar of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} and run without one" | quote }}
         description: {{ "No operator responded when they were created, or they were annotated later. Their applications can't reach the store at 127.0.0.1. `kubectl annulus sidecars {{ $labels.cluster }} --namespace {{ $labels.namespace }}` lists them with the remedy." | quote }}
+    - alert: AnnulusCertificateExpiring
+      expr: min by (namespace, cluster) (annulus_operator_cluster_certificate_expiry_timestamp_seconds) - time() < {{ int .Values.metrics.alerts.certificateExpiryHours }} * 3600
+      for: 10m
+      labels:
+        severity: critical
+      annotations:
+        summary: {{ "A certificate of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} expires in {{ $value | humanizeDuration }}" | quote }}
+        description: {{ "It was not renewed, and the store stops when it expires. `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` shows why." | quote }}
+    - alert: AnnulusSecurityNotReady
+      expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="SecurityReady"}) == 0
+      for: 30m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "Security settings of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} are not in effect" | quote }}
+        description: {{ "`kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` shows the reason and the remedy." | quote }}
     # The rules below also work without an operator. They need kube-state-metrics.
     - alert: AnnulusOperatorMissing
       expr: absent(up{job={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} == 1) and on () absent(kube_deployment_status_replicas_available{deployment={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} > 0)

@@ -68,6 +68,8 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: ANNULUS_MEMBER_NETWORK_POLICY
+          value: {{ .Values.memberNetworkPolicy.enabled | quote }}
         - name: ANNULUS_LOG_FORMAT
           value: {{ .Values.logFormat }}
         - name: ANNULUS_LOG_LEVEL

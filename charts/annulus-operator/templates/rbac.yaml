@@ -13,6 +13,9 @@ rules:
 - apiGroups: [storage.k8s.io]
   resources: [storageclasses]
   verbs: [get, list, watch]
+# The public keys of ServiceAccount tokens.
+- nonResourceURLs: [/.well-known/openid-configuration, /openid/v1/jwks]
+  verbs: [get]
 {{- if .Values.injection.enabled }}
 # A label of a namespace is the default for its pods.
 - apiGroups: [""]
@@ -74,7 +77,7 @@ subjects:
 {{ include "annulus-operator.subjects" $ }}
 {{- end }}
 ---
-# Objects of the operator's own namespace: its Lease, its events, its certificate.
+# Objects of the operator's own namespace: its Lease, its events, its certificates.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -94,8 +97,12 @@ rules:
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
+# The CAs of the stores.
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [get, create, patch, delete]
 {{- if .Values.injection.enabled }}
-# The webhook's certificate, and no other Secret.
+# The webhook's certificate is the only Secret that the operator watches.
 - apiGroups: [""]
   resources: [secrets]
   {{- if eq .Values.injection.certificates.by "operator" }}
@@ -104,11 +111,6 @@ rules:
   verbs: [get, list, watch]
   {{- end }}
   resourceNames: [{{ include "annulus-operator.webhook" . }}]
-{{- if eq .Values.injection.certificates.by "operator" }}
-- apiGroups: [""]
-  resources: [secrets]
-  verbs: [create]
-{{- end }}
 {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
