@@ -1,12 +1,19 @@
 //! Names by which pods ask for a sidecar, and by which those that have one are found.
 
-/// On a pod: the StorageCluster of its namespace whose sidecar it gets; [`NEVER`]: none. As a label of a namespace: the same for all
-/// of its pods that don't say.
+use serde_json::Value;
+
+use crate::StorageClusterSpec;
+
+/// Annotation of a pod: the StorageCluster whose sidecar it gets, as `NAME` or `NAME.NAMESPACE`; [`NEVER`]: none. As a label of a
+/// namespace: the default for its pods.
 pub const INJECT: &str = "annulus.dev/inject";
 /// The value of [`INJECT`] by which a pod gets no sidecar.
 pub const NEVER: &str = "false";
 /// Label on a pod that has a sidecar: its StorageCluster.
 pub const SIDECAR: &str = "annulus.dev/sidecar";
+/// Label on a pod whose sidecar serves a StorageCluster of another namespace: that namespace. Both names together can be too long for
+/// one label.
+pub const CLUSTER_NAMESPACE: &str = "annulus.dev/cluster-namespace";
 /// Annotation on a pod that has a sidecar: the version of the operator that put it there.
 pub const VERSION: &str = "annulus.dev/sidecar-version";
 /// Annotation on a pod: the port of 127.0.0.1 at which its containers find the store [default: [`DEFAULT_PORT`]].
@@ -27,6 +34,8 @@ pub const OPTIONS: [&str; 6] = [PORT, STATUS_PORT, CPU, CPU_LIMIT, MEMORY, IMAGE
 pub const PREFIX: &str = "annulus.dev/sidecar-";
 /// The name of the sidecar's container, and of the volume that it keeps its locks in.
 pub const CONTAINER: &str = "annulus-sidecar";
+/// Name of the volume with the CA bundle and the token. Only the sidecar mounts it.
+pub const CREDENTIALS: &str = "annulus-credentials";
 /// The port of 127.0.0.1 at which a sidecar serves if nothing else is said.
 pub const DEFAULT_PORT: u16 = 7070;
 /// The port at which a sidecar answers probes if nothing else is said.
@@ -37,3 +46,14 @@ pub const DEFAULT_CPU: &str = "10m";
 pub const DEFAULT_MEMORY: &str = "16Mi";
 /// The memory that it may use if nothing else is said.
 pub const DEFAULT_MEMORY_LIMIT: &str = "64Mi";
+
+/// Reads only the fields that decide about a sidecar, so that a field of a newer version does not cost pods their sidecars.
+pub fn relevant_spec(spec: &Value) -> serde_json::Result<StorageClusterSpec> {
+    let mut known = serde_json::json!({});
+    for (section, field) in [("security", "clients"), ("tls", "clients"), ("access", "namespaces")] {
+        if let Some(value) = spec[section].get(field) {
+            known[section][field] = value.clone();
+        }
+    }
+    serde_json::from_value(known)
+}

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use annulus_crds::{StorageCluster, inject};
 use k8s_openapi::api::core::v1::Namespace;
-use kube::api::Api;
+use kube::api::{Api, ApiResource, DynamicObject};
 use kube::{Client, ResourceExt};
 use tokio::time::timeout;
 
 use super::patch::{Found, Outcome, judged};
 use super::pod::Pod;
-use super::request::{Asked, Rules, asked, by_default};
+use super::request::{Asked, Rules, Store, asked, by_default};
 
 /// How long the API server may take: it waits for the answer itself meanwhile.
 const LIMIT: Duration = Duration::from_millis(1500);
@@ -48,13 +48,13 @@ impl Lookups {
     /// What becomes of a new pod.
     pub async fn outcome(&self, namespace: &str, pod: &Pod) -> Result<Outcome, Error> {
         let asked = match asked(&self.rules, namespace, pod) {
-            Ok(Asked::NamespacesDefault) => by_default(self.label(namespace).await?.as_deref()),
+            Ok(Asked::NamespacesDefault) => by_default(namespace, self.label(namespace).await?.as_deref()),
             asked => asked,
         };
         Ok(match asked {
-            Ok(Asked::Cluster(cluster)) => {
-                let found = self.found(namespace, &cluster).await?;
-                judged(&self.rules, namespace, pod, &cluster, found)
+            Ok(Asked::Cluster(store)) => {
+                let found = self.found(namespace, &store).await?;
+                judged(&self.rules, namespace, pod, &store, found)
             }
             Ok(Asked::Nothing(warning)) => Outcome::Untouched(warning),
             Ok(Asked::NamespacesDefault) => Outcome::Untouched(None),
@@ -68,14 +68,26 @@ impl Lookups {
         Ok(found.and_then(|namespace| namespace.labels().get(inject::INJECT).cloned()))
     }
 
-    async fn found(&self, namespace: &str, cluster: &str) -> Result<Found, Error> {
-        let api: Api<StorageCluster> = Api::namespaced(self.client.clone(), namespace);
-        let what = format!("the StorageCluster {namespace}/{cluster}");
-        Ok(match within(what, api.get_metadata_opt(cluster)).await? {
-            None => Found::Missing,
-            Some(found) if found.metadata.deletion_timestamp.is_some() => Found::Leaving,
-            Some(_) => Found::Here,
+    async fn found(&self, pod_namespace: &str, Store { name, namespace }: &Store) -> Result<Found, Error> {
+        if !self.rules.watches(namespace) {
+            return Ok(Found::Missing);
+        }
+        let resource = ApiResource::erase::<StorageCluster>(&());
+        let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, &resource);
+        within(format!("the StorageCluster {namespace}/{name}"), async {
+            let Some(cluster) = api.get_opt(name).await? else { return Ok(Found::Missing) };
+            let spec = inject::relevant_spec(&cluster.data["spec"]).map_err(kube::Error::SerdeError)?;
+            Ok(if !spec.admits_namespace(namespace, pod_namespace) {
+                Found::Missing
+            } else if cluster.metadata.deletion_timestamp.is_some() {
+                Found::Leaving
+            } else if spec.sidecars_use_tls() {
+                Found::WithTls
+            } else {
+                Found::Plain
+            })
         })
+        .await
     }
 }
 

@@ -1,12 +1,12 @@
 //! Pods that ask for a sidecar and run without one: they were created while no operator answered, or before their namespace had the
 //! label. The API server can't select pods by annotation, so the operator that leads lists their metadata once per minute, in
-//! namespaces with a StorageCluster.
+//! namespaces that have a StorageCluster or are listed in the `spec.access.namespaces` of one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use annulus_crds::inject;
+use annulus_crds::{StorageCluster, inject};
 use k8s_openapi::api::core::v1::{Namespace, Pod as KubePod};
 use kube::api::{Api, ListParams, PartialObjectMeta};
 use kube::{Client, ResourceExt};
@@ -26,21 +26,22 @@ const FIRST_AFTER: Duration = Duration::from_secs(5);
 /// Pods in one response.
 const PAGE: u32 = 500;
 
-/// The number of such pods of each cluster, as of the last check.
+/// Numbers of pods, by the cluster that they ask for.
+type Counts = BTreeMap<Key, u32>;
+
+/// The numbers of such pods in each namespace, as of the last check.
 #[derive(Debug, Clone, Default)]
-pub struct MissingSidecars(Arc<Mutex<BTreeMap<Key, u32>>>);
+pub struct MissingSidecars(Arc<Mutex<BTreeMap<String, Counts>>>);
 
 impl MissingSidecars {
-    /// Those of one cluster.
+    /// Those of one cluster, in all namespaces that it admits.
     pub fn of(&self, namespace: &str, cluster: &str) -> u32 {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        counts.get(&(namespace.to_owned(), cluster.to_owned())).copied().unwrap_or_default()
+        let key = (namespace.to_owned(), cluster.to_owned());
+        self.lock().values().filter_map(|counts| counts.get(&key)).sum()
     }
 
-    fn set(&self, namespace: &str, counts: BTreeMap<String, u32>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|(other, _), _| other != namespace);
-        all.extend(counts.into_iter().map(|(cluster, count)| ((namespace.to_owned(), cluster), count)));
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Counts>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -49,11 +50,14 @@ pub async fn count(client: &Client, injection: Option<&Injection>, caches: &Cach
     let Some(injection) = injection else { return std::future::pending().await };
     sleep(FIRST_AFTER).await;
     loop {
-        let clusters = caches.clusters.state();
-        let namespaces: BTreeSet<String> = clusters.iter().filter_map(|cluster| cluster.namespace()).collect();
-        for namespace in namespaces {
+        let usable = usable_clusters(&injection.rules, &caches.clusters.state());
+        caches.missing_sidecars.lock().retain(|namespace, _| usable.contains_key(namespace));
+        for (namespace, clusters) in usable {
             match in_namespace(client, &injection.rules, &namespace).await {
-                Ok(counts) => caches.missing_sidecars.set(&namespace, counts),
+                Ok(mut counts) => {
+                    counts.retain(|cluster, _| clusters.contains(cluster));
+                    caches.missing_sidecars.lock().insert(namespace, counts);
+                }
                 Err(error) => tracing::warn!(%error, namespace, "pods without a sidecar can't be counted"),
             }
         }
@@ -61,7 +65,19 @@ pub async fn count(client: &Client, injection: Option<&Injection>, caches: &Cach
     }
 }
 
-async fn in_namespace(client: &Client, rules: &Rules, namespace: &str) -> kube::Result<BTreeMap<String, u32>> {
+/// The clusters that the pods of each namespace may ask for.
+fn usable_clusters(rules: &Rules, clusters: &[Arc<StorageCluster>]) -> BTreeMap<String, BTreeSet<Key>> {
+    let mut usable = BTreeMap::<String, BTreeSet<Key>>::new();
+    for cluster in clusters {
+        let own = cluster.namespace().unwrap_or_default();
+        for namespace in cluster.spec.access.namespaces.iter().chain([&own]).filter(|name| rules.watches(name)) {
+            usable.entry(namespace.clone()).or_default().insert((own.clone(), cluster.name_any()));
+        }
+    }
+    usable
+}
+
+async fn in_namespace(client: &Client, rules: &Rules, namespace: &str) -> kube::Result<Counts> {
     let label = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await?;
     let label = label.and_then(|namespace| namespace.labels().get(inject::INJECT).cloned());
     let api: Api<KubePod> = Api::namespaced(client.clone(), namespace);
@@ -80,17 +96,17 @@ async fn in_namespace(client: &Client, rules: &Rules, namespace: &str) -> kube::
 }
 
 /// The cluster whose sidecar a pod should have and does not have.
-fn lacks(rules: &Rules, namespace: &str, label: Option<&str>, pod: &PartialObjectMeta<KubePod>) -> Option<String> {
+fn lacks(rules: &Rules, namespace: &str, label: Option<&str>, pod: &PartialObjectMeta<KubePod>) -> Option<Key> {
     if pod.labels().contains_key(inject::SIDECAR) || pod.metadata.deletion_timestamp.is_some() {
         return None;
     }
     let pod: Pod = serde_json::from_value(json!({"metadata": pod.metadata})).ok()?;
     let wanted = match asked(rules, namespace, &pod) {
-        Ok(Asked::NamespacesDefault) => by_default(label),
+        Ok(Asked::NamespacesDefault) => by_default(namespace, label),
         asked => asked,
     };
     match wanted {
-        Ok(Asked::Cluster(cluster)) => Some(cluster),
+        Ok(Asked::Cluster(store)) => Some((store.namespace, store.name)),
         _ => None,
     }
 }
@@ -100,14 +116,29 @@ mod tests {
     use super::*;
     use crate::inject::tests::{NAMESPACE, rules};
 
+    fn demo_of(namespace: &str) -> Option<Key> {
+        Some((namespace.to_owned(), "demo".to_owned()))
+    }
+
+    #[test]
+    fn listed_namespaces_are_searched_if_the_operator_watches_them() {
+        let spec = json!({"access": {"namespaces": ["shop", "unwatched"]}});
+        let cluster = json!({"metadata": {"name": "demo", "namespace": "stores"}, "spec": spec});
+        let rules = Rules { namespaces: ["shop", "stores", "unlisted"].map(String::from).into(), ..rules() };
+        let usable = usable_clusters(&rules, &[Arc::new(serde_json::from_value(cluster).unwrap())]);
+        assert_eq!(usable.keys().collect::<Vec<_>>(), ["shop", "stores"]);
+        assert_eq!(usable["shop"].first().cloned(), demo_of("stores"));
+    }
+
     #[test]
     fn a_pod_that_asks_for_a_sidecar_and_has_none_is_counted() {
         let missing = |metadata: serde_json::Value, label: Option<&str>| {
             lacks(&rules(), NAMESPACE, label, &serde_json::from_value(json!({"metadata": metadata})).unwrap())
         };
         let asks = json!({"annotations": {"annulus.dev/inject": "demo"}});
-        assert_eq!(missing(asks.clone(), None).as_deref(), Some("demo"));
-        assert_eq!(missing(json!({}), Some("demo")).as_deref(), Some("demo"));
+        assert_eq!(missing(asks.clone(), None), demo_of(NAMESPACE));
+        assert_eq!(missing(json!({}), Some("demo")), demo_of(NAMESPACE));
+        assert_eq!(missing(json!({}), Some("demo.stores")), demo_of("stores"));
         for (metadata, label) in [
             (json!({}), None),
             (json!({"annotations": {"annulus.dev/inject": "false"}}), Some("demo")),

@@ -6,10 +6,11 @@
 //!                 Secret ── follow ────┘ ◀── keeper ◀── certificates: what is to be done next
 //! ```
 //!
-//! `pod`, `request`, `patch`, `certificates` and `sidecars` are pure. Every replica answers; only the one that leads keeps certificates.
+//! `pod`, `request`, `patch`, `credentials`, `certificates` and `sidecars` are pure. Every replica answers; only the one that leads keeps certificates.
 //! Nothing here changes a pod: the API server does, by what it is answered, when the pod is made. A pod that runs is never touched.
 
 pub mod certificates;
+mod credentials;
 pub mod issue;
 pub mod keeper;
 pub mod lookups;

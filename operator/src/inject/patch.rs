@@ -3,18 +3,19 @@
 //! ```text
 //!  pod ─ asked ─▶ cluster ─ found? ─▶ judged ─┬─▶ untouched: not asked for, or all there
 //!                                             ├─▶ refused, with the reason
-//!                                             └─▶ steps: variables, volume, sidecar, marks
+//!                                             └─▶ steps: variables, volumes, sidecar, marks
 //! ```
 //!
 //! It never changes or takes away what a pod has: each step adds. A pod that has its sidecar gets no second one, but containers that
 //! came in since get the variable.
 
-use annulus_crds::inject::{CONTAINER, INJECT, SIDECAR, VERSION};
+use annulus_crds::inject::{CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, SIDECAR, VERSION};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::credentials;
 use super::pod::{Container, ENDPOINT, Pod, Spec};
-use super::request::{Missing, Options, Refusal, Rules, options, own_port, quoted};
+use super::request::{Missing, Options, Refusal, Rules, Store, options, own_port, quoted};
 use crate::resources::{CLIENT_PORT, pod::USER};
 
 /// Where the sidecar keeps its locks, on a volume of its own in memory.
@@ -28,11 +29,13 @@ const COMMAND: [&str; 2] = ["/annulus", "sidecar"];
 /// What is known of the cluster that a pod names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
-    /// It is there.
-    Here,
+    /// Its sidecars use plain HTTP.
+    Plain,
+    /// Its sidecars use TLS and send a token.
+    WithTls,
     /// It is being deleted.
     Leaving,
-    /// There is none of this name in the namespace.
+    /// It does not exist, or it does not admit the pod's namespace. The author of the pod must not learn which.
     Missing,
 }
 
@@ -64,16 +67,16 @@ impl Addition {
 }
 
 /// What becomes of a pod that asks for the sidecar of this cluster.
-pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, cluster: &str, found: Found) -> Outcome {
+pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: Found) -> Outcome {
     let (Some(metadata), Some(spec)) = (&pod.metadata, &pod.spec) else {
         return Outcome::Refused(Refusal("the pod has no metadata or no spec".to_owned()));
     };
-    match injected(rules, pod, spec, cluster) {
-        Ok(true) => return completed(pod, spec),
+    match injected(rules, namespace, pod, spec, store) {
+        Ok(true) => return completed(pod, spec, found),
         Ok(false) => {}
         Err(refusal) => return Outcome::Refused(refusal),
     }
-    if let Some(why) = absence(namespace, cluster, found) {
+    if let Some(why) = absence(namespace, store, found) {
         return match rules.missing {
             Missing::Refuse => Outcome::Refused(Refusal(why)),
             Missing::Allow => Outcome::Untouched(Some(format!("{why}; the pod starts without its sidecar"))),
@@ -85,16 +88,39 @@ pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, cluster: &str, found: F
     };
     let mut steps = variables(spec, options.port);
     steps.push(listed("/spec/volumes", spec.volumes.is_some().then_some("-"), volume()));
-    let sidecar = sidecar(rules, namespace, cluster, &options);
+    let scheme = if found == Found::WithTls { "https://" } else { "" };
+    let mut sidecar =
+        sidecar(rules, &format!("{scheme}{}.{}.svc:{CLIENT_PORT}", store.name, store.namespace), &options);
+    if found == Found::WithTls {
+        if has_credentials(spec) {
+            return Outcome::Refused(Refusal(format!(
+                "the pod has a volume named {CREDENTIALS}, and the sidecar needs that name: rename or remove the volume"
+            )));
+        }
+        steps.push(Addition::new("/spec/volumes/-", credentials::volume(store, namespace)));
+        credentials::mount(&mut sidecar);
+    }
     steps.push(listed("/spec/initContainers", spec.init_containers.is_some().then_some("0"), sidecar));
-    steps.push(mark("/metadata/labels", metadata.labels.is_some(), SIDECAR, cluster));
+    steps.push(mark("/metadata/labels", metadata.labels.is_some(), SIDECAR, &store.name));
+    // A label that was copied from another pod must not stay wrong.
+    if pod.label(CLUSTER_NAMESPACE).unwrap_or(namespace) != store.namespace {
+        steps.push(mark("/metadata/labels", true, CLUSTER_NAMESPACE, &store.namespace));
+    }
     steps.push(mark("/metadata/annotations", metadata.annotations.is_some(), VERSION, &rules.version));
     Outcome::Patched(steps)
 }
 
-fn absence(namespace: &str, cluster: &str, found: Found) -> Option<String> {
+fn has_credentials(spec: &Spec) -> bool {
+    spec.volumes.as_ref().is_some_and(|volumes| volumes.has_credentials)
+}
+
+fn absence(pod_namespace: &str, Store { name: cluster, namespace }: &Store, found: Found) -> Option<String> {
     match found {
-        Found::Here => None,
+        Found::Plain | Found::WithTls => None,
+        Found::Missing if namespace != pod_namespace => Some(format!(
+            "{INJECT} names the StorageCluster {cluster} of namespace {namespace}, which does not exist, is not managed by this \
+             operator, or does not list {pod_namespace} in spec.access.namespaces"
+        )),
         Found::Leaving => Some(format!(
             "{INJECT} names the StorageCluster {cluster}, which is being deleted in namespace {namespace}"
         )),
@@ -107,7 +133,7 @@ fn absence(namespace: &str, cluster: &str, found: Found) -> Option<String> {
 
 /// Whether a pod has its sidecar, as when it is looked at once more, or applied as it was exported. One that has something in its
 /// place is refused.
-fn injected(rules: &Rules, pod: &Pod, spec: &Spec, cluster: &str) -> Result<bool, Refusal> {
+fn injected(rules: &Rules, namespace: &str, pod: &Pod, spec: &Spec, store: &Store) -> Result<bool, Refusal> {
     let is_named = |container: &&Container| container.name == CONTAINER;
     if spec.containers.0.iter().any(|container| is_named(&container)) {
         return Err(Refusal(format!(
@@ -127,7 +153,7 @@ fn injected(rules: &Rules, pod: &Pod, spec: &Spec, cluster: &str) -> Result<bool
     let foreign = |why: &str| {
         Err(Refusal(format!(
             "the pod has an init container {CONTAINER} that is not as the operator puts it in: {why}. Take out the container, the \
-             volume {CONTAINER} and the label {SIDECAR}, and they are put in anew"
+             volumes {CONTAINER} and {CREDENTIALS} and the label {SIDECAR}, and the operator adds them again"
         )))
     };
     let command = sidecar.command.first.iter().map(String::as_str);
@@ -143,7 +169,11 @@ fn injected(rules: &Rules, pod: &Pod, spec: &Spec, cluster: &str) -> Result<bool
     if volumes.named != 1 || !volumes.is_empty_dir {
         return foreign("its volume is missing, or another");
     }
+    let (cluster, served) = (&store.name, pod.label(CLUSTER_NAMESPACE).unwrap_or(namespace));
     match pod.label(SIDECAR) {
+        Some(_) if served != store.namespace => {
+            foreign(&format!("it is for a cluster of namespace {}", quoted(served)))
+        }
         Some(label) if label == cluster => Ok(true),
         Some(label) => foreign(&format!("it is for the cluster {}, and the pod asks for {cluster}", quoted(label))),
         None => foreign("the label is missing"),
@@ -161,11 +191,17 @@ fn repository(image: &str) -> &str {
 }
 
 /// A pod that has its sidecar: containers that others have put in since get the variable.
-fn completed(pod: &Pod, spec: &Spec) -> Outcome {
+fn completed(pod: &Pod, spec: &Spec, found: Found) -> Outcome {
+    let warning = (found == Found::WithTls && !has_credentials(spec)).then(|| {
+        format!(
+            "the pod's sidecar has no credentials for its store: remove the container and the volume {CONTAINER} and the label \
+             {SIDECAR} from the manifest, and the operator adds a sidecar that has them"
+        )
+    });
     match own_port(pod) {
         Err(refusal) => Outcome::Refused(refusal),
         Ok(port) => match variables(spec, port) {
-            steps if steps.is_empty() => Outcome::Untouched(None),
+            steps if steps.is_empty() => Outcome::Untouched(warning),
             steps => Outcome::Patched(steps),
         },
     }
@@ -254,7 +290,7 @@ fn volume() -> Value {
 
 /// The sidecar. It is ready when it runs, whether the store can be reached or not: else an outage of the store would take every
 /// application out of its Services.
-fn sidecar(rules: &Rules, namespace: &str, cluster: &str, options: &Options) -> Value {
+fn sidecar(rules: &Rules, endpoint: &str, options: &Options) -> Value {
     let listen = format!("127.0.0.1:{}", options.port);
     let mut limits = json!({"memory": options.memory_limit});
     if let Some(cpu) = &options.cpu_limit {
@@ -266,7 +302,7 @@ fn sidecar(rules: &Rules, namespace: &str, cluster: &str, options: &Options) -> 
         "command": COMMAND,
         "args": [
             "--listen", listen,
-            "--endpoint", format!("{cluster}.{namespace}.svc:{CLIENT_PORT}"),
+            "--endpoint", endpoint,
             "--status-listen", format!("[::]:{}", options.status_port),
             "--state", format!("{STATE}/locks"),
             "--owner", "$(POD_NAME)",

@@ -25,7 +25,8 @@ pub const MIRROR: &str = "kubernetes.io/config.mirror";
 const SYSTEM: &str = "kubernetes.io/os";
 
 /// Labels and annotations that matter here, with [`inject::OPTIONS`]; all others are passed over.
-const KNOWN: [&str; 6] = [inject::INJECT, inject::SIDECAR, inject::VERSION, MIRROR, SYSTEM, labels::MANAGED_BY];
+const KNOWN: [&str; 7] =
+    [inject::INJECT, inject::SIDECAR, inject::CLUSTER_NAMESPACE, inject::VERSION, MIRROR, SYSTEM, labels::MANAGED_BY];
 
 /// A struct that is read from a JSON object and from nothing else. What is absent or `null` is the default.
 macro_rules! read_object {
@@ -301,12 +302,15 @@ pub struct Volumes {
     pub named: usize,
     /// Whether one of them is an empty directory, as the sidecar's is.
     pub is_empty_dir: bool,
+    /// Whether one is named [`inject::CREDENTIALS`].
+    pub has_credentials: bool,
 }
 
 impl<'de> Deserialize<'de> for Volumes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut read = Self::default();
         fold(deserializer, |volume: Named| {
+            read.has_credentials |= volume.name == inject::CREDENTIALS;
             if volume.name == inject::CONTAINER {
                 read.named += 1;
                 read.is_empty_dir |= volume.empty.is_some();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use annulus_crds::{inject, labels, quantity};
+use annulus_crds::{inject, labels, quantity, security};
 
 use super::pod::{MIRROR, Pod, Spec};
 
@@ -51,9 +51,25 @@ pub enum Asked {
     /// Nothing; with a warning where its author may think otherwise.
     Nothing(Option<String>),
     /// A sidecar of this cluster.
-    Cluster(String),
+    Cluster(Store),
     /// What its namespace says.
     NamespacesDefault,
+}
+
+/// The StorageCluster that a pod names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Store {
+    /// Its name.
+    pub name: String,
+    /// Its namespace, which can differ from the pod's.
+    pub namespace: String,
+}
+
+impl Rules {
+    /// Whether the operator may read objects of this namespace.
+    pub fn watches(&self, namespace: &str) -> bool {
+        self.namespaces.is_empty() || self.namespaces.contains(namespace)
+    }
 }
 
 /// Why a pod is refused, for its author to read.
@@ -79,46 +95,46 @@ pub fn asked(rules: &Rules, namespace: &str, pod: &Pod) -> Result<Asked, Refusal
     }
     match said {
         None => Ok(Asked::NamespacesDefault),
-        Some(text) => named(text, "the pod's annotation").map(Asked::Cluster),
+        Some(text) => named(text, namespace, "the pod's annotation").map(Asked::Cluster),
     }
 }
 
 /// What a pod that does not say gets: what the label of its namespace says.
-pub fn by_default(label: Option<&str>) -> Result<Asked, Refusal> {
+pub fn by_default(namespace: &str, label: Option<&str>) -> Result<Asked, Refusal> {
     match label {
         None | Some(inject::NEVER) => Ok(Asked::Nothing(None)),
-        Some(text) => named(text, "the namespace's label").map(Asked::Cluster),
+        Some(text) => named(text, namespace, "the namespace's label").map(Asked::Cluster),
     }
 }
 
 fn is_served(rules: &Rules, namespace: &str) -> bool {
-    let is_ours = rules.namespaces.is_empty() || rules.namespaces.contains(namespace);
-    is_ours && namespace != rules.own_namespace && !NEVER_IN.contains(&namespace)
+    rules.watches(namespace) && namespace != rules.own_namespace && !NEVER_IN.contains(&namespace)
 }
 
-fn named(text: &str, whose: &str) -> Result<String, Refusal> {
+fn named(text: &str, pod_namespace: &str, whose: &str) -> Result<Store, Refusal> {
     let key = inject::INJECT;
     if text.contains('/') {
         return Err(Refusal(format!(
-            "{whose} {key} is {}: a pod gets the store of its own namespace only, so name the StorageCluster without a namespace",
+            "{whose} {key} is {}: write a StorageCluster of another namespace as NAME.NAMESPACE",
             quoted(text)
         )));
     }
     if matches!(text, "true" | "enabled" | "yes" | "") {
         return Err(Refusal(format!(
-            "{whose} {key} is {}: it has to be the name of a StorageCluster of the pod's namespace, or `{}`",
+            "{whose} {key} is {}: it has to be the name of a StorageCluster, or `{}`",
             quoted(text),
             inject::NEVER
         )));
     }
-    if !is_dns_label(text) {
+    let (name, namespace) = security::split_reference(text, pod_namespace);
+    if !is_dns_label(name) || !is_dns_label(namespace) {
         return Err(Refusal(format!(
-            "{whose} {key} is {}, which can't be the name of a StorageCluster: that has at most 63 lower-case letters, digits and \
-             hyphens",
+            "{whose} {key} is {}, which can't be the name of a StorageCluster: write NAME or NAME.NAMESPACE, each with at most 63 \
+             lower-case letters, digits and hyphens",
             quoted(text)
         )));
     }
-    Ok(text.to_owned())
+    Ok(Store { name: name.to_owned(), namespace: namespace.to_owned() })
 }
 
 fn is_dns_label(text: &str) -> bool {

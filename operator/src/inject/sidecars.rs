@@ -24,12 +24,13 @@ const MOST_VERSIONS: usize = 16;
 /// How many sidecars there are, by their version.
 pub type ByVersion = BTreeMap<String, u32>;
 
-/// The sidecars of a cluster.
+/// The sidecars of a cluster, in all namespaces.
 pub fn of(pods: &Cache<PartialObjectMeta<Pod>>, namespace: &str, cluster: &str) -> ByVersion {
     let mut counts = ByVersion::new();
     for pod in pods.state() {
         let is_of = pod.labels().get(inject::SIDECAR).is_some_and(|name| name == cluster);
-        if !is_of || pod.metadata.namespace.as_deref() != Some(namespace) {
+        let served = pod.labels().get(inject::CLUSTER_NAMESPACE).or(pod.metadata.namespace.as_ref());
+        if !is_of || served.is_none_or(|served| served != namespace) {
             continue;
         }
         let version = pod.annotations().get(inject::VERSION).map(String::as_str).unwrap_or_default();
@@ -43,16 +44,16 @@ pub fn of(pods: &Cache<PartialObjectMeta<Pod>>, namespace: &str, cluster: &str) 
 /// A pod's metadata without all that is not asked for here: there may be very many.
 pub fn shorten(pod: &mut PartialObjectMeta<Pod>) {
     let all = std::mem::take(&mut pod.metadata);
-    let only = |words: Option<BTreeMap<String, String>>, key: &str| {
-        words.and_then(|mut words| Some(BTreeMap::from([(key.to_owned(), words.remove(key)?)])))
+    let only = |words: Option<BTreeMap<String, String>>, keys: &[&str]| {
+        words.map(|words| words.into_iter().filter(|(key, _)| keys.contains(&key.as_str())).collect())
     };
     pod.metadata = ObjectMeta {
         name: all.name,
         namespace: all.namespace,
         uid: all.uid,
         resource_version: all.resource_version,
-        labels: only(all.labels, inject::SIDECAR),
-        annotations: only(all.annotations, inject::VERSION),
+        labels: only(all.labels, &[inject::SIDECAR, inject::CLUSTER_NAMESPACE]),
+        annotations: only(all.annotations, &[inject::VERSION]),
         ..ObjectMeta::default()
     };
 }

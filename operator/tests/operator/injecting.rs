@@ -32,6 +32,7 @@ fn settings(keeps_certificates: bool) -> Settings {
         lease_namespace: NAMESPACE.to_owned(),
         lease_name: "annulus-operator".to_owned(),
         identity: "operator-1".to_owned(),
+        isolates_members: true,
         injection: Some(Injection {
             listen: local(),
             places: Places {

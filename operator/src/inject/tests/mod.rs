@@ -1,6 +1,7 @@
 //! What injection makes of pods.
 
 mod certificates;
+mod credentials;
 mod keeper;
 mod pods;
 mod properties;
@@ -49,7 +50,7 @@ pub(super) fn read(pod: &Value) -> Pod {
 /// What becomes of a pod, in a namespace whose label says this.
 pub(super) fn outcome(rules: &Rules, pod: &Pod, label: Option<&str>, found: Found) -> Outcome {
     let asked = match asked(rules, NAMESPACE, pod) {
-        Ok(Asked::NamespacesDefault) => by_default(label),
+        Ok(Asked::NamespacesDefault) => by_default(NAMESPACE, label),
         asked => asked,
     };
     match asked {

@@ -9,7 +9,7 @@ use super::super::request::Missing;
 use super::{outcome, patched, pod, read, rules};
 
 fn judge(pod: &Value) -> Outcome {
-    outcome(&rules(), &read(pod), None, Found::Here)
+    outcome(&rules(), &read(pod), None, Found::Plain)
 }
 
 fn refusal(outcome: &Outcome) -> String {
@@ -85,7 +85,7 @@ fn the_sidecar_meets_the_restricted_standard() {
 #[test]
 fn a_namespaces_label_is_the_default_and_a_pod_has_the_last_word() {
     let silent = pod(json!({}), json!({}));
-    let judge = |pod: &Value, label| outcome(&rules(), &read(pod), label, Found::Here);
+    let judge = |pod: &Value, label| outcome(&rules(), &read(pod), label, Found::Plain);
     assert!(matches!(judge(&silent, Some("demo")), Outcome::Patched(_)));
     assert_eq!(judge(&silent, None), Outcome::Untouched(None));
     assert_eq!(judge(&silent, Some("false")), Outcome::Untouched(None));
@@ -139,9 +139,11 @@ fn what_has_the_sidecars_place_and_is_not_ours_is_refused() {
 }
 
 #[test]
-fn a_value_that_is_no_name_of_a_cluster_of_this_namespace_is_refused() {
+fn a_value_that_is_no_name_of_a_cluster_is_refused() {
     for (value, said) in [
-        ("other/demo", "its own namespace only"),
+        ("other/demo", "NAME.NAMESPACE"),
+        ("demo.", "can't be the name"),
+        (".shop", "can't be the name"),
         ("", "name of a StorageCluster"),
         ("true", "name of a StorageCluster"),
         ("Demo", "can't be the name"),
@@ -207,7 +209,7 @@ fn overrides_are_taken_as_far_as_they_make_sense() {
 fn an_image_is_taken_from_a_pod_only_where_that_is_allowed() {
     let mut rules = rules();
     rules.allows_image = true;
-    let judge = |value: &str| outcome(&rules, &read(&with("annulus.dev/sidecar-image", value)), None, Found::Here);
+    let judge = |value: &str| outcome(&rules, &read(&with("annulus.dev/sidecar-image", value)), None, Found::Plain);
     let pod = with("annulus.dev/sidecar-image", "mirror.example/annulus:dev@sha256:00");
     let patched = patched(&pod, &judge("mirror.example/annulus:dev@sha256:00"));
     assert_eq!(patched["spec"]["initContainers"][0]["image"], "mirror.example/annulus:dev@sha256:00");
@@ -279,9 +281,9 @@ fn some_pods_are_never_touched() {
         let mut rules = rules();
         let is_served = namespaces == [super::NAMESPACE];
         rules.namespaces = namespaces.into_iter().map(str::to_owned).collect();
-        assert_eq!(outcome(&rules, &pod, None, Found::Here) != Outcome::Untouched(None), is_served);
+        assert_eq!(outcome(&rules, &pod, None, Found::Plain) != Outcome::Untouched(None), is_served);
     }
     let mut own = rules();
     own.own_namespace = super::NAMESPACE.to_owned();
-    assert_eq!(outcome(&own, &pod, None, Found::Here), Outcome::Untouched(None));
+    assert_eq!(outcome(&own, &pod, None, Found::Plain), Outcome::Untouched(None));
 }

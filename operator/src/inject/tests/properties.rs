@@ -1,6 +1,6 @@
 //! Any pod, however it is bent: a refusal that says why, nothing, or additions that make of a sound pod a sound one.
 
-use annulus_crds::inject::{self, CONTAINER, INJECT, SIDECAR, VERSION};
+use annulus_crds::inject::{self, CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, SIDECAR, VERSION};
 use k8s_openapi::api::core::v1 as core;
 use proptest::collection::vec;
 use proptest::option;
@@ -119,6 +119,7 @@ fn sidecars(pod: &Value) -> usize {
 /// Takes out again what was put in; what is left has to be what there was.
 fn without_ours(before: &Value, after: &Value) -> Value {
     let mut pod = after.clone();
+    pod["spec"]["volumes"].as_array_mut().unwrap().pop_if(|volume| volume["name"] == CREDENTIALS);
     for (field, place) in [("initContainers", 0), ("volumes", usize::MAX)] {
         let list = pod["spec"][field].as_array_mut().unwrap();
         let ours = list.remove(place.min(list.len() - 1));
@@ -137,7 +138,7 @@ fn without_ours(before: &Value, after: &Value) -> Value {
             }
         }
     }
-    for (field, key) in [("labels", SIDECAR), ("annotations", VERSION)] {
+    for (field, key) in [("labels", SIDECAR), ("labels", CLUSTER_NAMESPACE), ("annotations", VERSION)] {
         pod["metadata"][field][key] = before["metadata"][field][key].clone();
     }
     for (object, field) in
@@ -179,8 +180,8 @@ fn check(value: &Value, label: Option<&str>, found: Found, missing: Missing) {
 }
 
 fn situation() -> impl Strategy<Value = (Option<&'static str>, Found, Missing)> {
-    let label = option::of(select(vec!["demo", "false", "A/b"]));
-    let found = prop_oneof![6 => Just(Found::Here), 1 => Just(Found::Missing), 1 => Just(Found::Leaving)];
+    let label = option::of(select(vec!["demo", "demo.stores", "false", "A/b"]));
+    let found = prop_oneof![3 => Just(Found::Plain), 3 => Just(Found::WithTls), 1 => Just(Found::Missing), 1 => Just(Found::Leaving)];
     (label, found, select(vec![Missing::Refuse, Missing::Allow]))
 }
 
