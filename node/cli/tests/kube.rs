@@ -22,6 +22,8 @@ use tokio::time::timeout;
 
 #[path = "kube/environment.rs"]
 mod environment;
+#[path = "kube/security.rs"]
+mod security;
 #[path = "kube/stale_status.rs"]
 mod stale_status;
 #[path = "kube/waiting.rs"]
@@ -272,6 +274,8 @@ async fn a_report_holds_what_could_be_read_and_names_what_could_not() {
             })),
             "/api/v1/nodes" => list(&["n1", "n2"].map(|name| json!({"metadata": {"name": name, "labels": {"x": "y"}}}))),
             "/api/v1/pods" => refusal(403, "pods is forbidden at the cluster scope", None),
+            path if path.ends_with("/storageaccesses") => list(&[security::access("shop", "orders", "demo", "InEffect")]),
+            _ if path.contains("/policy") && of_pod.is_some() => panic!("the policy has hashes of tokens"),
             _ if path.contains("/secrets") => panic!("Secrets are not to be read"),
             _ if path.starts_with(CLUSTERS) => clusters(method, path, body),
             "/api/v1/namespaces/shop/pods/demo-a/log" if path.contains("previous=true") => (200, json!("the one before\n")),
@@ -304,6 +308,7 @@ async fn a_report_holds_what_could_be_read_and_names_what_could_not() {
     assert_eq!(files["members/demo-a/metrics.txt"], "annulus_up 1\n");
     assert!(!files.contains_key("members/demo-b/node.previous.log"));
     assert!(files["events.yaml"].contains("About demo-a") && !files["events.yaml"].contains("About else"));
+    assert!(files["storageaccesses.yaml"].contains("name: orders"));
     assert!(files["nodes.yaml"].contains("n1") && !files["nodes.yaml"].contains("n2"));
     assert!(files["storagecluster.yaml"].contains("mapEpoch: 41") && files["pods.yaml"].contains("demo-b"));
     assert!(files["contents.txt"].contains("members/demo-c/: it has no pod"), "{}", files["contents.txt"]);

@@ -77,7 +77,7 @@ pub(crate) struct Which {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 4 when the store is not available. Besides the StorageCluster, the command checks the operator's Lease, the \
-                        pods and the members. It names checks for which a permission is missing."
+                        pods, the members and the StorageAccess resources. It names checks for which a permission is missing."
 )]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -92,8 +92,8 @@ pub(crate) struct Status {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Below the operator's plan stands that of the store itself, if a member can be asked through the API server: \
-                        it takes the permission to get pods/proxy."
+    after_help = "The store's own plan follows that of the operator. It requires these permissions: get and create pods/portforward, \
+                        get the ConfigMap CLUSTER-ca, and create serviceaccounts/token for CLUSTER-admin."
 )]
 pub(crate) struct Plan {
     #[command(flatten)]
@@ -102,11 +102,11 @@ pub(crate) struct Plan {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Each sidecar is asked for its locks through the API server, which requires permission to get pods/proxy. `-`: it \
-                        does not respond."
+    after_help = "Each sidecar is asked for its locks, which requires permission for pods/portforward or pods/proxy. If a sidecar does \
+                        not show them, the locks whose owner is its pod are counted in the store. `-`: the number is not known."
 )]
 pub(crate) struct Sidecars {
-    /// The StorageCluster [default: all of the namespace]
+    /// The StorageCluster, as NAME or NAME.NAMESPACE [default: all that pods of the namespace use]
     pub(crate) cluster: Option<String>,
     /// How to write the result
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]

@@ -3,8 +3,9 @@
 //! ```text
 //!  Deployment of the operator ──▶ its Lease     is an operator working?
 //!  pods of the store ──┐
-//!  members, by proxy ──┴────────▶ MemberCheck   is the member ready, and how full is its disk?
+//!  the members ────────┴────────▶ MemberCheck   is the member ready, and how full is its disk?
 //!  one ready member ────────────▶ its ring      has every partition a leader?
+//!  StorageAccess resources ─────▶ Rejected      which of them grant nothing?
 //! ```
 //!
 //! A check that fails, or that the user may not make, never fails the command: [`Checks::unchecked`] lists it.
@@ -20,25 +21,23 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::access::{Accesses, Rejected};
 use super::cluster::{Cluster, Disk};
 use super::connect::{Asked, Server, within};
+use super::members::{ADMIN_PORT, CLIENT_PORT, Members, SHORT_TIMEOUT};
 use super::operator::{self, Operator};
-use super::proxy;
+use super::ports::Request;
 
 /// Members that are asked at the same time.
 const AT_ONCE: usize = 32;
-/// Time for the response of one member.
-const RESPONSE_LIMIT: Duration = Duration::from_secs(3);
 /// How long a member that is not ready is asked again.
 const READY_PATIENCE: Duration = Duration::from_secs(1);
 /// The pause before it is asked again.
 const READY_POLL: Duration = Duration::from_millis(200);
 /// Most pods that are listed.
 const MOST_PODS: u32 = 1000;
-/// Port for clients.
-const CLIENT_PORT: u16 = 7070;
 
 /// Results of all checks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -50,6 +49,7 @@ pub(super) struct Checks {
     pub(super) members: BTreeMap<String, MemberCheck>,
     /// Number of partitions without a leader. `None`: no member was asked, or none responded.
     pub(super) partitions_without_leader: Option<usize>,
+    pub(super) rejected_accesses: Vec<Rejected>,
     /// Checks that could not be made, with the reason.
     pub(super) unchecked: Vec<String>,
     /// Time of the checks by the clock of the API server.
@@ -84,15 +84,21 @@ impl Checks {
     /// Checks the operator and the members of a cluster.
     pub(super) async fn make(server: &Server, cluster: &Cluster) -> Self {
         let now = server.time().await;
-        let (operator, members) = tokio::join!(operator::check(server, cluster, now), members(server, cluster));
+        let store = Members::of(server, cluster);
+        let accesses = async {
+            if cluster.security().is_some() { Accesses::of(server, cluster).await } else { Accesses::default() }
+        };
+        let (operator, members, accesses) =
+            tokio::join!(operator::check(server, cluster, now), members(server, cluster, &store), accesses);
         let (operator, mut unchecked) = operator;
         let (members, missing) = members;
-        unchecked.extend(missing);
-        let mut checks = Self { operator, members, unchecked, now, ..Self::default() };
+        let rejected_accesses = accesses.rejected();
+        unchecked.extend(missing.into_iter().chain(accesses.unsearched));
+        let mut checks = Self { operator, members, rejected_accesses, unchecked, now, ..Self::default() };
         checks.status_is_old = cluster.status.is_some()
             && (matches!(checks.operator, Operator::Stopped { .. }) || cluster.is_unchecked_at(now));
         if checks.status_is_old || checks.contradicts(cluster) {
-            checks.partitions_without_leader = partitions_without_leader(server, &checks.members).await;
+            checks.partitions_without_leader = partitions_without_leader(&store, &checks.members).await;
         }
         checks
     }
@@ -110,7 +116,11 @@ impl Checks {
 }
 
 /// Checks every member, by its pod and by asking it. Returns also the checks that could not be made.
-async fn members(server: &Server, cluster: &Cluster) -> (BTreeMap<String, MemberCheck>, Vec<String>) {
+async fn members(
+    server: &Server,
+    cluster: &Cluster,
+    store: &Members<'_>,
+) -> (BTreeMap<String, MemberCheck>, Vec<String>) {
     let (pods, mut unchecked) = match pods(server, cluster).await {
         Ok(pods) => (Some(pods), Vec::new()),
         Err(error) => (None, vec![format!("pods of the members: {error}")]),
@@ -119,7 +129,7 @@ async fn members(server: &Server, cluster: &Cluster) -> (BTreeMap<String, Member
     let names: BTreeSet<String> = known.chain(pods.iter().flat_map(|pods| pods.keys().cloned())).collect();
     let asked = names.iter().filter(|name| pods.as_ref().is_none_or(|pods| pods.contains_key(*name)));
     let answers: BTreeMap<&String, Result<Answer, String>> =
-        stream::iter(asked).map(async |name| (name, ask(server, name).await)).buffer_unordered(AT_ONCE).collect().await;
+        stream::iter(asked).map(async |name| (name, ask(store, name).await)).buffer_unordered(AT_ONCE).collect().await;
     // Where no member can be asked, the reason is a missing permission or a firewall, not the members.
     let is_reachable = answers.values().any(Result::is_ok);
     if let Some(error) = answers.values().find_map(|answer| answer.as_ref().err()).filter(|_| !is_reachable) {
@@ -144,22 +154,19 @@ async fn pods(server: &Server, cluster: &Cluster) -> Result<BTreeMap<String, Pod
 }
 
 /// Asks a member again for up to a second if it is not ready. It is not for some milliseconds whenever a partition gets another leader.
-async fn ask(server: &Server, name: &str) -> Result<Answer, String> {
+async fn ask(store: &Members<'_>, name: &str) -> Result<Answer, String> {
     let until = Instant::now() + READY_PATIENCE;
     loop {
-        match ask_once(server, name).await {
+        match ask_once(store, name).await {
             Ok(answer) if !answer.ready && Instant::now() < until => sleep(READY_POLL).await,
             answer => return answer,
         }
     }
 }
 
-async fn ask_once(server: &Server, name: &str) -> Result<Answer, String> {
-    match timeout(RESPONSE_LIMIT, proxy::get(server, name, "admin/v1/status")).await {
-        Ok(Ok(text)) => serde_json::from_str(&text).map_err(|error| error.to_string()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no response within {} s", RESPONSE_LIMIT.as_secs())),
-    }
+async fn ask_once(store: &Members<'_>, name: &str) -> Result<Answer, String> {
+    let response = store.send(Request::get(name, ADMIN_PORT, "admin/v1/status"), SHORT_TIMEOUT).await;
+    response.and_then(|response| response.json()).map_err(|error| error.to_string())
 }
 
 /// State of a member. `pod`: `None` if pods can't be listed, `Some(None)` if it has none. `answer`: `None` if members can't be asked.
@@ -210,10 +217,10 @@ fn trouble(pod: &Pod) -> Option<String> {
 }
 
 /// Asks a ready member which partitions have no leader.
-async fn partitions_without_leader(server: &Server, members: &BTreeMap<String, MemberCheck>) -> Option<usize> {
+async fn partitions_without_leader(store: &Members<'_>, members: &BTreeMap<String, MemberCheck>) -> Option<usize> {
     let (name, _) = members.iter().find(|(_, member)| member.ready)?;
-    let text = timeout(RESPONSE_LIMIT, proxy::get_at(server, name, CLIENT_PORT, "v1/ring")).await.ok()?.ok()?;
-    serde_json::from_str::<Ring>(&text).ok().map(|ring| ring.leaderless())
+    let response = store.send(Request::get(name, CLIENT_PORT, "v1/ring"), SHORT_TIMEOUT).await.ok()?;
+    response.json::<Ring>().ok().map(|ring| ring.leaderless())
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use annulus_crds::security::SecurityStatus;
 use annulus_crds::storage_cluster::MemberStatus;
-use annulus_crds::{StorageClusterStatus, annotations};
+use annulus_crds::{StorageClusterSpec, StorageClusterStatus, annotations, inject};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -46,6 +47,12 @@ pub(super) struct Cluster {
     /// Number of pods that ask for a sidecar and run without one.
     #[serde(skip)]
     pub(super) missing_sidecars: i64,
+    /// `spec.access.namespaces`.
+    #[serde(skip)]
+    pub(super) other_namespaces: Vec<String>,
+    /// Whether new sidecars get credentials.
+    #[serde(skip)]
+    pub(super) sidecars_use_tls: bool,
 }
 
 impl Cluster {
@@ -55,6 +62,7 @@ impl Cluster {
         let spec = &object.data["spec"];
         let number = |field: &str, default| spec[field].as_i64().unwrap_or(default);
         let last_checked = object.data["status"]["lastChecked"].as_str().and_then(|time| time.parse().ok());
+        let for_sidecars = inject::relevant_spec(spec).ok();
         let disks = reported_disks(&object.data["status"]);
         let missing_sidecars = object.data["status"]["sidecars"]["missing"].as_i64().unwrap_or_default();
         let status = match &object.data["status"] {
@@ -79,6 +87,8 @@ impl Cluster {
             last_checked,
             disks,
             missing_sidecars,
+            sidecars_use_tls: for_sidecars.as_ref().is_some_and(StorageClusterSpec::sidecars_use_tls),
+            other_namespaces: for_sidecars.map(|spec| spec.access.namespaces).unwrap_or_default(),
             namespace,
             name,
         })
@@ -92,6 +102,11 @@ impl Cluster {
     /// The members that the operator knows.
     pub(super) fn members(&self) -> &[MemberStatus] {
         self.status.as_ref().map_or(&[], |status| &status.members)
+    }
+
+    /// The security settings in effect. Older operators do not report them.
+    pub(super) fn security(&self) -> Option<&SecurityStatus> {
+        self.status.as_ref()?.security.as_ref()
     }
 
     /// Whether one of these is its member, or was told to be drained.

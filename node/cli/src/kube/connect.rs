@@ -1,6 +1,6 @@
 //! The API server: how it is found, and what it means when it says no.
 
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use kube::client::Body;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::core::{ApiResource, DynamicObject, Status};
 use kube::{Client, Config, Error};
+use serde::de::DeserializeOwned;
 
 use super::args::Target;
 use super::cluster::{self, Cluster};
@@ -25,7 +26,9 @@ use crate::exit::Failure;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Largest kubeconfig.
 const MAX_KUBECONFIG_BYTES: u64 = 16 << 20;
-/// Clusters that are asked for at once.
+/// Most objects in a list.
+const MAX_OBJECTS: usize = 10_000;
+/// Objects in one response.
 const PAGE: u32 = 500;
 
 /// A cluster of Kubernetes, and the namespace in it that is meant.
@@ -55,6 +58,11 @@ impl Server {
             Failure::Usage(format!("the kubeconfig can't be used for {url}: {reason}{}", hint.unwrap_or_default()))
         })?;
         Ok(Self { client, namespace, url })
+    }
+
+    /// The same API server with another namespace.
+    pub(super) fn in_namespace(&self, namespace: &str) -> Self {
+        Self { namespace: namespace.to_owned(), ..self.clone() }
     }
 
     /// The clusters of the namespace.
@@ -171,6 +179,23 @@ pub(super) async fn within<T>(asking: impl Future<Output = Result<T, Error>>) ->
     match tokio::time::timeout(PATIENCE, asking).await {
         Ok(answer) => answer.map_err(Asked::Refused),
         Err(_) => Err(Asked::TooLong),
+    }
+}
+
+/// All objects of a kind, up to about [`MAX_OBJECTS`].
+pub(super) async fn list<K>(api: Api<K>, parameters: &ListParams) -> Result<Vec<K>, Asked>
+where
+    K: Clone + DeserializeOwned + Debug,
+{
+    let mut parameters = parameters.clone().limit(PAGE);
+    let mut objects = Vec::new();
+    loop {
+        let page = within(api.list(&parameters)).await?;
+        objects.extend(page.items);
+        match page.metadata.continue_.filter(|token| !token.is_empty()) {
+            Some(token) if objects.len() < MAX_OBJECTS => parameters = parameters.continue_token(&token),
+            _ => return Ok(objects),
+        }
     }
 }
 

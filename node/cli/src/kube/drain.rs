@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep};
 use super::args::Named;
 use super::cluster::{self, Cluster};
 use super::connect::Server;
+use super::members::Members;
 use super::operator::{self, Operator};
-use super::proxy;
 use super::status::moves_left;
 use crate::exit::Failure;
 
@@ -244,7 +244,7 @@ fn open(cluster: &Cluster, members: &[String], what: What) -> Vec<String> {
 /// What is still to be done according to the store itself, because the status can be from before the change. If no member can be asked, the
 /// status counts, unless no operator updates it.
 async fn open_in_store(server: &Server, cluster: &Cluster, members: &[String], what: What) -> Vec<String> {
-    match proxy::plan(server, cluster.members()).await {
+    match Members::of(server, cluster).plan().await {
         Ok(plan) => open_in_plan(&plan, members, what),
         Err(why) => match operator::check(server, cluster, server.time().await).await.0 {
             Operator::Stopped { .. } => vec![format!("the status is old, and no member can be asked ({why})")],

@@ -2,6 +2,9 @@
 //!
 //! A pod asks by its annotation, or by the label of its namespace. It gets its sidecar when it is created, and never later.
 
+use std::collections::BTreeMap;
+
+use annulus_crds::security::split_reference;
 use annulus_crds::{inject, labels};
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::jiff::SignedDuration;
@@ -9,6 +12,7 @@ use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde::Serialize;
 
+use super::cluster::Cluster;
 use super::connect::{Server, within};
 use super::operator;
 use crate::exit::Failure;
@@ -47,13 +51,40 @@ pub(super) async fn find(server: &Server, cluster: Option<&str>) -> Result<(Vec<
         Err(error) => (None, Some(format!("the label {} of the namespace: {error}", inject::INJECT))),
     };
     let mut asking = asking(server, default.as_deref()).await?;
-    asking.retain(|(_, wanted)| cluster.is_none_or(|cluster| cluster == wanted));
+    let store = cluster.map(|cluster| split_reference(cluster, &server.namespace));
+    asking.retain(|(_, wanted)| store.is_none_or(|store| store == split_reference(wanted, &server.namespace)));
     if asking.is_empty() || operator::is_in(server).await {
         return Ok((Vec::new(), unchecked));
     }
-    let clusters: Vec<String> = server.all().await?.into_iter().map(|cluster| cluster.name).collect();
-    let missing = asking.iter().map(|(pod, wanted)| missing(pod, wanted, clusters.contains(wanted)));
-    Ok((missing.collect(), unchecked))
+    let (mut clusters, mut found) = (BTreeMap::new(), Vec::new());
+    for (pod, wanted) in &asking {
+        let (name, namespace) = split_reference(wanted, &server.namespace);
+        if !clusters.contains_key(namespace) {
+            clusters.insert(namespace, server.in_namespace(namespace).all().await.ok());
+        }
+        found.push(missing(pod, wanted, Store::among(clusters[namespace].as_deref(), name, &server.namespace)));
+    }
+    Ok((found, unchecked))
+}
+
+/// State of the store that a pod asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Store {
+    Usable,
+    Absent,
+    /// It does not admit the pod's namespace.
+    NotShared,
+    /// The stores of its namespace can't be listed.
+    Unknown,
+}
+
+impl Store {
+    fn among(clusters: Option<&[Cluster]>, name: &str, pod_namespace: &str) -> Self {
+        let Some(clusters) = clusters else { return Self::Unknown };
+        let Some(cluster) = clusters.iter().find(|cluster| cluster.name == name) else { return Self::Absent };
+        let mut admitted = cluster.other_namespaces.iter().chain([&cluster.namespace]);
+        if admitted.any(|namespace| namespace == pod_namespace) { Self::Usable } else { Self::NotShared }
+    }
 }
 
 /// Pods that ask for a sidecar and have none, with the cluster that they ask for.
@@ -86,18 +117,24 @@ fn wanted(pod: &Pod, default: Option<&str>) -> Option<String> {
     (wanted != inject::NEVER).then(|| wanted.to_owned())
 }
 
-fn missing(pod: &Pod, cluster: &str, exists: bool) -> Missing {
+fn missing(pod: &Pod, cluster: &str, store: Store) -> Missing {
     let name = pod.name_any();
     let owner = pod.owner_references().iter().find(|owner| owner.controller == Some(true));
     let again = match owner {
         Some(owner) => format!("`kubectl delete pod {name}`: its {} creates a new one", owner.kind),
         None => "Delete the pod and create it again. It has no controller that does so".to_owned(),
     };
-    let (reason, remedy) = if !exists {
-        (format!("there is no StorageCluster `{cluster}` in its namespace"), format!("Create it. Then: {again}"))
+    let (reason, remedy) = if store == Store::Absent {
+        (format!("there is no StorageCluster `{cluster}`"), format!("Create it. Then: {again}"))
+    } else if store == Store::NotShared {
+        let remedy = format!("Add the namespace to spec.access.namespaces of the store. Then: {again}");
+        ("the store does not admit its namespace".to_owned(), remedy)
     } else if is_annotated_later(pod) {
         let template = "Add the annotation to the template of its controller, which then creates new pods".to_owned();
         ("it was annotated after its creation".to_owned(), if owner.is_some() { template } else { again })
+    } else if store == Store::Unknown {
+        let remedy = format!("Check that the store exists and admits this namespace. Then: {again}");
+        ("not known, because the StorageCluster can't be read".to_owned(), remedy)
     } else {
         ("no operator responded when it was created, or the namespace got its label later".to_owned(), again)
     };
@@ -140,6 +177,7 @@ pub(super) fn screen(missing: &[Missing]) -> Vec<String> {
 mod tests {
     use serde_json::{Value, json};
 
+    use super::super::cluster::tests::cluster;
     use super::*;
 
     fn pod(change: impl FnOnce(&mut Value)) -> Pod {
@@ -176,10 +214,17 @@ mod tests {
     }
 
     #[test]
+    fn a_store_is_usable_from_the_namespaces_that_it_lists() {
+        let stores = [cluster("demo", |object| object["spec"]["access"] = json!({"namespaces": ["a"]}))];
+        let states = ["shop", "a", "b"].map(|namespace| Store::among(Some(&stores), "demo", namespace));
+        assert_eq!(states, [Store::Usable, Store::Usable, Store::NotShared]);
+    }
+
+    #[test]
     fn the_remedy_depends_on_the_reason() {
-        let lost = missing(&pod(|_| {}), "demo", true);
+        let lost = missing(&pod(|_| {}), "demo", Store::Usable);
         assert!(lost.reason.contains("no operator responded") && lost.remedy.starts_with("`kubectl delete pod web-1`"));
-        let unknown = missing(&pod(|_| {}), "demo", false);
+        let unknown = missing(&pod(|_| {}), "demo", Store::Absent);
         assert!(unknown.reason.contains("no StorageCluster `demo`") && unknown.remedy.starts_with("Create it."));
         let later = pod(|pod| {
             pod["metadata"]["managedFields"] = json!([{
@@ -187,9 +232,9 @@ mod tests {
                 "fieldsV1": {"f:metadata": {"f:annotations": {"f:annulus.dev/inject": {}}}},
             }]);
         });
-        let later = missing(&later, "demo", true);
+        let later = missing(&later, "demo", Store::Usable);
         assert!(later.reason.contains("annotated after") && later.remedy.contains("template"), "{later:?}");
-        let alone = missing(&pod(|pod| pod["metadata"]["ownerReferences"] = json!([])), "demo", true);
+        let alone = missing(&pod(|pod| pod["metadata"]["ownerReferences"] = json!([])), "demo", Store::Usable);
         assert!(alone.remedy.contains("create it again"), "{alone:?}");
     }
 }

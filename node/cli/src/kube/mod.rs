@@ -10,21 +10,26 @@
 //!  report         ◀── everything that helps, in one file
 //! ```
 //!
-//! What it never does: change a pod itself, which is for the operator; read a Secret.
+//! What it never does: change a pod itself, which is for the operator; read a Secret; send a token to a pod that has not shown
+//! the certificate of a member.
 
+mod access;
 pub(crate) mod args;
 mod checks;
 mod cluster;
 mod connect;
+mod credentials;
 mod drain;
+mod members;
 mod missing_sidecars;
 mod operator;
 mod pause;
 mod plan;
-mod proxy;
+mod ports;
 mod recover;
 mod redact;
 mod report;
+mod security;
 mod sidecars;
 mod sources;
 mod status;

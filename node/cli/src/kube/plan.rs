@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use super::args;
 use super::checks::Checks;
 use super::connect::Server;
-use super::{proxy, status};
+use super::members::Members;
+use super::status;
 use crate::exit::Failure;
 use crate::plan;
 
@@ -22,7 +23,7 @@ pub(super) async fn run(server: &Server, arguments: &args::Plan) -> Result<(), F
         None => lines.push("the operator has not checked it yet".to_owned()),
         Some(_) => lines.extend(status::next(said)),
     }
-    match proxy::plan(server, cluster.members()).await {
+    match Members::of(server, &cluster).plan().await {
         Ok(plan) => {
             lines.push(String::new());
             lines.extend(plan::text(&plan, plan::LISTED));

@@ -11,7 +11,7 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// Takes out of an object what may be secret, and what only takes room:
 ///
-/// - values of variables in any `env`, unless their names begin with `ANNULUS_`;
+/// - values of variables in any `env`, unless their names begin with `ANNULUS_` and they are neither tokens nor private keys;
 /// - the annotation that holds the object as it was last applied, and `managedFields`.
 pub(super) fn redact(value: &mut Value) {
     match value {
@@ -38,8 +38,15 @@ fn variable(variable: &mut Value) {
         *variable = json!(REDACTED);
         return;
     };
-    let is_ours = fields.get("name").and_then(Value::as_str).is_some_and(|name| name.starts_with(OURS));
-    if !is_ours && let Some(value) = fields.get_mut("value") {
+    let is_ours = fields
+        .get("name")
+        .and_then(Value::as_str)
+        .is_some_and(|name| name.starts_with(OURS) && !name.contains("TOKEN"));
+    // A setting for the file of a key can contain the key itself by mistake.
+    let is_key = fields.get("value").and_then(Value::as_str).is_some_and(|value| value.contains("PRIVATE KEY"));
+    if (!is_ours || is_key)
+        && let Some(value) = fields.get_mut("value")
+    {
         *value = json!(REDACTED);
     }
 }
@@ -77,6 +84,8 @@ mod tests {
                     {"name": "PASSWORD", "value": "hunter2"},
                     {"name": "TOKEN", "valueFrom": {"secretKeyRef": {"name": "s", "key": "token"}}},
                     {"name": "NOT_ANNULUS_", "value": "hunter2"},
+                    {"name": "ANNULUS_TOKEN", "value": "hunter2"},
+                    {"name": "ANNULUS_TLS_KEY", "value": "BEGIN PRIVATE KEY hunter2"},
                     {"value": "hunter2"},
                     "hunter2",
                 ]}],

@@ -1,10 +1,13 @@
 //! `kube sidecars`: the pods that have a store on their localhost, the locks that each of them holds, and the pods whose sidecar is missing.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
 use annulus_crds::inject;
+use annulus_crds::security::split_reference;
 use futures_util::stream::{self, StreamExt};
+use http::StatusCode;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
@@ -12,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::connect::Server;
-use super::{args, missing_sidecars, operator, proxy};
+use super::members::Members;
+use super::ports::{Error, Request};
+use super::{args, missing_sidecars, operator};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
@@ -34,7 +39,16 @@ struct Row {
     node: String,
     /// The version that the sidecar tells, else that of the operator that put it there.
     version: String,
+    /// `NAME`, or `NAME.NAMESPACE` for a store of another namespace.
     cluster: String,
+    /// Whether it uses TLS and sends a token.
+    credentials: bool,
+    /// Whether it has no credentials, although new sidecars of its store get them.
+    #[serde(skip)]
+    needs_restart: bool,
+    /// Whether the sidecar does not show its locks to this user.
+    #[serde(skip)]
+    hides_locks: bool,
     ready: bool,
     /// The pod's phase, such as `Running`.
     phase: String,
@@ -59,6 +73,7 @@ struct Told {
 pub(super) async fn run(server: &Server, arguments: &args::Sidecars) -> Result<(), Failure> {
     let (mut rows, is_cut) = listed(server, arguments.cluster.as_deref()).await?;
     ask(server, &mut rows).await;
+    ask_stores(server, &mut rows).await;
     let (missing, unchecked) = missing_sidecars::find(server, arguments.cluster.as_deref()).await?;
     let mut out = io::stdout().lock();
     match arguments.output {
@@ -94,12 +109,14 @@ pub(super) async fn run(server: &Server, arguments: &args::Sidecars) -> Result<(
 /// The pods of the namespace that have a sidecar, and whether there are more.
 async fn listed(server: &Server, cluster: Option<&str>) -> Result<(Vec<Row>, bool), Failure> {
     let api = Api::<Pod>::namespaced(server.client.clone(), &server.namespace);
-    let selector = cluster.map_or(inject::SIDECAR.to_owned(), |cluster| format!("{}={cluster}", inject::SIDECAR));
+    let store = cluster.map(|cluster| split_reference(cluster, &server.namespace));
+    let is_wanted = |row: &Row| store.is_none_or(|store| store == split_reference(&row.cluster, &server.namespace));
+    let selector = store.map_or(inject::SIDECAR.to_owned(), |(name, _)| format!("{}={name}", inject::SIDECAR));
     let mut parameters = ListParams::default().labels(&selector).limit(PAGE);
     let mut rows = Vec::new();
     loop {
         let page = server.asked("list pods", api.list(&parameters)).await?;
-        rows.extend(page.items.iter().map(row));
+        rows.extend(page.items.iter().map(row).filter(is_wanted));
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(_) if rows.len() >= MOST => return Ok((rows, true)),
             Some(token) => parameters = parameters.continue_token(&token),
@@ -114,11 +131,16 @@ fn row(pod: &Pod) -> Row {
     let ready = status.init_container_statuses.iter().flatten().find(sidecar).is_some_and(|status| status.ready);
     let port = pod.annotations().get(inject::STATUS_PORT).and_then(|port| port.parse().ok());
     let phase = if pod.metadata.deletion_timestamp.is_some() { Some("Terminating".to_owned()) } else { status.phase };
+    let store = [inject::SIDECAR, inject::CLUSTER_NAMESPACE].map(|label| pod.labels().get(label).cloned());
+    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     Row {
         pod: pod.name_any(),
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default(),
         version: pod.annotations().get(inject::VERSION).cloned().unwrap_or_default(),
-        cluster: pod.labels().get(inject::SIDECAR).cloned().unwrap_or_default(),
+        cluster: store.into_iter().flatten().collect::<Vec<_>>().join("."),
+        credentials: volumes.any(|volume| volume.name == inject::CREDENTIALS),
+        needs_restart: false,
+        hides_locks: false,
         ready,
         phase: phase.unwrap_or_default(),
         locks: None,
@@ -132,18 +154,48 @@ async fn ask(server: &Server, rows: &mut [Row]) {
     let asked = rows.iter_mut().filter(|row| matches!(row.phase.as_str(), "Running" | "Terminating"));
     let mut answers = stream::iter(asked)
         .map(async |row| {
-            let answer = timeout(ANSWER_LIMIT, proxy::get_at(server, &row.pod, row.port, "sidecar/locks")).await;
-            take(
-                row,
-                match answer {
-                    Ok(answer) => answer.map_err(|error| error.to_string()),
-                    Err(_) => Err(too_long()),
-                },
-            );
+            let request = Request::get(&row.pod, row.port, "sidecar/locks");
+            let response = timeout(ANSWER_LIMIT, request.send(server, None)).await;
+            let response = response.unwrap_or_else(|_| Err(Error::Failed(too_long())));
+            row.hides_locks = match &response {
+                Ok(response) => response.status == StatusCode::FORBIDDEN,
+                Err(error) => matches!(error, Error::Forbidden { .. }),
+            };
+            take(row, response.and_then(|response| response.text()).map_err(|error| error.to_string()));
         })
         .buffer_unordered(AT_ONCE);
     // Those that have not been asked by then do not tell.
     let _ = timeout(ALL_LIMIT, async { while answers.next().await.is_some() {} }).await;
+}
+
+/// Adds what only the stores know: the locks that sidecars hide, and whether sidecars should have credentials.
+async fn ask_stores(server: &Server, rows: &mut [Row]) {
+    let mut by_store = BTreeMap::<String, Vec<&mut Row>>::new();
+    for row in rows.iter_mut().filter(|row| row.hides_locks || !row.credentials) {
+        by_store.entry(row.cluster.clone()).or_default().push(row);
+    }
+    for (reference, mut rows) in by_store {
+        let (name, namespace) = split_reference(&reference, &server.namespace);
+        let server = server.in_namespace(namespace);
+        let cluster = server.cluster(Some(name)).await;
+        for row in rows.iter_mut().filter(|row| !row.credentials && row.phase == "Running") {
+            row.needs_restart = cluster.as_ref().is_ok_and(|cluster| cluster.sidecars_use_tls);
+        }
+        rows.retain(|row| row.hides_locks);
+        if rows.is_empty() {
+            continue;
+        }
+        let counts = match &cluster {
+            Ok(cluster) => Members::of(&server, cluster).locks_by_owner().await.map_err(|error| error.to_string()),
+            Err(failure) => Err(failure.to_string()),
+        };
+        for row in rows {
+            row.locks = counts.as_ref().ok().map(|counts| counts.get(&row.pod).copied().unwrap_or_default());
+            row.silent = counts.as_ref().err().map(|reason| {
+                format!("you need the permission to get and create pods/portforward. Counting them in the store failed too: {reason}")
+            });
+        }
+    }
 }
 
 fn too_long() -> String {
@@ -196,6 +248,15 @@ fn screen(rows: &[Row], namespace: &str, cluster: Option<&str>) -> Vec<String> {
             more => format!("; {more} more do not either"),
         };
         lines.extend([String::new(), format!("{pod} does not tell its locks: {why}{more}")]);
+    }
+    if rows.iter().any(|row| row.hides_locks && row.locks.is_some()) {
+        let note = "Where a sidecar does not show its locks, the number is that of the store's locks whose owner is the pod's name.";
+        lines.extend([String::new(), note.to_owned()]);
+    }
+    let plain: Vec<&str> = rows.iter().filter(|row| row.needs_restart).map(|row| row.pod.as_str()).collect();
+    if !plain.is_empty() {
+        let note = "These sidecars have no credentials, which an Authenticated store requires. Create their pods again";
+        lines.extend([String::new(), format!("{note}: {}", plain.join(", "))]);
     }
     lines
 }

@@ -1,7 +1,6 @@
 //! What a report is made of: asked for one after the other, members a few at a time.
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::io;
 use std::pin::pin;
 
@@ -15,13 +14,15 @@ use kube::api::{Api, ListParams, LogParams};
 use kube::core::DynamicObject;
 use kube::{Error, ResourceExt};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::access::Accesses;
 use super::cluster::Cluster;
-use super::connect::{Asked, Server, within};
+use super::connect::{Asked, Server, list, within};
+use super::members::{ADMIN_PORT, LONG_TIMEOUT, Members};
+use super::ports::Request;
+use super::redact;
 use super::report::{Archive, Entry};
-use super::{proxy, redact};
 
 /// The container that a member runs in.
 const CONTAINER: &str = "node";
@@ -29,13 +30,9 @@ const CONTAINER: &str = "node";
 const LOG_LINES: i64 = 10_000;
 /// Bytes of each log at most.
 const LOG_BYTES: i64 = 32 * 1024 * 1024;
-/// Objects that are asked for at once.
-const PAGE: u32 = 500;
-/// Most objects of a kind.
-const MOST: usize = 10_000;
 /// Members that are asked at once.
 const AT_ONCE: usize = 8;
-/// What members answer at their port for the operator, and the file that it becomes.
+/// What members answer at their port for the operator, and the file that it becomes. The policy is left out: it has hashes of tokens.
 const ANSWERS: [(&str, &str); 3] =
     [("metrics.txt", "metrics"), ("status.json", "admin/v1/status"), ("plan.json", "admin/v1/plan")];
 
@@ -49,6 +46,11 @@ pub(super) async fn collect(
     let client = &server.client;
     archive.add(versions(server).await)?;
     archive.add(Entry::object("storagecluster.yaml", object))?;
+    let accesses = Accesses::of(server, cluster).await;
+    archive.add(listed("storageaccesses.yaml", &Ok(accesses.objects)))?;
+    if let Some(why) = accesses.unsearched {
+        archive.add(Entry::Missing { name: "a part of storageaccesses.yaml".to_owned(), why })?;
+    }
     let ours = ListParams::default().labels(&format!(
         "{}={},{}={}",
         labels::MANAGED_BY,
@@ -91,23 +93,6 @@ async fn versions(server: &Server) -> Entry {
 fn is_about(name: Option<&str>, cluster: &str) -> bool {
     let rest = name.and_then(|name| name.strip_prefix(cluster));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
-}
-
-/// All objects of a kind, or as many as a report has room for.
-async fn list<K>(api: Api<K>, parameters: &ListParams) -> Result<Vec<K>, Asked>
-where
-    K: Clone + DeserializeOwned + Debug,
-{
-    let mut parameters = parameters.clone().limit(PAGE);
-    let mut objects = Vec::new();
-    loop {
-        let page = within(api.list(&parameters)).await?;
-        objects.extend(page.items);
-        match page.metadata.continue_.filter(|token| !token.is_empty()) {
-            Some(token) if objects.len() < MOST => parameters = parameters.continue_token(&token),
-            _ => return Ok(objects),
-        }
-    }
 }
 
 fn listed(name: &str, objects: &Result<Vec<impl Serialize>, Asked>) -> Entry {
@@ -169,7 +154,8 @@ async fn members(server: &Server, cluster: &Cluster, pods: &[Pod], archive: &mut
     for member in cluster.members().iter().filter(|member| !names.contains(&member.name)) {
         archive.add(Entry::Missing { name: format!("members/{}/", member.name), why: "it has no pod".to_owned() })?;
     }
-    let mut told = stream::iter(pods).map(|pod| member(server, pod)).buffered(AT_ONCE);
+    let members = Members::of(server, cluster);
+    let mut told = stream::iter(pods).map(|pod| member(server, &members, pod)).buffered(AT_ONCE);
     while let Some(entries) = told.next().await {
         for entry in entries {
             archive.add(entry)?;
@@ -178,12 +164,13 @@ async fn members(server: &Server, cluster: &Cluster, pods: &[Pod], archive: &mut
     Ok(())
 }
 
-async fn member(server: &Server, pod: &Pod) -> Vec<Entry> {
+async fn member(server: &Server, members: &Members<'_>, pod: &Pod) -> Vec<Entry> {
     let name = pod.name_any();
     let folder = format!("members/{name}");
     let mut entries = logs(server, &server.namespace, pod, CONTAINER, &folder).await;
     for (file, path) in ANSWERS {
-        entries.push(Entry::of(format!("{folder}/{file}"), proxy::get(server, &name, path).await));
+        let response = members.send(Request::get(&name, ADMIN_PORT, path), LONG_TIMEOUT).await;
+        entries.push(Entry::of(format!("{folder}/{file}"), response.and_then(|response| response.text())));
     }
     entries
 }

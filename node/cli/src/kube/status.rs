@@ -13,11 +13,11 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::args;
 use super::checks::{Checks, MemberCheck};
 use super::cluster::{Cluster, Disk};
 use super::connect::Server;
 use super::operator::{Operator, ago};
+use super::{args, security};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::progress::Live;
@@ -176,11 +176,13 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     if let Some(image) = &status.image {
         lines.push(format!("image: {image}"));
     }
+    lines.extend(status.security.iter().flat_map(security::settings));
     lines.extend(next(status.plan.as_ref()));
     if !cluster.drain.is_empty() {
         lines.push(format!("draining or drained: {}", cluster.drain.iter().cloned().collect::<Vec<_>>().join(", ")));
     }
-    let notes = notes(cluster, status);
+    let mut notes = notes(cluster, status);
+    notes.extend(status.security.iter().flat_map(|status| security::warnings(status, &checks.rejected_accesses)));
     if !notes.is_empty() {
         lines.push(String::new());
         lines.extend(notes);
@@ -298,9 +300,12 @@ fn notes(cluster: &Cluster, status: &StorageClusterStatus) -> Vec<String> {
     }
     notes.extend(status.conditions.iter().filter_map(wrong));
     if cluster.missing_sidecars > 0 {
+        let elsewhere = format!(".{} --namespace NAMESPACE", cluster.namespace);
         notes.push(format!(
-            "pods that ask for a sidecar and run without one: {}. `kubectl annulus sidecars {}` lists them",
-            cluster.missing_sidecars, cluster.name
+            "pods that ask for a sidecar and run without one: {}. `kubectl annulus sidecars {}{}` lists them",
+            cluster.missing_sidecars,
+            cluster.name,
+            if cluster.other_namespaces.is_empty() { "" } else { &elsewhere }
         ));
     }
     notes
