@@ -97,8 +97,8 @@ pub(crate) fn condition<'a>(resource: &'a Value, kind: &str) -> (&'a str, &'a st
 
 /// What a status says, in a few words.
 fn summary(resource: &Value) -> String {
-    let conditions =
-        ["Available", "Progressing", "Degraded"].map(|kind| format!("{kind} {:?}", condition(resource, kind)));
+    let conditions = ["Available", "Progressing", "Degraded", "SecurityReady"]
+        .map(|kind| format!("{kind} {:?}", condition(resource, kind)));
     format!(
         "phase {:?}, ring {:?}, {} of {} ready, plan {}, generation {} of {}; {}",
         text(resource, "/status/phase"),
@@ -180,6 +180,59 @@ impl Cluster<'_> {
                 && list(resource, "/status/members").iter().all(|it| text(it, "/state") == "Active")
         })
         .await
+    }
+
+    /// Waits until the security settings of its newest spec are in effect on all members.
+    pub(crate) async fn until_secured(&self) -> Value {
+        self.until("its security settings are in effect", PATIENCE, |resource| {
+            number(resource, "/status/observedGeneration") == number(resource, "/metadata/generation")
+                && condition(resource, "SecurityReady").0 == "True"
+        })
+        .await
+    }
+
+    /// Applies a StorageAccess for it in a namespace.
+    pub(crate) async fn grant(&self, (namespace, name): (&str, &str), subject: Value, allow: Value) {
+        let access = json!({
+            "apiVersion": "annulus.dev/v1alpha1", "kind": "StorageAccess", "metadata": {"name": name},
+            "spec": {"cluster": self.reference(), "subjects": [subject], "allow": allow},
+        });
+        self.scenario.kubernetes.apply(namespace, &access).await;
+    }
+
+    /// Waits until the newest spec of a StorageAccess has this phase.
+    pub(crate) async fn until_access(&self, (namespace, name): (&str, &str), phase: &str) {
+        let path = format!("/apis/annulus.dev/v1alpha1/namespaces/{namespace}/storageaccesses/{name}");
+        until(&format!("{namespace}/{name} is {phase}"), PATIENCE, async || {
+            let access = self.scenario.kubernetes.get(&path).await?;
+            let is_current = access["status"]["observedGeneration"] == access["metadata"]["generation"];
+            holds(is_current && access["status"]["phase"] == phase, || access["status"].to_string())
+        })
+        .await;
+    }
+
+    /// Its name in other namespaces.
+    pub(crate) fn reference(&self) -> String {
+        format!("{}.{}", self.name, self.scenario.namespace)
+    }
+
+    /// The audience of its tokens.
+    pub(crate) fn audience(&self) -> String {
+        format!("annulus.dev/{}/{}", self.scenario.namespace, self.name)
+    }
+
+    /// Sets an annotation, given as `KEY=VALUE`.
+    pub(crate) async fn annotate(&self, annotation: &str) {
+        let words = [
+            "annotate",
+            "storagecluster",
+            &self.name,
+            annotation,
+            "--overwrite",
+            "--namespace",
+            &self.scenario.namespace,
+        ];
+        self.scenario.kubernetes.kubectl(&words, "").await;
     }
 
     fn selector(&self) -> String {

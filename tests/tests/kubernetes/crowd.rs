@@ -38,6 +38,7 @@ async fn many_clusters_take_little_of_their_operator_and_of_the_api_server() {
     let patience = PATIENCE + Duration::from_secs(10) * count;
     for cluster in &clusters {
         cluster.until_settled(usize::try_from(members).expect("so many fit"), patience).await;
+        cluster.until_secured().await;
     }
     watch(&scenario, count, &format!("{count} clusters of {members}")).await;
     notice(&clusters[0]).await;
@@ -94,10 +95,16 @@ async fn sample(scenario: &Scenario) -> Result<Sample, String> {
     })
 }
 
-/// Requests between two samples, except those that are due once per minute: each cluster's time of the last check, and the search for pods
-/// without a sidecar.
+/// Requests between two samples, except those that are due once per minute: each cluster's time of the last check and its certificates,
+/// the API server's public keys, and the search for pods without a sidecar.
 fn unexpected(before: &Sample, after: &Sample, clusters: u32) -> Vec<String> {
-    let regular = [("patch", "storageclusters/status", clusters), ("list", "pods", 1), ("get", "namespaces", 1)];
+    let regular = [
+        ("patch", "storageclusters/status", clusters),
+        ("list", "pods", 1),
+        ("get", "namespaces", 1),
+        ("get", "secrets", 2 * clusters),
+        ("get", "openid", 2),
+    ];
     let excess = after.requests.iter().filter_map(|(name, count)| {
         let has = |label: &str, value: &str| name.contains(&format!("{label}=\"{value}\""));
         let allowed = regular.iter().find(|(verb, resource, _)| has("verb", verb) && has("resource", resource));

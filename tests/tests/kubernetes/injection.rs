@@ -39,7 +39,7 @@ async fn pods_get_a_sidecar_or_a_reason_and_none_is_broken_by_it() {
     scenario.end().await;
 }
 
-fn pod(name: &str, words: &[&str], annotations: &Value) -> Value {
+pub(crate) fn pod(name: &str, words: &[&str], annotations: &Value) -> Value {
     let mut pod = template(name, words, annotations);
     merge(
         &mut pod,
@@ -179,6 +179,7 @@ async fn refused(store: &Cluster<'_>) {
     for (pod, reason) in [
         (pod("unknown", &[], &inject("nobody")), "nobody"),
         (pod("foreign", &[], &inject("other/demo")), "namespace"),
+        (pod("unlisted", &[], &inject("demo.other")), "spec.access.namespaces"),
         (taken, "7070"),
         (imitated, SIDECAR),
         (pod("image", &[], &image), "sidecar-image"),
@@ -218,15 +219,7 @@ async fn certificate_is_exchanged(store: &Cluster<'_>) {
 /// By default nobody waits for an operator that is away: pods start, without a sidecar, and one that comes back counts those there are.
 async fn operator_is_away(store: &Cluster<'_>) {
     let scenario = store.scenario;
-    let scale = |count: &'static str| ["scale", "deployment", "annulus-operator", count, "--namespace", SYSTEM];
-    scenario.kubernetes.kubectl(&scale("--replicas=0"), "").await;
-    let operators =
-        format!("/api/v1/namespaces/{SYSTEM}/pods?labelSelector=app.kubernetes.io%2Fname%3Dannulus-operator");
-    until("the operator has gone", PATIENCE, async || {
-        let found = scenario.kubernetes.get(&operators).await?;
-        holds(list(&found, "/items").is_empty(), || found["items"].to_string())
-    })
-    .await;
+    scenario.kubernetes.stop_operator().await;
     let began = Instant::now();
     let mut meanwhile = pod("meanwhile", &["--times", "1"], &inject("demo"));
     merge(&mut meanwhile, &json!({"spec": {"restartPolicy": "Always"}}));
@@ -235,7 +228,7 @@ async fn operator_is_away(store: &Cluster<'_>) {
     assert!(!has_sidecar(&made), "nobody was there to give it one");
     scenario.tell("a pod was made without the operator", began);
     shows(store, &["What follows is old"]).await;
-    scenario.kubernetes.kubectl(&scale("--replicas=1"), "").await;
+    scenario.kubernetes.start_operator().await;
     until("pods get sidecars again", PATIENCE, async || {
         let words = [
             "delete",

@@ -9,13 +9,17 @@ use std::time::Duration;
 
 use annulus_tests::processes::{Answer, Http, tell};
 use http::Method;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, Portforwarder};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
+use crate::cluster::{PATIENCE, list};
 use crate::command::{self, Failed};
+use crate::wait::{holds, until};
 
 /// The namespace of the operator.
 pub(crate) const SYSTEM: &str = "annulus-system";
@@ -114,6 +118,34 @@ impl Kubernetes {
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:{port}/proxy{path}");
         let answer = self.http.send(method, &self.address, &path, headers, body.to_owned()).await;
         answer.map_err(|failure| format!("{path}: {failure}"))
+    }
+
+    /// Forwards a port of a pod. Unlike [`Self::ask`], this reaches the pod's localhost and passes a NetworkPolicy.
+    pub(crate) async fn forward(&self, (namespace, pod, port): (&str, &str, u16)) -> kube::Result<Portforwarder> {
+        let url = format!("http://{}", self.address).parse().expect("the proxy has an address");
+        Api::<Pod>::namespaced(kube::Config::new(url).try_into()?, namespace).portforward(pod, &[port]).await
+    }
+
+    /// Creates or changes an object.
+    pub(crate) async fn apply(&self, namespace: &str, object: &Value) {
+        self.kubectl(&["apply", "--namespace", namespace, "-f", "-"], &object.to_string()).await;
+    }
+
+    /// Stops all operators, and waits until their pods are gone.
+    pub(crate) async fn stop_operator(&self) {
+        self.kubectl(&["scale", "deployment", "annulus-operator", "--replicas=0", "--namespace", SYSTEM], "").await;
+        let pods =
+            format!("/api/v1/namespaces/{SYSTEM}/pods?labelSelector=app.kubernetes.io%2Fname%3Dannulus-operator");
+        until("the operator has gone", PATIENCE, async || {
+            let found = self.get(&pods).await?;
+            holds(list(&found, "/items").is_empty(), || found["items"].to_string())
+        })
+        .await;
+    }
+
+    /// Starts one operator, without waiting for it.
+    pub(crate) async fn start_operator(&self) {
+        self.kubectl(&["scale", "deployment", "annulus-operator", "--replicas=1", "--namespace", SYSTEM], "").await;
     }
 
     /// Runs kubectl.
@@ -217,6 +249,6 @@ pub(crate) fn that_can_run(list: &Value) -> Vec<Value> {
 }
 
 /// Where the workspace's Cargo.toml lies: one above this package.
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lies below the root").to_path_buf()
 }

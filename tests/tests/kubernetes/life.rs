@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use annulus_tests::processes::tell;
-use http::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{ADMIN_PORT, Cluster, IMAGE, OTHER_IMAGE, PATIENCE, condition, list, number, text};
+use crate::caller::Caller;
+use crate::cluster::{Cluster, IMAGE, OTHER_IMAGE, PATIENCE, condition, list, number, text};
 use crate::kubernetes::{SYSTEM, that_can_run};
 use crate::load::Load;
 use crate::scenario::Scenario;
@@ -80,8 +80,8 @@ async fn restart_a_pod(demo: &Cluster<'_>, load: &Load<'_>) {
     let ready = Instant::now();
     until("the other members reach it", LINK_PATIENCE, async || {
         for pod in others {
-            let at = (demo.scenario.namespace.as_str(), pod.name.as_str(), ADMIN_PORT);
-            let metrics = demo.scenario.kubernetes.ask(Method::GET, at, "/metrics", &[], "").await?.text().to_string();
+            let member = Caller::plain(&demo.scenario.kubernetes, &demo.scenario.namespace, &pod.name);
+            let metrics = member.try_send("GET /metrics", "").await?.text();
             let links: Vec<&str> = metrics.lines().filter(|line| line.starts_with("annulus_link_up{")).collect();
             holds(links.len() == 2 && links.iter().all(|link| link.ends_with(" 1")), || {
                 format!("{}: {links:?}", pod.name)

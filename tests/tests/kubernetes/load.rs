@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_tests::processes::{Phase, Progress, Verdict, tell};
 use http::Method;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cluster::{CLIENT_PORT, Cluster, merge};
 use crate::scenario::Scenario;
@@ -31,8 +31,25 @@ pub(crate) struct Load<'a> {
 impl<'a> Load<'a> {
     /// Fills a cluster with this many keys, and begins to put and get.
     pub(crate) async fn begin(cluster: &Cluster<'a>, keys: usize) -> Self {
+        Self::start(cluster.scenario, &Self::pod(cluster, "", keys)).await
+    }
+
+    /// The same with TLS, as the ServiceAccount `default`. The kubelet keeps the CA bundle and the token current.
+    pub(crate) async fn begin_with_tls(cluster: &Cluster<'a>, keys: usize) -> Self {
+        let mut pod = Self::pod(cluster, "https://", keys);
+        pod["spec"]["volumes"] = json!([{"name": "store", "projected": {"sources": [
+            {"configMap": {"name": format!("{}-ca", cluster.name)}},
+            {"serviceAccountToken": {"audience": cluster.audience(), "expirationSeconds": 3600, "path": "token"}},
+        ]}}]);
+        let container = &mut pod["spec"]["containers"][0];
+        container["volumeMounts"] = json!([{"name": "store", "mountPath": "/store"}]);
+        container["command"] = json!(["/annulus-load", "--ca", "/store/ca.crt", "--token-file", "/store/token"]);
+        Self::start(cluster.scenario, &pod).await
+    }
+
+    fn pod(cluster: &Cluster<'_>, scheme: &str, keys: usize) -> Value {
         let scenario = cluster.scenario;
-        let endpoint = format!("{}.{}.svc:{CLIENT_PORT}", cluster.name, scenario.namespace);
+        let endpoint = format!("{scheme}{}.{}.svc:{CLIENT_PORT}", cluster.name, scenario.namespace);
         let mut pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",
@@ -57,7 +74,11 @@ impl<'a> Load<'a> {
             },
         });
         merge(&mut pod, &json!({"spec": scenario.kubernetes.on_safe_node()}));
-        scenario.create(&pod).await;
+        pod
+    }
+
+    async fn start(scenario: &'a Scenario, pod: &Value) -> Self {
+        scenario.create(pod).await;
         let load = Self { scenario };
         until("the load is filled and begins", PATIENCE, async || {
             let progress = load.progress().await?;
@@ -104,6 +125,13 @@ impl<'a> Load<'a> {
         assert_eq!(progress.failed_again, 0, "{what}: {:#?}", progress.told);
         let gap = Duration::from_millis(progress.longest_gap_ms);
         assert!(gap <= BOUND, "{what}: a key could not be had for {gap:?}: {:#?}", progress.told);
+    }
+
+    /// Ends a phase in which no request may have failed, not even at its first attempt.
+    pub(crate) async fn without_failures(&self, what: &str) {
+        let progress = self.phase(what).await;
+        assert_eq!(progress.failed, 0, "{what}: {:#?}", progress.told);
+        assert!(Duration::from_millis(progress.longest_gap_ms) <= BOUND, "{what}: {progress:#?}");
     }
 
     /// Ends a phase: the store serves on, and what was missed meanwhile is told.

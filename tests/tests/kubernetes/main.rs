@@ -18,6 +18,9 @@
 //! - [`deletion`]: what stays and what goes.
 //! - [`sidecars`]: applications with the store on their localhost, whose locks end with their pods; [`injection`]: what becomes of pods
 //!   that ask for a sidecar.
+//! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
+//! - [`teams`]: two teams in two namespaces share a store, and neither reaches the data of the other.
+//! - [`tls`]: a plain store switches to TLS and rotates its certificate and its CA, under load.
 //! - [`crowd`]: many clusters, and what one operator takes for them.
 //! - [`operators`]: the operator is upgraded, killed, doubled and uninstalled, and no member minds.
 //! - [`releases`]: a store and its operator are updated from an older release, if `ANNULUS_OLDER_TAG` is set.
@@ -37,11 +40,13 @@
 
 mod application;
 mod broken;
+mod caller;
 mod cluster;
 mod command;
 mod crowd;
 mod deletion;
 mod faults;
+mod identities;
 mod injection;
 mod kubernetes;
 mod life;
@@ -54,5 +59,7 @@ mod releases;
 mod reports;
 mod scenario;
 mod sidecars;
+mod teams;
+mod tls;
 mod wait;
 mod zones;

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use http::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{ADMIN_PORT, Cluster, IMAGE, PATIENCE, Pod, list, number, text};
+use crate::caller::Caller;
+use crate::cluster::{Cluster, IMAGE, PATIENCE, Pod, list, number, text};
 use crate::kubernetes::SYSTEM;
+use crate::reports::plugin;
 use crate::scenario::Scenario;
 use crate::wait::{holds, until};
 
@@ -28,6 +29,7 @@ async fn members_run_on_whatever_becomes_of_the_operator() {
     upgrade(&steady).await;
     kill_the_leader_of_two(&steady).await;
     refuse_an_older_operator(&steady).await;
+    drain_with_the_plugin(&steady).await;
     uninstall(&steady).await;
     scenario.end().await;
 }
@@ -104,16 +106,23 @@ async fn refuse_an_older_operator(steady: &Cluster<'_>) {
     let resource = steady.resource().await.expect("the resource can be read");
     let members = list(&resource, "/status/members");
     let id = members.iter().find(|it| text(it, "/name") == member).map(|it| text(it, "/id")).unwrap_or_default();
-    let (path, namespace) = (format!("/admin/v1/members/{id}/drain"), steady.scenario.namespace.as_str());
+    let older = Caller::admin(steady).await.with_header("annulus-operator-fence", "1");
     until("an older operator's change is refused", PATIENCE, async || {
-        let headers = [("annulus-operator-fence", "1")];
-        let at = (namespace, member.as_str(), ADMIN_PORT);
-        let answer = steady.scenario.kubernetes.ask(Method::POST, at, &path, &headers, "").await?;
+        let answer = older.try_send(&format!("POST /admin/v1/members/{id}/drain"), "").await?;
         let problem: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         assert!(answer.status >= 400, "it was done: {}", answer.text());
         holds(answer.status == 409 && text(&problem, "/type").ends_with("stale-fence"), || answer.text())
     })
     .await;
+}
+
+async fn drain_with_the_plugin(steady: &Cluster<'_>) {
+    let member = steady.pods_now().await.remove(0).name;
+    for (verb, result) in [("drain", "drained after"), ("undrain", "all replicas have moved")] {
+        let output = plugin(steady, &[verb, &member, "--wait", "--timeout", "3m", "--cluster"]).await;
+        assert!(output.contains(result), "{output}");
+    }
+    steady.until_settled(5, MOVE_PATIENCE).await;
 }
 
 /// Without an operator everything stays as it is, and a new one takes it over as it is.

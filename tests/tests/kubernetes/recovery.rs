@@ -22,6 +22,7 @@ async fn a_store_continues_from_its_last_volume() {
     let store = scenario.cluster("store");
     store.create(3, &json!({"partitions": 8})).await;
     store.until_settled(3, PATIENCE).await;
+    store.until_secured().await;
     store.put("key", "kept").await;
     let lost: Vec<_> = store.pods_now().await.into_iter().take(2).map(|pod| (pod.name, pod.node)).collect();
     if !empty_volumes(&store, &nodes, &lost).await {

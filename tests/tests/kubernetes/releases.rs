@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, IMAGE, PATIENCE, number};
 use crate::load::Load;
+use crate::reports::plugin;
 use crate::scenario::Scenario;
 use crate::wait::{holds, until};
 
@@ -31,8 +32,12 @@ async fn a_store_and_its_operator_are_updated_from_an_older_release_under_load()
     scenario.kubernetes.install(&[]).await;
     scale(&demo, &load, 4, "a newer operator added a member").await;
 
+    let status = plugin(&demo, &["status"]).await;
+    assert!(status.contains("4 of 4 members are ready") && !status.contains("not checked"), "{status}");
+
+    // An older operator has no certificate, so it can return only before the last step of mutual TLS.
     let began = Instant::now();
-    demo.change(&json!({"image": IMAGE})).await;
+    demo.change(&json!({"image": IMAGE, "tls": {"members": "Accept"}})).await;
     until("all pods run this release", MOVE_PATIENCE, async || {
         let pods = demo.pods().await?;
         holds(pods.len() == 4 && pods.iter().all(|pod| pod.image == IMAGE), || format!("{pods:#?}"))
@@ -46,11 +51,15 @@ async fn a_store_and_its_operator_are_updated_from_an_older_release_under_load()
     scenario.tell("all members were updated", began);
     load.undisturbed("all members were updated").await;
 
-    // An operator that was reverted can change the members of the updated store.
+    // An operator that was reverted can change the members of the updated store. It does not know `spec.tls`.
+    scenario.kubernetes.stop_operator().await;
+    demo.change(&json!({"tls": null})).await;
     scenario.kubernetes.install(&["--set", &older_operator]).await;
     scale(&demo, &load, 3, "an older operator removed a member").await;
     scenario.kubernetes.install(&[]).await;
     demo.until_settled(3, MOVE_PATIENCE).await;
+    assert_eq!(demo.until_secured().await["status"]["security"]["tlsMembers"], "Required");
+    load.without_failures("the members switched to mutual TLS").await;
     load.end().await;
     scenario.end().await;
 }

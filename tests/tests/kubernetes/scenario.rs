@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use annulus_tests::processes::tell;
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -21,6 +22,8 @@ pub(crate) struct Scenario {
     pub(crate) kubernetes: Kubernetes,
     /// The namespace.
     pub(crate) namespace: String,
+    /// Additional namespaces, which are deleted with it.
+    others: Vec<String>,
     began: Instant,
 }
 
@@ -28,31 +31,48 @@ impl Scenario {
     /// Installs the operator if need be, and makes the namespace anew; nothing where there is no Kubernetes.
     pub(crate) async fn begin(name: &str) -> Option<Self> {
         let kubernetes = Kubernetes::found().await?;
-        let scenario = Self { kubernetes, namespace: format!("annulus-e2e-{name}"), began: Instant::now() };
+        let scenario =
+            Self { kubernetes, namespace: format!("annulus-e2e-{name}"), others: Vec::new(), began: Instant::now() };
         scenario.kubernetes.install(&[]).await;
+        scenario.create_namespace(&scenario.namespace).await;
+        Some(scenario)
+    }
+
+    /// Creates an additional namespace, and returns its name.
+    pub(crate) async fn add_namespace(&mut self, suffix: &str) -> String {
+        let name = format!("{}-{suffix}", self.namespace);
+        self.others.push(name.clone());
+        self.create_namespace(&name).await;
+        name
+    }
+
+    async fn create_namespace(&self, name: &str) {
         // One that failed before may have left it.
-        scenario.delete_namespace().await;
+        self.delete_namespace(name).await;
         let policy = "pod-security.kubernetes.io/enforce";
         let namespace = json!({
             "apiVersion": "v1", "kind": "Namespace",
-            "metadata": {"name": scenario.namespace, "labels": {policy: "restricted"}},
+            "metadata": {"name": name, "labels": {policy: "restricted"}},
         });
-        scenario.kubernetes.kubectl(&["create", "-f", "-"], &namespace.to_string()).await;
-        Some(scenario)
+        self.kubernetes.kubectl(&["create", "-f", "-"], &namespace.to_string()).await;
     }
 
     /// Ends: the namespace has to go, whatever is in it.
     pub(crate) async fn end(self) {
         let took = self.began.elapsed();
         let began = Instant::now();
-        self.delete_namespace().await;
+        join_all(self.namespaces().map(|name| self.delete_namespace(name))).await;
         tell(format!("{}: {took:.1?}, and {:.1?} for its namespace to go", self.namespace, began.elapsed()));
     }
 
-    async fn delete_namespace(&self) {
-        let words = ["delete", "namespace", &self.namespace, "--ignore-not-found", "--wait=false"];
+    fn namespaces(&self) -> impl Iterator<Item = &String> {
+        self.others.iter().chain([&self.namespace])
+    }
+
+    async fn delete_namespace(&self, name: &str) {
+        let words = ["delete", "namespace", name, "--ignore-not-found", "--wait=false"];
         self.kubernetes.kubectl(&words, "").await;
-        let path = format!("/api/v1/namespaces/{}", self.namespace);
+        let path = format!("/api/v1/namespaces/{name}");
         until("the namespace goes", NAMESPACE_PATIENCE, async || self.kubernetes.is_gone(&path).await).await;
     }
 
@@ -89,7 +109,7 @@ impl Drop for Scenario {
             command::run_now("kubectl", &words, DUMP_PATIENCE);
         };
         here(&["get", "storageclusters", "--output", "yaml"]);
-        here(&["get", "pods,persistentvolumeclaims,poddisruptionbudgets", "--output", "wide"]);
+        here(&["get", "storageaccesses,pods,persistentvolumeclaims,poddisruptionbudgets", "--output", "wide"]);
         here(&["get", "events", "--sort-by", ".lastTimestamp"]);
         here(&["logs", "--selector", "app.kubernetes.io/component=member", "--tail", "15", "--prefix"]);
         here(&["logs", "load", "--tail", "30"]);
@@ -103,6 +123,8 @@ impl Drop for Scenario {
             command::run_now("kubectl", &words, DUMP_PATIENCE);
         }
         // The next one needs the room.
-        command::run_now("kubectl", &["delete", "namespace", namespace, "--wait=false"], DUMP_PATIENCE);
+        for namespace in self.namespaces() {
+            command::run_now("kubectl", &["delete", "namespace", namespace, "--wait=false"], DUMP_PATIENCE);
+        }
     }
 }
