@@ -45,7 +45,7 @@ pub enum Rejection {
     #[error("the token does not have the audience of this store")]
     Audience,
     /// `sub` is wrong.
-    #[error("the token is not that of a ServiceAccount")]
+    #[error("the token does not belong to a ServiceAccount")]
     Subject,
     /// `exp` is too late or missing.
     #[error("the token has a lifetime of more than one hour")]

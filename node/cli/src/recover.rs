@@ -27,6 +27,7 @@ const CONSEQUENCES: &str = "\
 A recovery can't be undone:
   - The whole store pauses for a few seconds. Clients that wait for a lock lose their place.
   - Where writes are missing, deleted keys can return, a transaction can be incomplete, and a lock can have an earlier holder.
+  - If all remaining members missed a change of the security policy, revoked access returns. Check `annulus security` afterwards.
   - New versions and tokens are higher by at least 2^32.
   - Copies that are behind are removed. Until they are created again, another lost member can take the only copy with it.
   - Lost members must be stopped, and must not start with their old data. The store rejects them, but they could form a second one.";

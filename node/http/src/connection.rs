@@ -271,7 +271,7 @@ impl TimedStream {
         self.poll_write_deadline(cx)
     }
 
-    /// The same for a flush. Only TLS has bytes to flush.
+    /// Applies the write timeout to a flush. Only TLS has bytes to flush.
     fn time_flush(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
         if result.is_pending() {
             return self.poll_write_deadline(cx);

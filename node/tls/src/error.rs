@@ -61,11 +61,12 @@ fn describe_certificate(error: &CertificateError) -> String {
             )
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "the certificate is not signed by a trusted CA; check the CA file".to_owned()
+            "the certificate is not signed by a trusted CA; check the CA file, and that intermediate CAs follow the certificate".to_owned()
         }
         CertificateError::NotValidForNameContext { expected, .. } => {
             format!("the certificate does not have the name `{}`", expected.to_str())
         }
+        CertificateError::Other(cause) => format!("the certificate is invalid ({cause}); it must be X.509 version 3, and not a CA"),
         other => format!("the certificate is invalid: {other}"),
     }
 }

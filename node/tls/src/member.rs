@@ -1,6 +1,6 @@
 //! Both sides of a member's connections.
 //!
-//! Members know each other by one DNS name in their certificates, the member name. Addresses can't serve for that: they change, and a
+//! Members authenticate each other by one DNS name in their certificates, the member name. Addresses can't serve for that: they change, and a
 //! connection's source has no name.
 
 use std::io;
@@ -70,7 +70,7 @@ pub enum Role {
 /// The certificates that a member uses now.
 #[derive(Debug, Clone)]
 pub struct InUse {
-    /// Its own.
+    /// The member's certificate, with the earliest expiry in its chain.
     pub certificate: Certificate,
     /// The trusted CAs.
     pub authorities: Vec<Certificate>,
@@ -163,11 +163,15 @@ impl Configs {
     fn new(chain: &Content, key: &Content, ca: &Content, member_name: &str) -> Result<Self, Error> {
         let (identity, roots) = (chain.with_key(key)?, ca.roots()?);
         let (own, intermediates) = identity.cert.split_first().expect("a chain is not empty");
-        let certificate = Certificate::from_der(own).expect("`with_key` has parsed it");
+        let mut certificate = Certificate::from_der(own).expect("`with_key` has parsed it");
+        // An intermediate CA that has already expired is either unused, or fails the checks below.
+        let expiries = intermediates.iter().filter_map(|der| Some(Certificate::from_der(der)?.not_after_s));
+        certificate.not_after_s =
+            expiries.filter(|end_s| *end_s >= unix_time()).fold(certificate.not_after_s, i64::min);
         let name = ServerName::try_from(member_name).ok().filter(|_| certificate.has_name(member_name));
         let name = name.ok_or_else(|| {
             chain.error(format!(
-                "the certificate does not have the DNS name `{member_name}`, by which members know each other; add it, or set \
+                "the certificate does not have the DNS name `{member_name}`, by which members authenticate each other; add it, or set \
                  `--tls-member-name` to a name that only the certificates of members have"
             ))
         })?;

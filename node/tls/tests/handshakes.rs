@@ -113,3 +113,11 @@ async fn tls_is_detected_byte_by_byte_and_not_in_a_frame_that_starts_like_it() {
         assert_eq!(detected.unwrap(), (is_tls, bytes));
     }
 }
+
+#[test]
+fn the_earliest_expiry_of_a_chain_is_reported() {
+    let (ca, earlier) = (authority(), issued(-600));
+    let mut pair = ca.member(NAME, &[], issued(0)).unwrap();
+    pair.certificate += &Authority::new("intermediate", earlier).unwrap().0.certificate;
+    assert_eq!(member(&ca, &pair).unwrap().in_use().certificate.not_after_s, earlier.not_after_s);
+}

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use annulus_access::{Policy, Rule, Subject};
 use annulus_core::map::Map;
-use annulus_tests::processes::{tell, until};
+use annulus_tests::processes::{Http, tell, until};
 use serde_json::json;
 
 use crate::secured::{PATIENCE, Secured, owning};
@@ -37,6 +37,12 @@ async fn a_member_without_a_quorum_uses_its_copy_or_serves_nothing() {
 
     secured.store.kill(0);
     std::fs::write(secured.store.data(0).join("policy"), "damaged").unwrap();
+    secured.store.set_environment(0, &[]);
+    secured.store.start(0);
+    secured.store.until_known(0).await;
+    assert_eq!(Http::default().get(&secured.store.spec(0).client_address, &GET[4..]).await.unwrap().status, 503);
+    secured.store.kill(0);
+    secured.store.set_environment(0, &secured.environment);
     secured.store.start(0);
     secured.user(0, "stranger").await.expect(503, GET, "").await;
     secured.store.start(1);
@@ -45,7 +51,10 @@ async fn a_member_without_a_quorum_uses_its_copy_or_serves_nothing() {
     // The third member misses a version.
     secured.running = vec![0, 1];
     let version = secured.change(|policy| policy.rules.clear()).await;
+    let started = Instant::now();
     secured.store.start(2);
+    let first = secured.user(2, "alice").await.send(GET, "").await.status;
+    assert!(first == 403 || started.elapsed().as_secs() >= 2, "it used its old copy without waiting");
     secured.running = vec![2];
     secured.until_all("it catches up", |status| status.policy_version == version).await;
     secured.user(2, "alice").await.expect(403, GET, "").await;

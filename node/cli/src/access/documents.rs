@@ -49,6 +49,9 @@ struct Spec {
 pub(super) fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>) -> Result<Rules, Mistake> {
     let documents = Documents::parse(text)?;
     let mut found = objects(&documents);
+    if let Some(misspelled) = found.iter().find(|object| has_unknown_kind(**object)) {
+        return Err(misspelled.mistake(format!("kind: annulus.dev has only {KIND} and StorageCluster")));
+    }
     found.retain(|object| kind(*object).is_none_or(|kind| kind == KIND));
     found.retain(|object| cluster.is_none_or(|cluster| is_for(*object, cluster)));
     if found.is_empty() {
@@ -69,6 +72,11 @@ pub(crate) fn of_cluster(documents: &Documents<'_>, cluster: &str) -> Result<Rul
     let mut found = objects(documents);
     found.retain(|object| kind(*object) == Some(KIND) && is_for(*object, cluster));
     rules(found, Some(cluster))
+}
+
+fn has_unknown_kind(object: Value<'_>) -> bool {
+    let version = object.field("apiVersion").and_then(|version| version.as_str()).unwrap_or_default();
+    version.starts_with("annulus.dev/") && !matches!(kind(object), None | Some(KIND | "StorageCluster"))
 }
 
 /// `spec.cluster` without its namespace.
@@ -129,6 +137,7 @@ mod tests {
             (SPEC.replace("orders/", ""), 5, "allow[0]"),
             (format!("{SPEC}---\n{SPEC}"), 7, "two rules have the name `file`"),
             (format!("{SPEC}---\n{}", SPEC.replace("demo", "other")), 7, "--cluster"),
+            (format!("{SPEC}---\napiVersion: annulus.dev/v1alpha1\nkind: StorageAcess"), 7, "has only StorageAccess"),
             ("kind: Secret".to_owned(), 1, "no object of kind StorageAccess"),
         ] {
             let mistake = read(&text, Some("file"), None).unwrap_err();

@@ -1,5 +1,7 @@
 //! The policy version and the certificate of each member, for `annulus status` and `annulus security`.
 
+use std::cmp::Reverse;
+
 use annulus_access::MemberSecurity;
 use annulus_client::node::Nodes;
 use annulus_client::{Error, Member, Ring};
@@ -29,8 +31,11 @@ impl Reports {
         self.0.iter().filter_map(|(name, result)| Some((name, result.as_ref().ok()?.as_ref()?)))
     }
 
+    /// Without a policy, members can have different settings. The weakest ones count.
     fn newest(&self) -> Option<&MemberSecurity> {
-        self.known().map(|(_, security)| security).max_by_key(|security| security.policy_version)
+        self.known()
+            .map(|(_, security)| security)
+            .max_by_key(|it| (it.policy_version, Reverse((it.clients, it.tls.members, it.tls.clients))))
     }
 
     /// The settings in one line. `None` if the store has neither certificates nor a policy.
@@ -47,7 +52,13 @@ impl Reports {
     pub(crate) fn warnings(&self, version: u64, now_s: i64) -> Vec<String> {
         let version = self.newest().map_or(version, |newest| newest.policy_version.max(version));
         let mut warnings = Vec::new();
-        for (name, MemberSecurity { policy_version, problem, expires_at, .. }) in self.known() {
+        for (name, MemberSecurity { policy_version, problem, expires_at, clients, tls, .. }) in self.known() {
+            if version == 0 && self.newest().is_some_and(|weakest| (weakest.clients, weakest.tls) != (*clients, *tls)) {
+                warnings.push(format!(
+                    "{name} was started with stricter settings than other members. Remove its --clients, --tls-clients and \
+                     --tls-members, and use `annulus security set`."
+                ));
+            }
             if *policy_version < version {
                 warnings.push(format!(
                     "{name} uses version {policy_version} of the policy instead of {version}. Check its connection to the other members."
@@ -95,6 +106,15 @@ impl Reports {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_strict_member_does_not_hide_an_open_store() {
+        let open = MemberSecurity { certificate: Some(String::new()), ..MemberSecurity::default() };
+        let strict = MemberSecurity { clients: annulus_access::Clients::Authenticated, ..open.clone() };
+        let reports = Reports(vec![("a".to_owned(), Ok(Some(open))), ("b".to_owned(), Ok(Some(strict)))]);
+        assert!(reports.summary().unwrap().contains("Open"));
+        assert!(reports.warnings(0, 0)[0].starts_with("b was started with stricter"));
+    }
 
     #[test]
     fn members_with_an_old_policy_or_a_certificate_problem_are_named() {

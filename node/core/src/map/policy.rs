@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  Replace ─entry─▶ fence is not older than the map's, and `base` is the current version ─▶ record
-//!  every member ─ stamp of its copy ─▶ leader ─▶ the policy, if it is another one
+//!  every member ─ stamp of its copy ─▶ leader ─▶ the policy, if it differs
 //! ```
 //!
 //! The core never reads the document.

@@ -35,8 +35,8 @@ use crate::router::Router;
 use crate::security::audit::Event;
 use crate::transactions::Transactions;
 
-/// Time for which a request waits at a member that has just joined, and the interval of its checks.
-const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a request waits at a member that has just started or joined, and the interval of its checks.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(3);
 const POLICY_INTERVAL: Duration = Duration::from_millis(20);
 /// Most characters of a path in an error or in the audit log.
 const SHOWN_PATH: usize = 200;

@@ -70,15 +70,9 @@ pub fn write_phase(disk: &dyn Disk, phase: Phase) -> Result<(), Error> {
     RECOVERY.write(disk, &writer.finish())
 }
 
-/// Reads the copy of the policy. A damaged one counts as none, because the map group has the policy.
+/// Reads the copy of the policy.
 pub fn read_policy(disk: &dyn Disk) -> Result<Option<policy::Record>, Error> {
-    match POLICY.read(disk, policy::Record::decode) {
-        Err(Error::Damaged { file, .. }) => {
-            tracing::warn!(file, "the copy of the policy is damaged; clients wait until it is received again");
-            Ok(None)
-        }
-        read => read,
-    }
+    POLICY.read(disk, policy::Record::decode)
 }
 
 /// Stores the copy of the policy, durably.

@@ -239,12 +239,22 @@ impl Volume {
                 Some(map)
             }
         };
-        let mut policy = None;
-        if let Some(record) = map_file::read_policy(&*disk)?.filter(|_| map.is_some()) {
-            policy = Some(record.stamp());
-            security.resume(record)?;
-        }
+        let policy = if map.is_some() { resume_policy(&*disk, security)? } else { None };
         Ok(Self { disk, identity: Arc::new(identity), map: map.map(Arc::new), policy })
+    }
+}
+
+/// Loads the copy of the policy. A damaged one does not stop the member, because the map group has the policy.
+fn resume_policy(disk: &dyn Disk, security: &Security) -> Result<Option<Stamp>, Error> {
+    match map_file::read_policy(disk) {
+        Ok(Some(record)) => Ok(security.resume(record.clone()).map(|()| Some(record.stamp()))?),
+        Ok(None) => Ok(None),
+        Err(map_file::Error::Damaged { file, .. }) => {
+            tracing::warn!(file, "the copy of the policy is damaged; clients wait until it is received again");
+            security.note_damaged_copy();
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
     }
 }
 

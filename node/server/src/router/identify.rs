@@ -6,6 +6,7 @@ use std::time::Duration;
 use annulus_access::MemberSecurity;
 use annulus_core::id::{ClusterId, MemberId};
 use annulus_core::map::Member;
+use annulus_http::Kind;
 use annulus_tls::MemberTls;
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -51,6 +52,10 @@ async fn status(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration)
     match call.send(tls, admin_address).await? {
         (StatusCode::OK, body) => serde_json::from_slice(&body)
             .map_err(|error| format!("what it answers is not the status of a member: {error}")),
+        (StatusCode::BAD_REQUEST, body) if String::from_utf8_lossy(&body).contains(Kind::TlsRequired.slug()) => {
+            Err("it requires TLS, which this store does not use; its --clients and --tls-members must match the store"
+                .to_owned())
+        }
         (status, _) => Err(format!("it answers `GET {PATH}` with {status}")),
     }
 }

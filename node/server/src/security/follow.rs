@@ -6,7 +6,7 @@
 //!                                                  └─ a lower version: a recovery has lost one ─▶ this member writes its copy back
 //! ```
 //!
-//! Members ask, so that a restart, a cut and a new leader need no code of their own.
+//! Polling also covers restarts, network faults and changes of the leader.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 use annulus_core::map::policy::{POLICY_LEVEL, Record, Replace, Stamp};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
+use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::Security;
@@ -28,6 +28,8 @@ use crate::router::Router;
 use crate::storage::Disk;
 
 const INTERVAL: Duration = Duration::from_millis(250);
+/// Time after the start until a member without a majority uses its copy.
+const USE_COPY_AFTER: Duration = Duration::from_secs(2);
 /// Time for the largest policy on a slow link.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -39,7 +41,14 @@ pub(crate) async fn run<R: Router>(
     disk: Arc<dyn Disk>,
     mut stored: Option<Stamp>,
 ) {
-    let mut has_failed = false;
+    let (mut has_failed, mut had_problem) = (false, false);
+    if stored.is_some() {
+        let security = Arc::clone(&security);
+        spawn_local(async move {
+            sleep(USE_COPY_AFTER).await;
+            security.knows_policy.store(true, Ordering::Release);
+        });
+    }
     while router.map().is_none_or(|map| map.level < POLICY_LEVEL) {
         // Below this level, the store has no policy.
         security.knows_policy.fetch_or(router.map().is_some(), Ordering::Release);
@@ -49,14 +58,17 @@ pub(crate) async fn run<R: Router>(
         // Without a response, the copy stays in effect. The status shows its version.
         let _ = refresh(&security, &*router).await;
         // This reloads changed TLS files, also while no client connects.
-        security.status();
+        let problem = security.status().problem;
+        if !std::mem::replace(&mut had_problem, problem.is_some()) && had_problem {
+            tracing::warn!(problem, "check the TLS files of this member");
+        }
         let record = security.in_effect().record.clone();
         if stored != Some(record.stamp()) && security.has_refreshed.load(Ordering::Acquire) {
             let disk = Arc::clone(&disk);
             match spawn_blocking(move || map_file::write_policy(&*disk, &record).map(|()| record.stamp())).await {
                 Ok(Ok(stamp)) => (stored, has_failed) = (Some(stamp), false),
                 Ok(Err(error)) if !std::mem::replace(&mut has_failed, true) => {
-                    tracing::error!(%error, "the policy is in effect, but a restart would begin with the previous one");
+                    tracing::error!(%error, "the policy is in effect, but could not be saved; a restart loads the previous version");
                 }
                 _ => {}
             }

@@ -4,7 +4,8 @@
 //!  initial settings ─▶ file `policy` ─▶ map group (follow.rs) ─▶ InEffect ─▶ http::gate, peers
 //! ```
 //!
-//! A member never goes back to a lower version. A member that may have missed a policy serves no client until it has asked for it.
+//! A member never goes back to a lower version. After its start, clients wait until it has the current one. If the map group does not
+//! respond, it continues with its copy. Without a copy, it serves no client.
 
 pub(crate) mod audit;
 pub(crate) mod follow;
@@ -47,7 +48,7 @@ pub struct Security {
     tls: Option<MemberTls>,
     initial: Policy,
     in_effect: RwLock<Arc<InEffect>>,
-    /// Whether `in_effect` is the store's policy, or an earlier version of it.
+    /// Whether clients can be served with `in_effect`.
     knows_policy: AtomicBool,
     /// Whether the map group has responded to this process.
     has_refreshed: AtomicBool,
@@ -114,6 +115,11 @@ impl Security {
         if needs_certificate && self.tls.is_none() { Err(Error::NoCertificate) } else { Ok(()) }
     }
 
+    /// Lets clients wait for the policy, also on a member without a certificate.
+    pub(crate) fn note_damaged_copy(&self) {
+        self.knows_policy.store(false, Ordering::Release);
+    }
+
     pub(crate) fn in_effect(&self) -> Arc<InEffect> {
         Arc::clone(&self.in_effect.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -132,7 +138,6 @@ impl Security {
             drop(in_effect);
             self.log_policy(version, &policy);
         }
-        self.knows_policy.store(true, Ordering::Release);
         Ok(())
     }
 
@@ -148,7 +153,7 @@ impl Security {
         }
     }
 
-    /// The JSON of a version. That of version 0 has the initial settings.
+    /// The JSON of a version. Version 0 contains the initial settings.
     pub(crate) fn document(&self, policy: &InEffect) -> bytes::Bytes {
         match policy.version() {
             0 => serde_json::to_vec(&self.initial).expect("strings and numbers always serialise").into(),
@@ -156,13 +161,13 @@ impl Security {
         }
     }
 
-    /// Whether the store may have a policy that this member has never received.
+    /// Whether clients must wait for the policy.
     pub(crate) fn awaits_policy(&self, map: impl FnOnce() -> Option<Arc<Map>>) -> bool {
         !self.knows_policy.load(Ordering::Acquire) && map().is_some_and(|map| map.level >= POLICY_LEVEL)
     }
 
-    /// TLS for links to other members, if they use it. A member whose policy may be outdated does what the others do: otherwise they
-    /// could reject the link over which it would get the current one.
+    /// TLS for links to other members, if they use it. A member whose policy may be outdated uses TLS if another one connects with TLS.
+    /// Otherwise the others could reject the link over which it would get the current one.
     pub(crate) fn link_tls(&self, level: u16) -> Option<&MemberTls> {
         let follows_others = level >= POLICY_LEVEL
             && !self.has_refreshed.load(Ordering::Acquire)
