@@ -232,7 +232,7 @@ async fn a_settled_operator_sends_only_its_regular_requests() {
             assert!(checks <= 3 && is_check, "the time of the last check is written once per minute: {others:?}");
             let renewed = scene.cluster.take_writes().len();
             assert!((35..=50).contains(&renewed), "the lease was renewed {renewed} times in two minutes");
-            // Eleven kinds, each begun anew once.
+            // Eleven kinds, each restarted once.
             let watches: u64 =
                 requests.iter().filter(|(what, _)| what.starts_with("Watch ")).map(|(_, times)| times).sum();
             assert!((11..=22).contains(&watches), "{watches} watches were begun");
