@@ -31,6 +31,8 @@ use crate::{Error, Result, Ring, wire};
 const ROUND_WAIT: Duration = Duration::from_millis(50);
 /// An attempt that may be repeated gets this part of the call's time.
 const ATTEMPT_SHARE: u32 = 4;
+/// A change is not retried with less time left. The response would come too late, and a rejected change would have an unknown outcome.
+const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
 
 /// Changes the members of one store. Clones share what is known of the addresses.
 #[derive(Debug, Clone)]
@@ -404,9 +406,16 @@ impl Admin {
         let deadline = Instant::now() + self.deadline;
         let mut course = Course { last: "no time was left to ask".to_owned(), ..Course::default() };
         let mut share = if safety.repeatable() { self.deadline / ATTEMPT_SHARE } else { self.deadline };
+        let retry_until = match safety {
+            Safety::Read => deadline,
+            _ => deadline - MIN_RETRY_TIME.min(self.deadline / (ATTEMPT_SHARE + 1)),
+        };
         loop {
             let mut only_tls_failed = true;
             for address in self.addresses() {
+                if course.attempts > 0 && Instant::now() >= retry_until {
+                    return Err(course.give_up());
+                }
                 let limit = deadline.min(Instant::now() + share);
                 course.attempts += 1;
                 let verdict = judge(safety, self.transport.send(&address, &message, limit).await);
@@ -431,11 +440,8 @@ impl Admin {
                     }
                 };
                 course.last = format!("{address}: {reason}");
-                if Instant::now() >= deadline {
-                    return Err(course.give_up());
-                }
             }
-            if only_tls_failed || Instant::now() + ROUND_WAIT >= deadline {
+            if only_tls_failed || Instant::now() + ROUND_WAIT >= retry_until {
                 return Err(course.give_up());
             }
             sleep(ROUND_WAIT).await;

@@ -159,6 +159,11 @@ impl Call<'_> {
                 self.wait(directory, &table, &mut course, None).await?;
                 continue;
             };
+            // A wait, or a request for the ring, can take longer than planned.
+            let is_rejected_write = self.safety != Safety::Read && course.attempts > 0 && course.doubt.is_none();
+            if is_rejected_write && Instant::now() >= course.last_round {
+                return Err(course.give_up());
+            }
             course.attempts += 1;
             if course.attempts > 1 {
                 directory.count_retry();
@@ -174,13 +179,7 @@ impl Call<'_> {
             let next = match self.judge(sent) {
                 Verdict::Answered(answer) => {
                     self.learn(directory, &table, &address, &answer);
-                    // Of what is no GET, the status says what became of it.
-                    return match answer.lack {
-                        Some(lack) if self.message.method == Method::GET => {
-                            Err(course.end(lack.error(course.attempts)))
-                        }
-                        _ => course.settle(self.safety, answer),
-                    };
+                    return self.finish(course, answer);
                 }
                 Verdict::Elsewhere(reason) => {
                     directory.reach.mark_down(&address);
@@ -219,6 +218,14 @@ impl Call<'_> {
             if let Next::Wait(after) = next {
                 self.wait(directory, &table, &mut course, after).await?;
             }
+        }
+    }
+
+    /// A GET fails if its body did not fit in memory. For other methods, the status is the result.
+    fn finish(&self, mut course: Course, answer: Answer) -> Result<Answer, Box<GaveUp>> {
+        match answer.lack {
+            Some(lack) if self.message.method == Method::GET => Err(course.end(lack.error(course.attempts))),
+            _ => course.settle(self.safety, answer),
         }
     }
 

@@ -94,7 +94,14 @@ async fn what_is_wanted_is_stated_again_until_the_answer_comes() {
     assert_eq!(put(vec![answer(422)]).await, (Err("refused"), 1));
     assert_eq!(put(vec![Turn::Json(200, json!({}))]).await, (Err("outcome-unknown"), 1));
     assert_eq!(put([vec![Turn::Break], vec![answer(503); 200]].concat()).await.0, Err("outcome-unknown"));
-    assert_eq!(put(vec![answer(503); 200]).await.0, Err("unavailable"));
+}
+
+#[tokio::test]
+async fn a_rejected_change_is_not_retried_just_before_its_deadline() {
+    let (result, requests) = put(vec![answer(503); 200]).await;
+    assert_eq!(result, Err("unavailable"));
+    // One request every 50 ms, and none in the last 200 ms.
+    assert!(requests <= 16, "{requests}");
 }
 
 #[tokio::test]

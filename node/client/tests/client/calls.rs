@@ -112,12 +112,16 @@ async fn any_put_is_repeated_when_nothing_was_changed() {
 
 #[tokio::test]
 async fn a_refusal_after_an_unknown_attempt_does_not_hide_it() {
-    let soon = |options: PutOptions| PutOptions { deadline: Some(Duration::from_millis(300)), ..options };
-    let script = || [vec![Turn::Break], vec![answer(503); 50]].concat();
-    assert_eq!(put(soon(named()), script()).await.0, Err("outcome-unknown"));
-    assert_eq!(put(soon(guarded()), script()).await.0, Err("outcome-unknown"));
-    assert_eq!(put(soon(named()), vec![answer(503); 50]).await.0, Err("unavailable"));
-    assert_eq!(put(soon(named()), vec![answer(429); 50]).await.0, Err("overloaded"));
+    let error = async |options: PutOptions, script: Vec<Turn>| {
+        let fake = Fake::start(script).await;
+        let client = Client::builder([&fake.address]).max_attempts(4).build().unwrap();
+        client.put_with("k", "v", &options).await.unwrap_err().kind()
+    };
+    let script = || [vec![Turn::Break], vec![answer(503); 3]].concat();
+    assert_eq!(error(named(), script()).await, "outcome-unknown");
+    assert_eq!(error(guarded(), script()).await, "outcome-unknown");
+    assert_eq!(error(named(), vec![answer(503); 4]).await, "unavailable");
+    assert_eq!(error(named(), vec![answer(429); 4]).await, "overloaded");
 }
 
 #[tokio::test]
