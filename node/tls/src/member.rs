@@ -5,26 +5,21 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
-use tokio::time::timeout;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::sign::SingleCertAndKey;
-use tokio_rustls::rustls::{ClientConfig, CommonState, ServerConfig};
-use tokio_rustls::{TlsAcceptor, client, server};
+use tokio_rustls::rustls::{ClientConfig, CommonState};
+use tokio_rustls::{client, server};
 
+use crate::acceptor::Acceptor;
 use crate::certificate::{Certificate, time_text, unix_time};
 use crate::connector::{client_config, connect};
 use crate::error::{Error, describe};
 use crate::pem::{Content, Pem, provider};
 use crate::reload::Reloading;
-
-/// Time for a rejected client to read the reason.
-const LINGER: Duration = Duration::from_secs(1);
 
 /// The DNS name that marks the certificate of a member, unless the store has another one.
 pub const DEFAULT_MEMBER_NAME: &str = "member.annulus.internal";
@@ -86,7 +81,7 @@ pub struct MemberTls {
 }
 
 struct Configs {
-    server: Arc<ServerConfig>,
+    server: Acceptor,
     client: Arc<ClientConfig>,
     certificate: Certificate,
     authorities: Vec<Certificate>,
@@ -105,16 +100,7 @@ impl MemberTls {
         &self,
         stream: S,
     ) -> io::Result<(server::TlsStream<S>, Option<Peer>)> {
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.configs.get().server));
-        let stream = match acceptor.accept(stream).into_fallible().await {
-            Ok(stream) => stream,
-            Err((error, mut stream)) => {
-                // Closing a socket with unread bytes would destroy the alert, and the client would not know that its request was rejected.
-                let _ = stream.shutdown().await;
-                let _ = timeout(LINGER, copy(&mut stream, &mut sink())).await;
-                return Err(error);
-            }
-        };
+        let stream = self.configs.get().server.accept(stream).await?;
         let peer = self.peer(stream.get_ref().1)?;
         Ok((stream, peer))
     }
@@ -183,15 +169,8 @@ impl Configs {
         servers.verify_server_cert(own, intermediates, &name, &[], UnixTime::now()).map_err(invalid)?;
         clients.verify_client_cert(own, intermediates, UnixTime::now()).map_err(invalid)?;
 
-        let mut server = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect("ring supports both versions")
-            .with_client_cert_verifier(clients)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity))));
-        server.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
-        // `ignore_client_order` stays off. With it, rustls chooses P-384, which takes most of the time of a handshake.
-        server.send_tls13_tickets = 1;
+        let server = Acceptor::new(&identity, &clients);
         let client = Arc::new(client_config(roots, Some(identity)));
-        Ok(Self { server: Arc::new(server), client, certificate, authorities: Certificate::all_in(&ca.bytes) })
+        Ok(Self { server, client, certificate, authorities: Certificate::all_in(&ca.bytes) })
     }
 }

@@ -1,10 +1,19 @@
 //! Handshakes in memory, with right and wrong certificates.
 
+use std::sync::Arc;
+
 use annulus_tls::issue::{Authority, Pair, Validity};
 use annulus_tls::{
-    Connector, DEFAULT_MEMBER_NAME as NAME, MemberFiles, MemberTls, Options, Pem, Role, detect, explain, unix_time,
+    Connector, DEFAULT_MEMBER_NAME as NAME, MemberFiles, MemberTls, Options, Pem, Role, ServerTls, detect, explain,
+    unix_time,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::{ALL_VERSIONS, ClientConfig, RootCertStore};
 
 const HOUR: i64 = 3600;
 
@@ -120,4 +129,27 @@ fn the_earliest_expiry_of_a_chain_is_reported() {
     let mut pair = ca.member(NAME, &[], issued(0)).unwrap();
     pair.certificate += &Authority::new("intermediate", earlier).unwrap().0.certificate;
     assert_eq!(member(&ca, &pair).unwrap().in_use().certificate.not_after_s, earlier.not_after_s);
+}
+
+#[tokio::test]
+async fn only_a_client_without_a_faster_curve_gets_p384() {
+    let ca = authority();
+    let (certificate, key) = ca.server("server", &[NAME.into()], issued(0)).unwrap().to_pem();
+    let server = ServerTls::new(certificate, key).unwrap();
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.0.certificate.as_bytes()).unwrap()).unwrap();
+    for version in ALL_VERSIONS {
+        for (kx_groups, expected) in
+            [(vec![SECP384R1, X25519], X25519), (vec![SECP384R1, SECP256R1], SECP256R1), (vec![SECP384R1], SECP384R1)]
+        {
+            let provider = Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() });
+            let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
+            let client =
+                TlsConnector::from(Arc::new(config.with_root_certificates(roots.clone()).with_no_client_auth()));
+            let (near, far) = duplex(65536);
+            let (stream, _) =
+                tokio::try_join!(client.connect(NAME.try_into().unwrap(), near), server.accept(far)).unwrap();
+            assert_eq!(stream.get_ref().1.negotiated_key_exchange_group().unwrap().name(), expected.name());
+        }
+    }
 }
