@@ -20,7 +20,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 ANNULUS = sys.argv[1]
-ROUNDS = 7
+# Many rounds, because the speed of a shared machine changes within seconds.
+ROUNDS = 15
 IDLE_CONNECTIONS = 900
 HANDSHAKES = 3000
 # The lengths of a static token and of a ServiceAccount token.
@@ -114,9 +115,8 @@ def main() -> None:
             ]
             print(f"{operation}, plain: {statistics.median(rates[0] for rates in rounds):.0f} per second")
             for column, length in enumerate(TOKEN_BYTES, 1):
-                ratios = sorted(rates[column] / rates[0] for rates in rounds)
-                median = statistics.median(ratios)
-                print(f"{operation}, token of {length} bytes: {median:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
+                low, median, high = statistics.quantiles(rates[column] / rates[0] for rates in rounds)
+                print(f"{operation}, token of {length} bytes: {median:.2f} (quartiles {low:.2f} and {high:.2f})")
 
 
 if __name__ == "__main__":

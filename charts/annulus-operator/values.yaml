@@ -121,9 +121,13 @@ deletionProtection:
 aggregateRoles:
   enabled: true
 
-# The operator always serves metrics at port 8080 under /metrics. These values need the Prometheus operator in the cluster.
+# The operator always serves metrics at port 8080 under /metrics. serviceMonitor and alerts need the Prometheus operator.
 metrics:
-  # Makes Prometheus collect them.
+  tls:
+    # A Secret with tls.crt, tls.key and ca.crt. With it, the port also accepts https, and the ServiceMonitor uses that. The certificate
+    # needs the name of the operator's Service, such as annulus-operator.annulus-system.svc.
+    secretName: ""
+  # Makes Prometheus collect the metrics.
   serviceMonitor:
     enabled: false
     # Time between two collections.

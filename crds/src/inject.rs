@@ -28,14 +28,18 @@ pub const CPU_LIMIT: &str = "annulus.dev/sidecar-cpu-limit";
 pub const MEMORY: &str = "annulus.dev/sidecar-memory";
 /// Annotation on a pod: the image of its sidecar, where the operator allows that.
 pub const IMAGE: &str = "annulus.dev/sidecar-image";
+/// Annotation on a pod: a Secret with `tls.crt` and `tls.key`, for https on the sidecar's status port.
+pub const METRICS_TLS_SECRET: &str = "annulus.dev/sidecar-metrics-tls-secret";
 /// Everything that a pod may say of its sidecar.
-pub const OPTIONS: [&str; 6] = [PORT, STATUS_PORT, CPU, CPU_LIMIT, MEMORY, IMAGE];
+pub const OPTIONS: [&str; 7] = [PORT, STATUS_PORT, CPU, CPU_LIMIT, MEMORY, IMAGE, METRICS_TLS_SECRET];
 /// What all of [`OPTIONS`] begin with.
 pub const PREFIX: &str = "annulus.dev/sidecar-";
 /// The name of the sidecar's container, and of the volume that it keeps its locks in.
 pub const CONTAINER: &str = "annulus-sidecar";
 /// Name of the volume with the CA bundle and the token. Only the sidecar mounts it.
 pub const CREDENTIALS: &str = "annulus-credentials";
+/// Name of the volume for [`METRICS_TLS_SECRET`]. Only the sidecar mounts it.
+pub const METRICS_TLS: &str = "annulus-metrics-tls";
 /// The port of 127.0.0.1 at which a sidecar serves if nothing else is said.
 pub const DEFAULT_PORT: u16 = 7070;
 /// The port at which a sidecar answers probes if nothing else is said.

@@ -45,6 +45,7 @@ const EVERYTHING: &[&str] = &[
     "metrics.serviceMonitor.enabled=true",
     "metrics.serviceMonitor.labels.release=prometheus",
     "metrics.alerts.enabled=true",
+    "metrics.tls.secretName=metrics",
 ];
 
 /// Values that leave out what can be left out.

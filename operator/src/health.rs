@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use annulus_http::response::{Response, content, text};
 use annulus_http::server::{Accepted, OnRejected, Server};
-use annulus_http::{Exchange, Listener, Quota, Timeouts, listener};
+use annulus_http::{Connection, Exchange, Listener, Quota, Timeouts, listener};
+use annulus_tls::ServerTls;
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -36,8 +37,8 @@ pub struct Health {
     pub troubles: Troubles,
 }
 
-/// Serves this address until the process ends.
-pub async fn serve(address: SocketAddr, health: Health) -> std::io::Result<()> {
+/// Serves this address until the process ends. With `tls`, the port accepts both https and http.
+pub async fn serve(address: SocketAddr, tls: Option<ServerTls>, health: Health) -> std::io::Result<()> {
     let server = Server {
         listener: Listener::Tcp(listener::listen(address)?),
         connections: Quota::new(CONNECTIONS, Gauge::default()),
@@ -48,18 +49,23 @@ pub async fn serve(address: SocketAddr, health: Health) -> std::io::Result<()> {
     // Never sent: the process ends without it.
     let (_sender, stop) = watch::channel(false);
     let spawn = |tasks: &mut JoinSet<()>, accepted: Accepted| {
-        let health = health.clone();
-        tasks.spawn(accepted.serve(TIMEOUTS, TokioExecutor::new(), stop.clone(), move |connection, request| {
-            let health = health.clone();
-            async move {
-                let exchange = Exchange::new(&connection, &request);
-                let result = exchange.fault().map_or_else(|| Ok(answer(&health, &request)), |fault| Err(fault.into()));
-                Ok(exchange.finish(result, false))
-            }
-        }));
+        tasks.spawn(serve_connection(accepted, tls.clone(), health.clone(), stop.clone()));
     };
     server.run(stop.clone(), spawn).await;
     Ok(())
+}
+
+async fn serve_connection(accepted: Accepted, tls: Option<ServerTls>, health: Health, stop: watch::Receiver<bool>) {
+    let Some(accepted) = accepted.with_optional_tls(tls, TIMEOUTS.header).await else { return };
+    let handler = move |connection: Arc<Connection>, request| {
+        let health = health.clone();
+        async move {
+            let exchange = Exchange::new(&connection, &request);
+            let result = exchange.fault().map_or_else(|| Ok(answer(&health, &request)), |fault| Err(fault.into()));
+            Ok(exchange.finish(result, false))
+        }
+    };
+    accepted.serve(TIMEOUTS, TokioExecutor::new(), stop, handler).await;
 }
 
 fn answer(health: &Health, request: &Request<Incoming>) -> Response {

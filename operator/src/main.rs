@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use annulus_operator::inject::Injection;
@@ -11,6 +12,7 @@ use annulus_operator::inject::request::{Missing, Rules};
 use annulus_operator::inject::sidecars::VERSION;
 use annulus_operator::operate::{self, Settings};
 use annulus_operator::reconcile::chain;
+use annulus_tls::{Pem, ServerTls};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -31,6 +33,12 @@ struct Arguments {
     /// Where to answer /healthz, /readyz and /metrics
     #[arg(long, env = "ANNULUS_LISTEN", default_value = "[::]:8080")]
     listen: SocketAddr,
+    /// Certificate (PEM) with which --listen also accepts https. Reloaded when it changes
+    #[arg(long, env = "ANNULUS_METRICS_TLS_CERT", value_name = "FILE", requires = "metrics_tls_key")]
+    metrics_tls_cert: Option<PathBuf>,
+    /// Private key (PEM) of --metrics-tls-cert
+    #[arg(long, env = "ANNULUS_METRICS_TLS_KEY", value_name = "FILE", requires = "metrics_tls_cert")]
+    metrics_tls_key: Option<PathBuf>,
     /// The namespace of the Lease by which one operator acts at a time, and of the Secrets with the keys of the CAs
     #[arg(long, env = "ANNULUS_LEASE_NAMESPACE", default_value = "default")]
     lease_namespace: String,
@@ -180,6 +188,14 @@ async fn main() -> ExitCode {
         Format::Text => log.init(),
         Format::Json => log.json().flatten_event(true).init(),
     }
+    let files = arguments.metrics_tls_cert.zip(arguments.metrics_tls_key);
+    let metrics_tls = match files.map(|(cert, key)| ServerTls::new(Pem::File(cert), Pem::File(key))).transpose() {
+        Ok(tls) => tls,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::from(2);
+        }
+    };
     let namespaces = arguments.namespaces.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
     let namespaces = namespaces.collect::<BTreeSet<_>>();
     let injection = arguments.inject.settings(&namespaces, &arguments.node_image, &arguments.lease_namespace);
@@ -187,6 +203,7 @@ async fn main() -> ExitCode {
         namespaces,
         node_image: arguments.node_image,
         listen: arguments.listen,
+        metrics_tls,
         lease_namespace: arguments.lease_namespace,
         lease_name: arguments.lease_name,
         identity: arguments.identity,

@@ -43,6 +43,8 @@ pub struct Settings {
     pub node_image: String,
     /// Where it answers probes.
     pub listen: SocketAddr,
+    /// The certificate for https on that port.
+    pub metrics_tls: Option<annulus_tls::ServerTls>,
     /// Where its lease is.
     pub lease_namespace: String,
     /// What its lease is called.
@@ -100,7 +102,7 @@ async fn serve(
 ) -> Result<(), Error> {
     let health = Health { metrics: Arc::new(metrics), troubles: Troubles::default() };
     let address = settings.listen;
-    let served = health::serve(address, health.clone());
+    let served = health::serve(address, settings.metrics_tls.clone(), health.clone());
     let (injection, wake) = (settings.injection.clone(), Notify::new());
     let webhook = injection.as_ref().map_or(address, |injection| injection.listen);
     let injected = inject::serve(&client, injection.as_ref(), &health, &wake);

@@ -85,6 +85,8 @@ deletionProtection:
 aggregateRoles:
   enabled: true
 metrics:
+  tls:
+    secretName: ""
   serviceMonitor:
     enabled: false
     interval: 30s

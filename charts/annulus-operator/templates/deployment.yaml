@@ -58,6 +58,12 @@ spec:
           value: {{ join "," .Values.namespaces | quote }}
         - name: ANNULUS_LISTEN
           value: "[::]:8080"
+        {{- if .Values.metrics.tls.secretName }}
+        - name: ANNULUS_METRICS_TLS_CERT
+          value: /run/metrics-tls/tls.crt
+        - name: ANNULUS_METRICS_TLS_KEY
+          value: /run/metrics-tls/tls.key
+        {{- end }}
         - name: ANNULUS_LEASE_NAME
           value: {{ include "annulus-operator.name" . }}
         - name: ANNULUS_LEASE_NAMESPACE
@@ -133,6 +139,16 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
+      {{- with .Values.metrics.tls.secretName }}
+        volumeMounts:
+        - name: metrics-tls
+          mountPath: /run/metrics-tls
+          readOnly: true
+      volumes:
+      - name: metrics-tls
+        secret:
+          secretName: {{ . | quote }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}

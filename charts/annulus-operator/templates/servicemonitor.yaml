@@ -15,6 +15,15 @@ spec:
   - port: http
     path: /metrics
     interval: {{ .Values.metrics.serviceMonitor.interval }}
+    {{- with .Values.metrics.tls.secretName }}
+    scheme: https
+    tlsConfig:
+      serverName: {{ include "annulus-operator.name" $ }}.{{ $.Release.Namespace }}.svc
+      ca:
+        secret:
+          name: {{ . | quote }}
+          key: ca.crt
+    {{- end }}
     # A metric's namespace is its StorageCluster's, not the operator's.
     honorLabels: true
 {{- end }}

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use annulus_client::Client;
 use annulus_client::sidecar::{Config, Ended, Error, MIN_MEMORY, Sidecar, default_memory};
 use annulus_node::config::{Level, Log, LogFormat};
+use annulus_tls::{Pem, ServerTls};
 use clap::Args;
 use rustix::system::uname;
 use tokio::signal::unix::{SignalKind, signal};
@@ -44,6 +45,13 @@ pub(crate) struct Arguments {
     /// requests for the store
     #[arg(long, env = "ANNULUS_SIDECAR_STATUS_LISTEN", value_name = "ADDRESS:PORT", value_parser = address)]
     status_listen: Option<SocketAddr>,
+    /// Certificate (PEM) with which --status-listen also accepts https. Reloaded when it changes
+    #[arg(long, env = "ANNULUS_SIDECAR_METRICS_TLS_CERT", value_name = "FILE")]
+    #[arg(requires_all = ["metrics_tls_key", "status_listen"])]
+    metrics_tls_cert: Option<PathBuf>,
+    /// Private key (PEM) of --metrics-tls-cert
+    #[arg(long, env = "ANNULUS_SIDECAR_METRICS_TLS_KEY", value_name = "FILE", requires = "metrics_tls_cert")]
+    metrics_tls_key: Option<PathBuf>,
     /// The file by which the locks outlive a crash of this process
     #[arg(long, env = "ANNULUS_SIDECAR_STATE", value_name = "FILE")]
     state: Option<PathBuf>,
@@ -102,6 +110,9 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
     // Only the timeout of a request limits its attempts.
     let client = arguments.credentials.builder(&arguments.endpoint).max_attempts(u32::MAX).build()?;
+    let files = arguments.metrics_tls_cert.zip(arguments.metrics_tls_key);
+    let tls = files.map(|(certificate, key)| ServerTls::new(Pem::File(certificate), Pem::File(key)));
+    let tls = tls.transpose().map_err(|error| Failure::Usage(error.to_string()))?;
     let config = Config {
         listen,
         unix_socket: arguments.unix_socket,
@@ -110,10 +121,13 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         owner: arguments.owner.unwrap_or_else(|| uname().nodename().to_string_lossy().into_owned()),
         memory: arguments.memory.unwrap_or_else(default_memory),
     };
-    let sidecar = Sidecar::bind(client, config).await.map_err(|error| match error {
+    let mut sidecar = Sidecar::bind(client, config).await.map_err(|error| match error {
         Error::NotLoopback(_) => Failure::Usage(error.to_string()),
         Error::Listen { .. } | Error::SocketInUse(_) | Error::State { .. } => Failure::Refused(error.to_string()),
     })?;
+    if let Some(tls) = tls {
+        sidecar.set_status_tls(tls);
+    }
     tracing::info!(address = %sidecar.address(), endpoint = arguments.endpoint.join(","), "the store is on this address");
     let told = async {
         let signal = tokio::select! {

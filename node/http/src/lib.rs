@@ -27,6 +27,8 @@ mod reported;
 pub mod response;
 pub mod route;
 pub mod server;
+#[cfg(feature = "tls")]
+mod tls;
 mod unread_parts;
 pub mod upload;
 

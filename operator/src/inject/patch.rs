@@ -9,7 +9,7 @@
 //! It never changes or takes away what a pod has: each step adds. A pod that has its sidecar gets no second one, but containers that
 //! came in since get the variable.
 
-use annulus_crds::inject::{CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, SIDECAR, VERSION};
+use annulus_crds::inject::{CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, METRICS_TLS, SIDECAR, VERSION};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -93,12 +93,17 @@ pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: F
         sidecar(rules, &format!("{scheme}{}.{}.svc:{CLIENT_PORT}", store.name, store.namespace), &options);
     if found == Found::WithTls {
         if has_credentials(spec) {
-            return Outcome::Refused(Refusal(format!(
-                "the pod has a volume named {CREDENTIALS}, and the sidecar needs that name: rename or remove the volume"
-            )));
+            return volume_name_taken(CREDENTIALS);
         }
         steps.push(Addition::new("/spec/volumes/-", credentials::volume(store, namespace)));
         credentials::mount(&mut sidecar);
+    }
+    if let Some(secret) = &options.metrics_tls_secret {
+        if spec.volumes.as_ref().is_some_and(|volumes| volumes.has_metrics_tls) {
+            return volume_name_taken(METRICS_TLS);
+        }
+        steps.push(Addition::new("/spec/volumes/-", credentials::metrics_volume(secret)));
+        credentials::mount_metrics(&mut sidecar);
     }
     steps.push(listed("/spec/initContainers", spec.init_containers.is_some().then_some("0"), sidecar));
     steps.push(mark("/metadata/labels", metadata.labels.is_some(), SIDECAR, &store.name));
@@ -108,6 +113,12 @@ pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: F
     }
     steps.push(mark("/metadata/annotations", metadata.annotations.is_some(), VERSION, &rules.version));
     Outcome::Patched(steps)
+}
+
+fn volume_name_taken(name: &str) -> Outcome {
+    Outcome::Refused(Refusal(format!(
+        "the pod has a volume named {name}, and the sidecar needs that name: rename or remove the volume"
+    )))
 }
 
 fn has_credentials(spec: &Spec) -> bool {

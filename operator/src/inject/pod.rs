@@ -304,6 +304,8 @@ pub struct Volumes {
     pub is_empty_dir: bool,
     /// Whether one is named [`inject::CREDENTIALS`].
     pub has_credentials: bool,
+    /// Whether one is named [`inject::METRICS_TLS`].
+    pub has_metrics_tls: bool,
 }
 
 impl<'de> Deserialize<'de> for Volumes {
@@ -311,6 +313,7 @@ impl<'de> Deserialize<'de> for Volumes {
         let mut read = Self::default();
         fold(deserializer, |volume: Named| {
             read.has_credentials |= volume.name == inject::CREDENTIALS;
+            read.has_metrics_tls |= volume.name == inject::METRICS_TLS;
             if volume.name == inject::CONTAINER {
                 read.named += 1;
                 read.is_empty_dir |= volume.empty.is_some();

@@ -138,10 +138,13 @@ fn named(text: &str, pod_namespace: &str, whose: &str) -> Result<Store, Refusal>
 }
 
 fn is_dns_label(text: &str) -> bool {
+    text.len() <= 63 && is_dns_word(text)
+}
+
+fn is_dns_word(text: &str) -> bool {
     let is_plain = |letter: u8| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let ends = [text.as_bytes().first(), text.as_bytes().last()];
-    text.len() <= 63
-        && ends.iter().all(|end| end.is_some_and(|&letter| is_plain(letter)))
+    ends.iter().all(|end| end.is_some_and(|&letter| is_plain(letter)))
         && text.bytes().all(|letter| is_plain(letter) || letter == b'-')
 }
 
@@ -173,6 +176,8 @@ pub struct Options {
     pub memory_limit: String,
     /// Its image.
     pub image: String,
+    /// The Secret with the certificate of its status port.
+    pub metrics_tls_secret: Option<String>,
 }
 
 /// How a pod wants its sidecar.
@@ -205,6 +210,7 @@ pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
         memory: memory.clone().unwrap_or_else(|| inject::DEFAULT_MEMORY.to_owned()),
         memory_limit: memory.unwrap_or_else(|| inject::DEFAULT_MEMORY_LIMIT.to_owned()),
         image: pod.annotation(inject::IMAGE).map_or(Ok(rules.image.clone()), |text| image(rules, text))?,
+        metrics_tls_secret: pod.annotation(inject::METRICS_TLS_SECRET).map(secret_name).transpose()?,
     };
     if options.port == options.status_port {
         return Err(Refusal(format!(
@@ -255,6 +261,14 @@ fn memory(text: &str) -> Result<String, Refusal> {
             quoted(text)
         ))),
     }
+}
+
+fn secret_name(text: &str) -> Result<String, Refusal> {
+    if text.len() <= 253 && text.split('.').all(is_dns_word) {
+        return Ok(text.to_owned());
+    }
+    let key = inject::METRICS_TLS_SECRET;
+    Err(Refusal(format!("{key} is {}: it must be the name of a Secret in the pod's namespace", quoted(text))))
 }
 
 fn image(rules: &Rules, text: &str) -> Result<String, Refusal> {

@@ -29,6 +29,7 @@ fn settings(keeps_certificates: bool) -> Settings {
         namespaces: BTreeSet::new(),
         node_image: "annulus/node:1".to_owned(),
         listen: local(),
+        metrics_tls: None,
         lease_namespace: NAMESPACE.to_owned(),
         lease_name: "annulus-operator".to_owned(),
         identity: "operator-1".to_owned(),

@@ -74,6 +74,7 @@ impl Scene {
             namespaces: BTreeSet::new(),
             node_image: "annulus/node:1".to_owned(),
             listen: "127.0.0.1:0".parse().unwrap(),
+            metrics_tls: None,
             lease_namespace: "annulus-system".to_owned(),
             lease_name: "annulus-operator".to_owned(),
             identity: "operator-1".to_owned(),

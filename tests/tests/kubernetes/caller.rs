@@ -23,6 +23,8 @@ pub(crate) struct Caller<'a> {
     kubernetes: &'a Kubernetes,
     namespace: String,
     pod: String,
+    /// Port for paths outside `/v1/`.
+    admin_port: u16,
     tls: Option<Connector>,
     /// Name that the pod's certificate must have.
     host: String,
@@ -44,19 +46,24 @@ impl<'a> Caller<'a> {
     /// Uses plain HTTP.
     pub(crate) fn plain(kubernetes: &'a Kubernetes, namespace: &str, pod: &str) -> Self {
         let (namespace, pod) = (namespace.to_owned(), pod.to_owned());
-        Self { kubernetes, namespace, pod, tls: None, host: "localhost".to_owned(), headers: Vec::new() }
+        Self {
+            kubernetes,
+            namespace,
+            pod,
+            admin_port: ADMIN_PORT,
+            tls: None,
+            host: "localhost".to_owned(),
+            headers: Vec::new(),
+        }
     }
 
     /// Uses TLS with the store's current CA bundle, and has no identity. Calls the first member.
     pub(crate) async fn anonymous(store: &Cluster<'a>) -> Self {
         let (scenario, path) = (store.scenario, format!("configmaps/{}-ca", store.name));
         let bundle = until("the CA bundle is published", PATIENCE, async || scenario.get(&path).await).await;
-        let options = Options { ca: Some(Pem::Text(text(&bundle, "/data/ca.crt").to_owned())), ..Options::default() };
-        Self {
-            tls: Some(Connector::new(options).expect("the bundle has certificates")),
-            host: format!("{}.svc", store.reference()),
-            ..Self::plain(&scenario.kubernetes, &scenario.namespace, &store.pods_now().await[0].name)
-        }
+        Self::plain(&scenario.kubernetes, &scenario.namespace, &store.pods_now().await[0].name)
+            .with_ca(text(&bundle, "/data/ca.crt"))
+            .with_host(&format!("{}.svc", store.reference()))
     }
 
     /// Has the identity of a ServiceAccount, given with its namespace.
@@ -84,6 +91,15 @@ impl<'a> Caller<'a> {
         Self { host: host.to_owned(), ..self.clone() }
     }
 
+    pub(crate) fn with_admin_port(&self, admin_port: u16) -> Self {
+        Self { admin_port, ..self.clone() }
+    }
+
+    pub(crate) fn with_ca(&self, bundle: &str) -> Self {
+        let options = Options { ca: Some(Pem::Text(bundle.to_owned())), ..Options::default() };
+        Self { tls: Some(Connector::new(options).expect("the bundle has certificates")), ..self.clone() }
+    }
+
     pub(crate) fn without_tls(&self) -> Self {
         Self { tls: None, ..self.clone() }
     }
@@ -96,7 +112,7 @@ impl<'a> Caller<'a> {
     /// Sends a request such as `GET /v1/ring`. Paths outside `/v1/` go to the admin port.
     pub(crate) async fn try_send(&self, line: &str, body: &str) -> Result<Answer, String> {
         let (method, path) = line.split_once(' ').expect("a method and a path");
-        let port = if path.starts_with("/v1/") { CLIENT_PORT } else { ADMIN_PORT };
+        let port = if path.starts_with("/v1/") { CLIENT_PORT } else { self.admin_port };
         let request = Request::builder().method(method).uri(path).header("host", &self.host);
         let request = self.headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
         let request = request.body(body.to_owned()).expect("a valid request");

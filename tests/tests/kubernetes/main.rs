@@ -21,6 +21,7 @@
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
 //! - [`teams`]: two teams in two namespaces share a store, and neither reaches the data of the other.
 //! - [`tls`]: a plain store switches to TLS and rotates its certificate and its CA, under load.
+//! - [`metrics`]: the operator and a sidecar serve their metrics over https.
 //! - [`crowd`]: many clusters, and what one operator takes for them.
 //! - [`operators`]: the operator is upgraded, killed, doubled and uninstalled, and no member minds.
 //! - [`releases`]: a store and its operator are updated from an older release, if `ANNULUS_OLDER_TAG` is set.
@@ -51,6 +52,7 @@ mod injection;
 mod kubernetes;
 mod life;
 mod load;
+mod metrics;
 mod nodes;
 mod operators;
 mod recovery;

@@ -34,13 +34,28 @@ pub(super) async fn serve(listener: Listener, port: Port, edge: Arc<Edge>, stop:
         shutdown_timeout: resources.limits.shutdown_timeout,
     };
     let spawn = |tasks: &mut JoinSet<()>, accepted: Accepted| {
-        let (edge, timeouts) = (Arc::clone(&edge), edge.resources.limits.timeouts);
-        tasks.spawn(accepted.serve(timeouts, TokioExecutor::new(), stop.clone(), move |connection, request| {
-            let edge = Arc::clone(&edge);
-            async move { Ok(edge.respond(port, &connection, request).await) }
-        }));
+        tasks.spawn(serve_connection(accepted, port, Arc::clone(&edge), stop.clone()));
     };
     server.run(stop.clone(), spawn).await;
+}
+
+async fn serve_connection(accepted: Accepted, port: Port, edge: Arc<Edge>, stop: watch::Receiver<bool>) {
+    let timeouts = edge.resources.limits.timeouts;
+    #[cfg(feature = "tls")]
+    let accepted = {
+        let (tls, mut stop) = (edge.status_tls.clone().filter(|_| port == Port::SidecarStatus), stop.clone());
+        let opened = tokio::select! {
+            opened = accepted.with_optional_tls(tls, timeouts.header) => opened,
+            _ = stop.wait_for(|stop| *stop) => None,
+        };
+        let Some(accepted) = opened else { return };
+        accepted
+    };
+    let handler = move |connection: Arc<Connection>, request| {
+        let edge = Arc::clone(&edge);
+        async move { Ok(edge.respond(port, &connection, request).await) }
+    };
+    accepted.serve(timeouts, TokioExecutor::new(), stop, handler).await;
 }
 
 /// Counts what is rejected before a handler receives it.
@@ -69,6 +84,8 @@ pub(super) struct Edge {
     pub(super) locks: Arc<Locks>,
     pub(super) resources: Resources,
     pub(super) metrics: Arc<Metrics>,
+    #[cfg(feature = "tls")]
+    pub(super) status_tls: Option<annulus_tls::ServerTls>,
     /// When a leader answered last.
     reached: Mutex<Option<Instant>>,
     /// Held while the store is asked whether it can be reached.
@@ -79,7 +96,17 @@ pub(super) struct Edge {
 impl Edge {
     pub(super) fn new(client: Client, locks: Arc<Locks>, resources: Resources, metrics: Arc<Metrics>) -> Self {
         let (reached, probing, stopping) = (Mutex::default(), tokio::sync::Mutex::default(), watch::Sender::new(false));
-        Self { client, locks, resources, metrics, reached, probing, stopping }
+        Self {
+            client,
+            locks,
+            resources,
+            metrics,
+            #[cfg(feature = "tls")]
+            status_tls: None,
+            reached,
+            probing,
+            stopping,
+        }
     }
 
     /// Responds to one request of a connection.

@@ -150,6 +150,12 @@ impl Sidecar {
         Ok(Self { edge: Arc::new(edge), ports, socket: config.unix_socket, address, _state_lock: state_lock })
     }
 
+    /// Makes the port [`Config::status_listen`] accept TLS in addition to plain HTTP.
+    #[cfg(feature = "tls")]
+    pub fn set_status_tls(&mut self, tls: annulus_tls::ServerTls) {
+        Arc::get_mut(&mut self.edge).expect("only `run` shares it").status_tls = Some(tls);
+    }
+
     /// Where the application finds it.
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -1,7 +1,7 @@
 //! Sidecars with TLS and a token, and stores of other namespaces.
 
 use annulus_crds::StorageCluster;
-use annulus_crds::inject::{CLUSTER_NAMESPACE, CREDENTIALS, INJECT, SIDECAR};
+use annulus_crds::inject::{CLUSTER_NAMESPACE, CREDENTIALS, INJECT, METRICS_TLS, METRICS_TLS_SECRET, SIDECAR};
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use serde_json::{Value, json};
 
@@ -89,4 +89,17 @@ fn the_name_of_the_volume_is_reserved_only_with_tls() {
     pod["spec"]["volumes"] = json!([{"name": CREDENTIALS, "emptyDir": {}}]);
     assert!(matches!(judge(&pod, Found::Plain), Outcome::Patched(_)));
     assert!(matches!(judge(&pod, Found::WithTls), Outcome::Refused(reason) if reason.0.contains(CREDENTIALS)));
+}
+
+#[test]
+fn only_the_sidecar_mounts_the_certificate_for_its_metrics() {
+    let mut asking = pod(json!({INJECT: "demo", METRICS_TLS_SECRET: "metrics.shop"}), json!({}));
+    let pod = patched(&asking, &judge(&asking, Found::WithTls));
+    assert_eq!(pod["spec"]["volumes"][2], json!({"name": METRICS_TLS, "secret": {"secretName": "metrics.shop"}}));
+    assert_eq!(pod["spec"]["initContainers"][0]["volumeMounts"][2]["name"], METRICS_TLS);
+    assert!(pod["spec"]["containers"][0]["volumeMounts"].is_null());
+    assert_eq!(judge(&pod, Found::WithTls), Outcome::Untouched(None));
+
+    asking["spec"]["volumes"] = json!([{"name": METRICS_TLS, "emptyDir": {}}]);
+    assert!(matches!(judge(&asking, Found::Plain), Outcome::Refused(reason) if reason.0.contains(METRICS_TLS)));
 }
