@@ -31,7 +31,7 @@ use crate::{Error, Result, Ring, wire};
 const ROUND_WAIT: Duration = Duration::from_millis(50);
 /// An attempt that may be repeated gets this part of the call's time.
 const ATTEMPT_SHARE: u32 = 4;
-/// A change is not retried with less time left. The response would come too late, and a rejected change would have an unknown outcome.
+/// A rejected change is not retried with less time left. The response would come too late, and the outcome would be unknown.
 const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
 
 /// Changes the members of one store. Clones share what is known of the addresses.
@@ -406,14 +406,14 @@ impl Admin {
         let deadline = Instant::now() + self.deadline;
         let mut course = Course { last: "no time was left to ask".to_owned(), ..Course::default() };
         let mut share = if safety.repeatable() { self.deadline / ATTEMPT_SHARE } else { self.deadline };
-        let retry_until = match safety {
-            Safety::Read => deadline,
-            _ => deadline - MIN_RETRY_TIME.min(self.deadline / (ATTEMPT_SHARE + 1)),
+        let retry_until = |course: &Course| match safety == Safety::Read || course.doubt.is_some() {
+            true => deadline,
+            false => deadline - MIN_RETRY_TIME.min(self.deadline / (ATTEMPT_SHARE + 1)),
         };
         loop {
             let mut only_tls_failed = true;
             for address in self.addresses() {
-                if course.attempts > 0 && Instant::now() >= retry_until {
+                if course.attempts > 0 && Instant::now() >= retry_until(&course) {
                     return Err(course.give_up());
                 }
                 let limit = deadline.min(Instant::now() + share);
@@ -441,7 +441,7 @@ impl Admin {
                 };
                 course.last = format!("{address}: {reason}");
             }
-            if only_tls_failed || Instant::now() + ROUND_WAIT >= retry_until {
+            if only_tls_failed || Instant::now() + ROUND_WAIT >= retry_until(&course) {
                 return Err(course.give_up());
             }
             sleep(ROUND_WAIT).await;
