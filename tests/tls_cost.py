@@ -21,7 +21,9 @@ from pathlib import Path
 
 ANNULUS = sys.argv[1]
 # Many rounds, because the speed of a shared machine changes within seconds.
-ROUNDS = 15
+ROUNDS = 11
+# Long enough that the handshakes at the start of a run hardly count.
+RUN_SECONDS = "8"
 IDLE_CONNECTIONS = 900
 HANDSHAKES = 3000
 # The lengths of a static token and of a ServiceAccount token.
@@ -80,10 +82,11 @@ class Store:
         return int((self.proc / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
     def bench(self, operation: str, token_bytes: int, *flags: str) -> float:
-        command = [ANNULUS, "bench", "-e", f"127.0.0.1:{self.port}", "--op", operation, "--secs", "3", "-o", "json"]
+        command = [ANNULUS, "bench", "-e", f"127.0.0.1:{self.port}", "--op", operation, "--secs", RUN_SECONDS]
         if self.tls:
             command += ["--ca", self.dev["ca"], "--token-file", str(self.folder / str(token_bytes))]
-        return float(json.loads(subprocess.check_output([*command, "--keys", "10000", *flags]))["per_second"])
+        output = subprocess.check_output([*command, "--keys", "10000", "-o", "json", *flags])
+        return float(json.loads(output)["per_second"])
 
 
 def measure_connections(name: str, store: Store) -> None:

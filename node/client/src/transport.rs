@@ -144,12 +144,12 @@ impl Transport {
         Err(invalid("endpoint", text, reason))
     }
 
-    async fn request(&self, request: Request<Upload>) -> Result<Response<Incoming>, Failure> {
+    async fn request(&self, request: impl Fn() -> Request<Upload>) -> Result<Response<Incoming>, Failure> {
         match self {
-            Self::Plain(pool) => pool.request(request).await.map_err(|error| failure(&error)),
-            // In a box, so that it does not enlarge the futures of plain requests.
+            Self::Plain(pool) => pool.request(request()).await.map_err(|error| failure(&error)),
             #[cfg(feature = "tls")]
-            Self::Tls(https) => Box::pin(https.send(request))
+            Self::Tls(https) => https
+                .send(request)
                 .await
                 .map_err(|error| crate::tls::handshake_failure(&error).unwrap_or_else(|| failure(&error))),
         }
@@ -170,10 +170,11 @@ impl Transport {
         deadline: Instant,
         room: &AnswerMemory,
     ) -> Result<Answer, Failure> {
-        let request = request(to, message, cluster)?;
+        let body = Upload::new(message.body.clone());
+        let request = || request(to, message, cluster, body.clone());
         let sent = BootInstant::now();
         let patience = deadline.saturating_duration_since(Instant::now());
-        let progress = request.body().progress();
+        let progress = body.progress();
         let response = match progress.wait(self.request(request), patience).await {
             Some(response) => response?,
             None => return Err(Failure::NoReply(format!("no response within {}", ttl_text(patience)))),
@@ -213,18 +214,18 @@ fn failure(error: &hyper_util::client::legacy::Error) -> Failure {
     }
 }
 
-fn request(to: &Authority, message: &Message, cluster: Option<&HeaderValue>) -> Result<Request<Upload>, Failure> {
+fn request(to: &Authority, message: &Message, cluster: Option<&HeaderValue>, body: Upload) -> Request<Upload> {
     // The scheme is not sent. The connector of the pool decides about TLS.
     let uri = Uri::builder().scheme(Scheme::HTTP).authority(to.clone()).path_and_query(message.path.clone());
-    let uri = uri.build().map_err(|error| Failure::Connect(error.to_string()))?;
-    let mut request = Request::new(Upload::new(message.body.clone()));
+    let uri = uri.build().expect("all three parts are already parsed");
+    let mut request = Request::new(body);
     *request.method_mut() = message.method.clone();
     *request.uri_mut() = uri;
     *request.headers_mut() = message.headers.clone();
     if let Some(cluster) = cluster {
         request.headers_mut().entry(CLUSTER).or_insert_with(|| cluster.clone());
     }
-    Ok(request)
+    request
 }
 
 /// The innermost cause: `Connection refused (os error 111)` rather than `client error (Connect)`.

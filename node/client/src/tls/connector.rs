@@ -25,9 +25,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct HttpsConnector {
     pub(super) tcp: HttpConnector<Resolver>,
     pub(super) tls: Connector,
+    /// Whether responses have a [`ConnectedAt`], which costs three allocations for each.
+    pub(super) reports_age: bool,
 }
 
-pub(super) struct Stream(TokioIo<ClientStream<TcpStream>>);
+pub(super) struct Stream {
+    io: TokioIo<ClientStream<TcpStream>>,
+    reports_age: bool,
+}
 
 /// Start of the connection of a response.
 #[derive(Debug, Clone, Copy)]
@@ -43,12 +48,12 @@ impl Service<Uri> for HttpsConnector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (connecting, tls) = (self.tcp.call(uri.clone()), self.tls.clone());
+        let (connecting, tls, reports_age) = (self.tcp.call(uri.clone()), self.tls.clone(), self.reports_age);
         Box::pin(async move {
             let handshake = tls.connect(uri.host().unwrap_or_default(), connecting.await?.into_inner());
             let ended = timeout(HANDSHAKE_TIMEOUT, handshake).await;
             let stream = ended.map_err(|_| format!("no TLS handshake within {HANDSHAKE_TIMEOUT:?}"))??;
-            Ok(Stream(TokioIo::new(stream)))
+            Ok(Stream { io: TokioIo::new(stream), reports_age })
         })
     }
 }
@@ -82,7 +87,7 @@ fn rejection(alert: AlertDescription) -> Option<&'static str> {
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        Connected::new().extra(ConnectedAt(Instant::now()))
+        if self.reports_age { Connected::new().extra(ConnectedAt(Instant::now())) } else { Connected::new() }
     }
 }
 
@@ -92,13 +97,13 @@ impl Read for Stream {
         context: &mut Context<'_>,
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        Pin::new(&mut self.io).poll_read(context, buffer)
     }
 }
 
 impl Write for Stream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        Pin::new(&mut self.io).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -106,18 +111,18 @@ impl Write for Stream {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(context, parts)
+        Pin::new(&mut self.io).poll_write_vectored(context, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.io.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.io).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.io).poll_shutdown(context)
     }
 }

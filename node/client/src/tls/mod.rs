@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use annulus_tls::{Connector, Options, Pem};
 use http::header::AUTHORIZATION;
-use http::{HeaderValue, Request, Response};
+use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::client::legacy::{Client as HyperClient, Error as HyperError};
@@ -96,7 +96,11 @@ impl Https {
                 .map_err(|error| invalid("TLS file", error.file.trim_matches('`'), &error.reason))?,
         };
         let token = token.map(Token::new).transpose()?;
-        Ok(Self { pool: pool(HttpsConnector { tcp: tcp_connector(), tls }), token, may_have_certificate })
+        Ok(Self {
+            pool: pool(HttpsConnector { tcp: tcp_connector(), tls, reports_age: may_have_certificate }),
+            token,
+            may_have_certificate,
+        })
     }
 
     pub(crate) fn has_credentials(&self) -> bool {
@@ -104,32 +108,32 @@ impl Https {
     }
 
     /// Sends a request. If the token is rejected and its file has another one by now, sends the request once more.
-    pub(crate) async fn send(&self, request: Request<Upload>) -> std::result::Result<Response<Incoming>, HyperError> {
-        let Some(token) = &self.token else { return self.send_once(request, None).await };
-        let sent = token.header();
-        let response = self.send_once(request.clone(), Some(sent.clone())).await?;
-        if response.status() == http::StatusCode::UNAUTHORIZED
-            && let Some(newer) = token.newer_than(&sent)
-        {
-            return self.send_once(request, Some(newer)).await;
-        }
-        Ok(response)
-    }
-
-    async fn send_once(
+    pub(crate) async fn send(
         &self,
-        mut request: Request<Upload>,
-        authorization: Option<HeaderValue>,
+        request: impl Fn() -> Request<Upload>,
     ) -> std::result::Result<Response<Incoming>, HyperError> {
-        request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value)));
-        let captured = self.may_have_certificate.then(|| capture_connection(&mut request));
-        let response = self.pool.request(request).await?;
-        if let Some(captured) = captured
-            && response.extensions().get().is_some_and(|ConnectedAt(at)| at.elapsed() >= MAX_CONNECTION_AGE)
-            && let Some(connection) = &*captured.connection_metadata()
-        {
-            connection.poison();
+        let (mut authorization, mut may_repeat) = (self.token.as_ref().map(Token::header), true);
+        loop {
+            // The block keeps the request out of the future.
+            let (captured, response) = {
+                let mut request = request();
+                if let Some(value) = &authorization {
+                    request.headers_mut().insert(AUTHORIZATION, value.clone());
+                }
+                (self.may_have_certificate.then(|| capture_connection(&mut request)), self.pool.request(request))
+            };
+            let response = response.await?;
+            if let Some(captured) = captured
+                && response.extensions().get().is_some_and(|ConnectedAt(at)| at.elapsed() >= MAX_CONNECTION_AGE)
+                && let Some(connection) = &*captured.connection_metadata()
+            {
+                connection.poison();
+            }
+            let rejected = authorization.filter(|_| may_repeat && response.status() == http::StatusCode::UNAUTHORIZED);
+            let Some(newer) = rejected.and_then(|rejected| self.token.as_ref()?.newer_than(&rejected)) else {
+                return Ok(response);
+            };
+            (authorization, may_repeat) = (Some(newer), false);
         }
-        Ok(response)
     }
 }
