@@ -25,6 +25,8 @@ async fn all_invalid_credentials_get_the_same_response_and_logs_have_no_secrets(
     alice.expect(201, "PUT /v1/kv/a-secret-key", "a-secret-value").await;
     assert_eq!(secured.user(0, "bob").await.expect(403, GET, "").await.body, absent.body);
 
+    alice.expect(200, "POST /v1/renewals", r#"{"locks": [{"name": "b", "token": 1, "ttl_ms": 1000}]}"#).await;
+
     // The connection has had a valid token.
     let first = alice.expect(401, &format!("{GET}\nauthorization: Bearer {}", token_of("alice")), "").await;
     assert_eq!(first.header("www-authenticate"), "Bearer realm=\"annulus\"");
@@ -49,6 +51,8 @@ async fn all_invalid_credentials_get_the_same_response_and_logs_have_no_secrets(
     assert!(has([("subject", "system:operator"), ("path", "/admin/v1/policy")]), "{audit}");
     assert!(has([("subject", "bob"), ("audit", "rejected")]), "{audit}");
     assert!(has([("reason", "the token has expired"), ("path", "/v1/kv/{key}")]), "{audit}");
+    assert!(has([("subject", "alice"), ("path", "/v1/renewals")]), "{audit}");
+    assert!(lines.iter().all(|line| line["source"].is_string()), "{audit}");
     let policy = secured.admin(0).await.expect(200, "GET /admin/v1/policy", "").await;
     for text in [audit, secured.store.log(0), policy.text(), absent.text()] {
         assert!(!text.contains("secret"), "{text}");

@@ -233,7 +233,7 @@ impl<R: Router + 'static> Edge<R> {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
         });
-        let result = self.answer(&caller, route, parts, headers, body).await.inspect_err(audit_forbidden);
+        let result = self.answer(&caller, &event, route, parts, headers, body).await.inspect_err(audit_forbidden);
         if let Some(action) = action {
             action.finish(&result);
         }
@@ -260,6 +260,7 @@ impl<R: Router + 'static> Edge<R> {
     async fn answer(
         &self,
         caller: &Caller,
+        event: &Event<'_>,
         route: Route,
         parts: &Parts,
         headers: &Headers<'_>,
@@ -290,7 +291,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::Touch => touch::post(self, caller, parts, headers, body).await,
             Route::Lock | Route::LockRenew => lock::answer(self, caller, route, parts, headers, body).await,
             Route::Locks => lock_view::list(self, caller, parts.uri.query()).await,
-            Route::Renewals => renewals::post(self, caller, parts, headers, body).await,
+            Route::Renewals => renewals::post(self, caller, event, parts, headers, body).await,
             Route::NewTxn => txn::post(self, caller, parts, headers, body).await,
             Route::Txn => txn_view::get(self, caller, parts).await,
             Route::Txns => txn_view::list(self, caller, parts.uri.query()).await,

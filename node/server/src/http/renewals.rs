@@ -82,6 +82,7 @@ struct Shown<'a> {
 pub(super) async fn post<R: Router>(
     edge: &Edge<R>,
     caller: &Caller,
+    event: &Event<'_>,
     parts: &Parts,
     headers: &Headers<'_>,
     body: &mut Incoming,
@@ -94,9 +95,7 @@ pub(super) async fn post<R: Router>(
     drop(body);
     let map = edge.map()?;
     let audit_forbidden = |problem: &Problem| {
-        let (port, subject, path) = (edge.port.name(), caller.subject(), Some(parts.uri.path()));
-        let event = Event { port, source: None, subject, method: Some("POST"), path, status: Some(403) };
-        edge.resources.security.audit.rejected(event, problem.detail());
+        edge.resources.security.audit.rejected(Event { status: Some(403), ..*event }, problem.detail());
     };
     let shown = join_all(asked.iter().map(|renewal| {
         let group = map.partition_of(renewal.name.bytes()).group();
