@@ -9,7 +9,9 @@
 //! It never changes or takes away what a pod has: each step adds. A pod that has its sidecar gets no second one, but containers that
 //! came in since get the variable.
 
-use annulus_crds::inject::{CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, METRICS_TLS, SIDECAR, VERSION};
+use annulus_crds::inject::{
+    CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, METRICS_TLS, METRICS_TLS_SECRET, SIDECAR, VERSION,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -99,7 +101,7 @@ pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: F
         credentials::mount(&mut sidecar);
     }
     if let Some(secret) = &options.metrics_tls_secret {
-        if spec.volumes.as_ref().is_some_and(|volumes| volumes.has_metrics_tls) {
+        if has_metrics_tls(spec) {
             return volume_name_taken(METRICS_TLS);
         }
         steps.push(Addition::new("/spec/volumes/-", credentials::metrics_volume(secret)));
@@ -123,6 +125,10 @@ fn volume_name_taken(name: &str) -> Outcome {
 
 fn has_credentials(spec: &Spec) -> bool {
     spec.volumes.as_ref().is_some_and(|volumes| volumes.has_credentials)
+}
+
+fn has_metrics_tls(spec: &Spec) -> bool {
+    spec.volumes.as_ref().is_some_and(|volumes| volumes.has_metrics_tls)
 }
 
 fn absence(pod_namespace: &str, Store { name: cluster, namespace }: &Store, found: Found) -> Option<String> {
@@ -164,7 +170,7 @@ fn injected(rules: &Rules, namespace: &str, pod: &Pod, spec: &Spec, store: &Stor
     let foreign = |why: &str| {
         Err(Refusal(format!(
             "the pod has an init container {CONTAINER} that is not as the operator puts it in: {why}. Take out the container, the \
-             volumes {CONTAINER} and {CREDENTIALS} and the label {SIDECAR}, and the operator adds them again"
+             volumes that it mounts and the label {SIDECAR}, and the operator adds them again"
         )))
     };
     let command = sidecar.command.first.iter().map(String::as_str);
@@ -203,10 +209,12 @@ fn repository(image: &str) -> &str {
 
 /// A pod that has its sidecar: containers that others have put in since get the variable.
 fn completed(pod: &Pod, spec: &Spec, found: Found) -> Outcome {
-    let warning = (found == Found::WithTls && !has_credentials(spec)).then(|| {
+    let lacks_certificate = pod.annotation(METRICS_TLS_SECRET).is_some() && !has_metrics_tls(spec);
+    let missing = (found == Found::WithTls && !has_credentials(spec)).then_some("credentials for its store");
+    let warning = missing.or(lacks_certificate.then_some("certificate for its metrics")).map(|missing| {
         format!(
-            "the pod's sidecar has no credentials for its store: remove the container and the volume {CONTAINER} and the label \
-             {SIDECAR} from the manifest, and the operator adds a sidecar that has them"
+            "the pod's sidecar has no {missing}: remove the container {CONTAINER}, the volumes that it mounts and the label \
+             {SIDECAR} from the manifest, and the operator adds a complete sidecar"
         )
     });
     match own_port(pod) {

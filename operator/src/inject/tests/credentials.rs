@@ -100,6 +100,12 @@ fn only_the_sidecar_mounts_the_certificate_for_its_metrics() {
     assert!(pod["spec"]["containers"][0]["volumeMounts"].is_null());
     assert_eq!(judge(&pod, Found::WithTls), Outcome::Untouched(None));
 
+    let mut exported = injected("demo", Found::Plain);
+    exported["metadata"]["annotations"][METRICS_TLS_SECRET] = json!("metrics");
+    assert!(
+        matches!(judge(&exported, Found::Plain), Outcome::Untouched(Some(text)) if text.contains("no certificate"))
+    );
+
     asking["spec"]["volumes"] = json!([{"name": METRICS_TLS, "emptyDir": {}}]);
     assert!(matches!(judge(&asking, Found::Plain), Outcome::Refused(reason) if reason.0.contains(METRICS_TLS)));
 }
