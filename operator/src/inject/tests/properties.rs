@@ -119,6 +119,10 @@ fn sidecars(pod: &Value) -> usize {
 /// Takes out again what was put in; what is left has to be what there was.
 fn without_ours(before: &Value, after: &Value) -> Value {
     let mut pod = after.clone();
+    if let Some(secret) = before["metadata"]["annotations"][inject::METRICS_TLS_SECRET].as_str() {
+        let volume = pod["spec"]["volumes"].as_array_mut().unwrap().pop().unwrap();
+        assert_eq!(volume, json!({"name": inject::METRICS_TLS, "secret": {"secretName": secret}}));
+    }
     pod["spec"]["volumes"].as_array_mut().unwrap().pop_if(|volume| volume["name"] == CREDENTIALS);
     for (field, place) in [("initContainers", 0), ("volumes", usize::MAX)] {
         let list = pod["spec"][field].as_array_mut().unwrap();
