@@ -170,7 +170,7 @@ fn injected(rules: &Rules, namespace: &str, pod: &Pod, spec: &Spec, store: &Stor
     let foreign = |why: &str| {
         Err(Refusal(format!(
             "the pod has an init container {CONTAINER} that is not as the operator puts it in: {why}. Take out the container, the \
-             volumes that it mounts and the label {SIDECAR}, and the operator adds them again"
+             label {SIDECAR} and the volumes {CONTAINER}, {CREDENTIALS} and {METRICS_TLS}, and the operator adds them again"
         )))
     };
     let command = sidecar.command.first.iter().map(String::as_str);
@@ -213,8 +213,8 @@ fn completed(pod: &Pod, spec: &Spec, found: Found) -> Outcome {
     let missing = (found == Found::WithTls && !has_credentials(spec)).then_some("credentials for its store");
     let warning = missing.or(lacks_certificate.then_some("certificate for its metrics")).map(|missing| {
         format!(
-            "the pod's sidecar has no {missing}: remove the container {CONTAINER}, the volumes that it mounts and the label \
-             {SIDECAR} from the manifest, and the operator adds a complete sidecar"
+            "the pod's sidecar has no {missing}: remove the container {CONTAINER}, the label {SIDECAR} and the volumes \
+             {CONTAINER}, {CREDENTIALS} and {METRICS_TLS} from the manifest, and the operator adds a complete sidecar"
         )
     });
     match own_port(pod) {
