@@ -228,7 +228,11 @@ fn the_operators_pod_meets_the_restricted_standard() {
             assert_eq!(context["capabilities"], json!({"drop": ["ALL"]}));
             assert!(container["resources"]["limits"]["memory"].is_string());
         }
-        assert!(pod["volumes"].is_null() && pod["hostNetwork"].is_null());
+        // The standard allows Secrets. The only one is the optional certificate for metrics.
+        let volumes = pod["volumes"].as_array().into_iter().flatten();
+        let is_secret: Vec<bool> = volumes.map(|volume| volume["secret"].is_object()).collect();
+        assert_eq!(is_secret, if values.is_empty() { vec![] } else { vec![true] });
+        assert!(pod["hostNetwork"].is_null());
     }
 }
 
