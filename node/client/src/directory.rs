@@ -3,7 +3,7 @@
 //! A ring is fetched by one caller at a time; the others go on with the ring they have, or take the one just fetched.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use http::HeaderValue;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::fetch::{Failures, NoRing, fetch};
+use crate::fetch::{Failures, Fetched, NoRing, fetch};
 use crate::reach::Reach;
 use crate::transport::Transport;
 use crate::verdict::MAX_TLS_ROUNDS;
@@ -61,6 +61,8 @@ impl KnownLeader {
 pub(crate) struct Directory {
     transport: Transport,
     seeds: Vec<Authority>,
+    /// The sidecar that receives all requests, if it requires that. Decided before the first table is installed.
+    sidecar: OnceLock<Authority>,
     table: RwLock<Option<Arc<Table>>>,
     /// When the last fetch ended; held while fetching.
     fetching: tokio::sync::Mutex<Option<Instant>>,
@@ -91,6 +93,7 @@ impl Directory {
         Self {
             transport,
             seeds,
+            sidecar: OnceLock::new(),
             table: RwLock::new(None),
             fetching: tokio::sync::Mutex::new(None),
             newest_epoch: AtomicU64::new(0),
@@ -173,7 +176,7 @@ impl Directory {
             let limit = deadline.min(Instant::now() + FETCH_TIMEOUT);
             let fetched = fetch(&self.transport, &address, limit).await;
             *last = Some(Instant::now());
-            match fetched {
+            match fetched.map(|fetched| fetched.ring) {
                 // Behind an advertised address that others use in their own network, there may be another store.
                 Ok(ring) if ring.cluster != old.ring.cluster && !self.seeds.contains(&address) => {
                     self.reach.mark_down(&address);
@@ -213,14 +216,15 @@ impl Directory {
         let mut newest: Option<(Authority, Ring)> = None;
         // Each fetch has a deadline of its own, which a ring on a slow line can exceed.
         let mut until = None;
+        let mut all_need_relay = true;
         loop {
             let next = match until {
                 Some(until) => timeout_at(until, fetches.join_next()).await.unwrap_or_default(),
                 None => fetches.join_next().await,
             };
             let Some(Ok((fetched, seed))) = next else { break };
-            let ring = match fetched {
-                Ok(ring) => ring,
+            let Fetched { ring, needs_relay } = match fetched {
+                Ok(fetched) => fetched,
                 Err(failure) => {
                     if matches!(failure, NoRing::Denied(_)) {
                         until.get_or_insert(Instant::now() + GRACE);
@@ -230,6 +234,7 @@ impl Directory {
                 }
             };
             self.reach.mark_up(&seed);
+            all_need_relay &= needs_relay;
             if newest.is_none() {
                 self.reach.set_distance(began.elapsed());
                 until = Some(Instant::now() + GRACE);
@@ -242,7 +247,20 @@ impl Directory {
             }
         }
         *last = Some(Instant::now());
-        Ok(newest.map(|(_, ring)| self.install(ring)))
+        let Some((seed, ring)) = newest else { return Ok(None) };
+        if all_need_relay {
+            self.sidecar.get_or_init(|| seed);
+        }
+        Ok(Some(self.install(ring)))
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.transport.uses_tls()
+    }
+
+    /// Whether all requests go through a sidecar.
+    pub(crate) fn uses_sidecar(&self) -> bool {
+        self.sidecar.get().is_some()
     }
 
     /// Waits until another store is found where this one was: it was made anew, or its addresses are another's by now.
@@ -254,6 +272,9 @@ impl Directory {
     /// The address to ask next: the best that `asked` does not contain. An advertised address that does not respond is replaced by one
     /// that does, such as an endpoint.
     pub(crate) async fn choose(&self, table: &Table, place: Place<'_>, asked: &[Authority]) -> Option<Authority> {
+        if let Some(sidecar) = self.sidecar.get() {
+            return (!asked.contains(sidecar)).then(|| sidecar.clone());
+        }
         let turn = match place {
             Place::Leader(_) => 0,
             Place::Holder(_) | Place::AnyMember => self.turn.fetch_add(1, Ordering::Relaxed),

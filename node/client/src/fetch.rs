@@ -5,7 +5,7 @@ use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
 
 use crate::error::WRONG_PORT;
-use crate::transport::{Failure, Message, Transport};
+use crate::transport::{Failure, Message, RELAY, Transport};
 use crate::{Error, Problem, Ring};
 
 /// Why an address returned no ring.
@@ -21,8 +21,16 @@ pub(crate) enum NoRing {
     Unavailable(Box<Problem>),
 }
 
+/// The ring of one address.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    pub(crate) ring: Ring,
+    /// Whether the response had the header [`RELAY`].
+    pub(crate) needs_relay: bool,
+}
+
 /// Asks one address for its ring.
-pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: Instant) -> Result<Ring, NoRing> {
+pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: Instant) -> Result<Fetched, NoRing> {
     let message = Message {
         method: Method::GET,
         path: PathAndQuery::from_static("/v1/ring"),
@@ -45,6 +53,7 @@ pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: 
     })?;
     if answer.status == StatusCode::OK {
         return serde_json::from_slice(&answer.body)
+            .map(|ring| Fetched { ring, needs_relay: answer.headers.contains_key(RELAY) })
             .map_err(|_| wrong_port("its response to GET /v1/ring does not describe a store"));
     }
     let problem = Box::new(answer.problem());

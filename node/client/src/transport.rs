@@ -37,6 +37,8 @@ pub(crate) const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
 
 /// Says which store a request is for: another one at the same address refuses it.
 pub(crate) const CLUSTER: HeaderName = HeaderName::from_static("annulus-cluster");
+/// A sidecar that uses TLS adds this header to the ring. Its clients must send all requests through it, because they lack its credentials.
+pub(crate) const RELAY: HeaderName = HeaderName::from_static("annulus-relay");
 
 /// Sends requests: either all with TLS, or all without it.
 #[derive(Debug, Clone)]

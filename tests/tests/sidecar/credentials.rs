@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_tests::processes::{Answer, Dev, Http, Sidecar, until};
+use annulus_tests::processes::{Answer, Credentials, Dev, Http, Shell, Sidecar, until};
 use http::Method;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -62,4 +62,39 @@ async fn locks_need_only_the_right_to_hold_them() {
     sidecar.terminate();
     sidecar.until_ended().await;
     app.run("lock app-a --no-wait -- true", 0);
+}
+
+/// A sidecar with the rights of [`RULE`], and a shell without credentials in its pod.
+async fn pod(dev: &Dev) -> (Sidecar, Shell<'_>) {
+    let admin = dev.shell();
+    admin.write("app.yaml", RULE);
+    admin.run("access apply -f app.yaml", 0);
+    let sidecar = Sidecar::with_credentials(dev.addresses(), "pod-1", &admin.add_user("app").credentials).await;
+    let shell = Shell { endpoint: sidecar.address(), credentials: Credentials::default(), ..admin };
+    (sidecar, shell)
+}
+
+#[tokio::test]
+async fn the_command_line_has_the_rights_of_its_sidecar() {
+    let dev = Dev::ready_with_tls().await;
+    let (_sidecar, shell) = pod(&dev).await;
+    shell.run("put app/1 hello", 0);
+    dev.shell().check("get app/1", 0, "hello");
+    let denied = shell.start("get app/1").wait_with_output().expect("the command ends");
+    assert!(String::from_utf8_lossy(&denied.stderr).contains("403"), "{denied:?}");
+    shell.run("status", 0);
+}
+
+#[tokio::test]
+async fn a_lock_of_the_command_line_ends_with_its_process() {
+    let dev = Dev::ready_with_tls().await;
+    let (_sidecar, shell) = pod(&dev).await;
+    shell.write("hold.sh", "touch started; exec cat");
+    let mut holder = shell.start("lock app-a --ttl 4s -- sh hold.sh");
+    until("the command has the lock", PATIENCE, async || shell.folder.join("started").exists().then_some(())).await;
+    // This wait is longer than the lease, and than the timeout of a request.
+    shell.check("lock app-a --wait 7s --timeout 3s -E 75 -- true", 75, "held");
+    holder.kill().expect("the holder is running");
+    holder.wait().expect("the holder ends");
+    shell.run("lock app-a --wait 30s -- true", 0);
 }

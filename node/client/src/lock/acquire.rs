@@ -377,10 +377,14 @@ impl Wish {
         }
         let complete = |message: &mut Message, left: Duration| {
             let wait = self.wait(BootInstant::now());
-            let wish = json!({
+            let mut wish = json!({
                 "owner": self.owner, "description": self.description, "mode": mode_text(self.mode),
                 "ttl_ms": millis(self.ttl), "wait_ms": millis(wait),
             });
+            // By default, a sidecar would keep the lock after this process has died.
+            if self.client.directory().uses_sidecar() {
+                wish["renewal"] = json!("client");
+            }
             message.path = with_timeout(&message.path, left.saturating_sub(wait));
             message.body = Bytes::from(wish.to_string());
         };

@@ -21,6 +21,7 @@ use super::locks::{self, Locks};
 use super::metrics::{Counts, Metrics};
 use super::problem::{Kind, Problem};
 use super::{openapi, probes, relay};
+use crate::transport::CLUSTER;
 use crate::{Client, Error};
 
 /// Serves one port until `stop` becomes true. Then waits for open requests.
@@ -134,7 +135,7 @@ impl Edge {
         port: Port,
         connection: &Connection,
         route: Route,
-        parts: Parts,
+        mut parts: Parts,
         body: &mut Incoming,
     ) -> Result<Response, Problem> {
         check_host(&parts)?;
@@ -152,6 +153,7 @@ impl Edge {
         }
         if is_relayed(port, route) {
             self.find_store(relay::time(self, parts.uri.query())).await?;
+            self.remove_own_cluster(&mut parts);
         }
         match (route, &parts.method) {
             (Route::Health, _) => Ok(probes::health()),
@@ -167,6 +169,17 @@ impl Edge {
             (Route::Key, &Method::PUT | &Method::DELETE) => relay::write(self, parts, body).await,
             (Route::Touch, _) | (Route::List, &Method::DELETE) => relay::change_several(self, route, parts, body).await,
             _ => relay::read(self, route, parts).await,
+        }
+    }
+
+    /// Removes `Annulus-Cluster` if it names this store. The sidecar adds it to each attempt. A request that keeps the header counts as
+    /// one that the store will reject, so it would get neither retries nor time to wait for a lock.
+    fn remove_own_cluster(&self, parts: &mut Parts) {
+        if parts.headers.contains_key(CLUSTER)
+            && let Some(table) = self.client.directory().current()
+            && parts.headers.get_all(CLUSTER).iter().eq([&table.cluster])
+        {
+            parts.headers.remove(CLUSTER);
         }
     }
 

@@ -30,7 +30,7 @@ use crate::client::fence_header;
 use crate::directory::Place;
 use crate::lock::Fence;
 use crate::options::{ttl_text, with_timeout};
-use crate::transport::{Answer, Message};
+use crate::transport::{Answer, Message, RELAY};
 use crate::txn::store_timeout;
 use crate::verdict::Safety;
 
@@ -171,6 +171,9 @@ pub(super) async fn read(edge: &Edge, route: Route, parts: Parts) -> Result<Resp
     let mut answer = sending.answer_within(edge, &room).await?;
     if has_leader {
         note(edge, &answer);
+    }
+    if route == Route::Ring && edge.client.directory().uses_tls() {
+        answer.headers.insert(RELAY, HeaderValue::from_static("required"));
     }
     let long_body = answer.long_body.take();
     let mut response = response(answer);
