@@ -28,6 +28,10 @@ const SOON: Duration = Duration::from_millis(500);
 const WAITING: Duration = Duration::from_secs(2);
 /// While nothing is to be done. Changes of objects are heard of at once; this is for what only the store knows.
 const QUIET: Duration = Duration::from_secs(10);
+/// Attempts per round if the map changes between reading it and sending a step. Each move changes the map. With a pause between
+/// attempts, a scale-down could finish before the operator manages to cancel it.
+const MAX_ATTEMPTS: u32 = 10;
+const GONE: Round = Round { again: QUIET, status: None, acted: false };
 
 /// What every round needs.
 pub struct Context {
@@ -95,9 +99,8 @@ pub struct Round {
 
 /// One round for a cluster, as the watch has seen it last.
 pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<Round, Error> {
-    let nothing = Round { again: QUIET, status: None, acted: false };
     if was_let_go(resource) {
-        return Ok(nothing);
+        return Ok(GONE);
     }
     let stores = &*context.stores_of(resource);
     let (observed, problems) = look(context, stores, resource, Freshness::Cached).await?;
@@ -106,19 +109,27 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
     if planned.is_empty() && has_all && is_held(resource, &observed) {
         return publish_status(context, resource, &observed, &planned, &problems, None, false).await;
     }
-    // Nothing is done by what may be old: the resource, its objects and the store are read now.
-    let api = Api::<StorageCluster>::namespaced(context.client.clone(), &observed.cluster.namespace);
-    let read = api.get_opt(&observed.cluster.name).await;
-    let unreadable = |source| observe::Error::List {
-        what: "the StorageCluster",
-        namespace: observed.cluster.namespace.clone(),
-        source: Box::new(source),
-    };
+    for _ in 1..MAX_ATTEMPTS {
+        match act(context, stores, resource, false).await {
+            Err(Error::Apply(error)) if error.is_map_changed() => {}
+            result => return result,
+        }
+    }
+    act(context, stores, resource, true).await
+}
+
+/// Reads the resource, its objects and the store without caches, plans, and applies the plan. Only the last attempt of a round reports
+/// a changed map in the status.
+async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, is_last: bool) -> Result<Round, Error> {
+    let namespace = resource.namespace().unwrap_or_default();
+    let api = Api::<StorageCluster>::namespaced(context.client.clone(), &namespace);
+    let read = api.get_opt(&resource.name_any()).await;
+    let unreadable = |source| observe::Error::List { what: "the StorageCluster", namespace, source: Box::new(source) };
     let Some(resource) = read.map_err(unreadable)?.filter(|now| now.uid() == resource.uid()) else {
-        return Ok(nothing);
+        return Ok(GONE);
     };
     if was_let_go(&resource) {
-        return Ok(nothing);
+        return Ok(GONE);
     }
     let (mut observed, problems) = look(context, stores, &resource, Freshness::Live).await?;
     let mut planned = plan(&observed);
@@ -129,8 +140,10 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
         done = apply::apply(&hands, &resource, &facts, &observed, &rest).await;
         planned = rest;
     }
-    if done.is_ok() {
-        events::publish_kept_volumes(&context.recorder, &observed, &planned).await;
+    match done {
+        Ok(()) => events::publish_kept_volumes(&context.recorder, &observed, &planned).await,
+        Err(error) if error.is_map_changed() && !is_last => return Err(error.into()),
+        Err(_) => {}
     }
     if done.is_ok()
         && let Some(step) = &planned.step

@@ -92,6 +92,11 @@ impl Error {
         }
     }
 
+    /// Whether the store rejected a step because it was planned for an older map.
+    pub fn is_map_changed(&self) -> bool {
+        matches!(self, Self::Store { source: stores::Error::Refused { reason, .. }, .. } if reason == "map-changed")
+    }
+
     /// Whether another operator has spoken in between, so that this one has to be quiet.
     pub fn is_fenced(&self) -> bool {
         matches!(self, Self::Store { source, .. } if source.is_fenced())

@@ -35,6 +35,8 @@ struct Inner {
     made: u64,
     /// How often nodes and the store were asked something.
     asked: u64,
+    /// Number of member lists that will arrive after a change of the map.
+    late_lists: u32,
 }
 
 impl Nodes {
@@ -57,6 +59,11 @@ impl Nodes {
     /// How often nodes and the store were asked something until now.
     pub fn asked(&self) -> u64 {
         self.lock().asked
+    }
+
+    /// Makes the next `count` member lists arrive after a change of the map.
+    pub fn delay_lists(&self, count: u32) {
+        self.lock().late_lists = count;
     }
 
     /// Members that run, by the names of their pods.
@@ -189,6 +196,12 @@ impl Stores for Nodes {
         fence: u64,
         members: Members,
     ) -> BoxFuture<'_, Result<Changed, stores::Error>> {
+        let late_lists = self.lock().late_lists;
+        if late_lists > 0 {
+            self.delay_lists(late_lists - 1);
+            let error = stores::Error::Refused { reason: "map-changed".into(), message: "the map has changed".into() };
+            return Box::pin(async { Err(error) });
+        }
         Box::pin(async move {
             self.change(|store| store.set_members(fence, &members))?;
             Ok(Changed { epoch: 0, joined: Vec::new(), leaving: Vec::new(), updated: Vec::new() })

@@ -277,6 +277,23 @@ async fn an_operator_that_was_replaced_changes_the_store_no_more() {
 }
 
 #[tokio::test]
+async fn a_step_for_an_older_map_is_planned_again_in_the_same_round() {
+    let mut scene = Scene::new(1, Scenario::Grow.spec());
+    scene.change(json!({"replicas": 5}));
+    scene.settle(200).await;
+    scene.change(json!({"replicas": 3}));
+    // The first round gives up after ten attempts. The second one succeeds at its sixth.
+    scene.nodes.delay_lists(15);
+    let mut failed_rounds = 0;
+    for _ in 0..10 {
+        failed_rounds += u32::from(matches!(scene.round().await, Some(Err(_))));
+    }
+    assert_eq!(failed_rounds, 1);
+    scene.settle(200).await;
+    assert_eq!(scene.pods().len(), 3);
+}
+
+#[tokio::test]
 async fn foreign_pods_and_volumes_are_left_alone() {
     let mut scene = Scene::new(1, Scenario::Create.spec());
     let labels = json!({
