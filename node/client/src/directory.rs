@@ -254,10 +254,6 @@ impl Directory {
         Ok(Some(self.install(ring)))
     }
 
-    pub(crate) fn uses_tls(&self) -> bool {
-        self.transport.uses_tls()
-    }
-
     /// Whether all requests go through a sidecar.
     pub(crate) fn uses_sidecar(&self) -> bool {
         self.sidecar.get().is_some()

@@ -172,7 +172,7 @@ pub(super) async fn read(edge: &Edge, route: Route, parts: Parts) -> Result<Resp
     if has_leader {
         note(edge, &answer);
     }
-    if route == Route::Ring && edge.client.directory().uses_tls() {
+    if route == Route::Ring && edge.client.uses_tls() {
         answer.headers.insert(RELAY, HeaderValue::from_static("required"));
     }
     let long_body = answer.long_body.take();
