@@ -7,9 +7,9 @@ use syn::visit::{self, Visit};
 use syn::{Attribute, ItemMod, ItemUse, UseTree};
 
 use crate::assert_none;
-use crate::rust::parsed;
+use crate::rust::{is_test_only, parsed};
 
-/// Crates whose files are in order.
+/// Crates to check.
 const CRATES: [&str; 3] = ["node/types/src", "node/core/src", "node/http/src"];
 
 /// A module as a path from the crate's root.
@@ -46,7 +46,7 @@ fn module(file: &Path) -> Module {
 
 /// A cycle of imports, by the names of its modules; `None` if there is none.
 fn cycle(mut imports: BTreeMap<Module, BTreeSet<Module>>) -> Option<Vec<String>> {
-    // Modules that import nothing else are at the bottom. Without them, the next ones are.
+    // Repeatedly remove the modules that import no remaining module.
     while let Some(bottom) = imports.iter().find(|(_, imported)| imported.is_empty()).map(|(module, _)| module.clone())
     {
         imports.remove(&bottom);
@@ -110,10 +110,7 @@ impl Imports<'_> {
 
 impl<'ast> Visit<'ast> for Imports<'_> {
     fn visit_item_mod(&mut self, module: &'ast ItemMod) {
-        let is_test = |attribute: &Attribute| {
-            attribute.path().is_ident("cfg") && attribute.parse_args::<syn::Ident>().is_ok_and(|name| name == "test")
-        };
-        if !module.attrs.iter().any(is_test) {
+        if !module.attrs.iter().any(is_test_only) {
             visit::visit_item_mod(self, module);
         }
     }

@@ -1,17 +1,20 @@
-//! Tidy: what no compiler and no lint holds this repository to.
+//! Checks the rules of STYLE.md that the compiler and clippy don't cover.
 //!
-//! Each test collects everything it finds wrong, as `file:line: what`, and fails with the whole list. There are no
-//! exceptions; whoever needs one makes it a ratchet: an exact count that may only fall.
+//! Each test collects all violations as `file:line: description`, and fails with the whole list.
 //!
-//! It never changes a file, and it looks only at what git tracks (without git, at the whole folder).
+//! The tests never change a file. They skip files that git ignores.
 
 mod imports;
+mod links;
 mod manifests;
+mod markdown;
 mod prose;
+mod reference;
 mod repository;
 mod rust;
+mod wording;
 
-/// Fails with the whole list when there is anything on it.
+/// Fails with the whole list unless it is empty.
 fn assert_none(rule: &str, mut found: Vec<String>) {
     found.sort();
     found.dedup();

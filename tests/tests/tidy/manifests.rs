@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::assert_none;
 use crate::repository::{files, root, text};
 
-/// Crates that would let the core see the world, or that belong to the shell around it.
+/// Crates that the core must not use, because they do I/O or belong to the server.
 const NOT_IN_THE_CORE: &[&str] = &[
     "annulus-client",
     "annulus-clock",
@@ -38,16 +38,16 @@ fn the_core_depends_on_no_crate_that_does_input_or_output() {
         let names = shipped.filter_map(|dependency| dependency["name"].as_str());
         found.extend(names.filter(|name| NOT_IN_THE_CORE.contains(name)).map(str::to_owned));
     }
-    assert_none("the core decides and the shell acts; these crates act", found);
+    assert_none("dependencies of the core that do I/O", found);
 }
 
 #[test]
-fn a_member_names_no_version_and_takes_the_workspaces_lints() {
+fn crates_inherit_dependencies_and_lints() {
     let mut found = Vec::new();
     for manifest in member_manifests() {
         let text = text(&manifest).expect("a manifest is text");
         if !text.contains("[lints]\nworkspace = true\n") {
-            found.push(format!("{}: does not say `[lints]` `workspace = true`", manifest.display()));
+            found.push(format!("{}: lacks `[lints]` `workspace = true`", manifest.display()));
         }
         let mut section = "";
         for (index, line) in text.lines().enumerate() {
@@ -59,11 +59,11 @@ fn a_member_names_no_version_and_takes_the_workspaces_lints() {
             }
         }
     }
-    assert_none("one dependency table: the root's Cargo.toml", found);
+    assert_none("crates must inherit dependencies and lints from the workspace", found);
 }
 
 #[test]
-fn the_cores_clippy_bans_hold_all_of_the_workspaces() {
+fn the_cores_clippy_bans_include_those_of_the_workspace() {
     let lines = |file: &str| -> BTreeSet<String> {
         let text = text(Path::new(file)).expect("clippy.toml is text");
         text.lines()
@@ -109,10 +109,10 @@ fn manifest_of(package: &Value) -> PathBuf {
 }
 
 fn relative(path: &str) -> PathBuf {
-    Path::new(path).strip_prefix(root()).expect("packages lie in the repository").to_path_buf()
+    Path::new(path).strip_prefix(root()).expect("packages are in the repository").to_path_buf()
 }
 
-/// What cargo makes of a manifest; without dependencies, so it asks nobody.
+/// Runs `cargo metadata` without dependencies, so that it needs no network.
 fn metadata(manifest: &Path) -> Vec<Value> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline", "--manifest-path"])

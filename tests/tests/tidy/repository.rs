@@ -1,16 +1,15 @@
-//! The files that the rules are about.
+//! Lists and reads the files of the repository.
 
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// The folder that the workspace's Cargo.toml lies in: one above this package.
+/// Returns the folder of the workspace's Cargo.toml.
 pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lies below the root").to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this package is below the root").to_path_buf()
 }
 
-/// Every file that belongs to the project, relative to the root, in order. A checkout asks git; an unpacked archive has
-/// only its folder.
+/// Returns the project's files, sorted and relative to the root. Uses git in a checkout, and otherwise walks the folder.
 pub(crate) fn files() -> Vec<PathBuf> {
     let mut files = if root().join(".git").exists() { tracked() } else { below(&root()) };
     files.sort();
@@ -18,18 +17,17 @@ pub(crate) fn files() -> Vec<PathBuf> {
     files
 }
 
-/// The files with this extension.
 pub(crate) fn files_with_extension(extension: &str) -> Vec<PathBuf> {
     files().into_iter().filter(|file| file.extension().is_some_and(|found| found == extension)).collect()
 }
 
-/// What is in a file of the repository; `None` when it is not text.
+/// Reads a file of the repository. Returns `None` for binary files.
 pub(crate) fn text(file: &Path) -> Option<String> {
     let bytes = fs::read(root().join(file)).unwrap_or_else(|error| panic!("reading {}: {error}", file.display()));
     String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
 }
 
-/// Takes `.` and `..` out of a path without asking the disk.
+/// Resolves `.` and `..` without accessing the disk.
 pub(crate) fn normalize(path: &Path) -> PathBuf {
     let mut normal = PathBuf::new();
     for component in path.components() {
@@ -44,10 +42,10 @@ pub(crate) fn normalize(path: &Path) -> PathBuf {
     normal
 }
 
-/// What git tracks or would track: a file that is new and not ignored is judged before it is added.
+/// Returns tracked files, and new files that are not ignored.
 fn tracked() -> Vec<PathBuf> {
     let output = Command::new("git")
-        // A checkout may belong to another user than the one who tests it, which git takes for an attack.
+        // By default, git rejects a checkout that belongs to another user.
         .args(["-c", "safe.directory=*", "ls-files", "-z", "--cached", "--others", "--exclude-standard"])
         .current_dir(root())
         .output()
@@ -55,7 +53,7 @@ fn tracked() -> Vec<PathBuf> {
     assert!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
     let names = String::from_utf8(output.stdout).expect("file names are UTF-8");
     let files = names.split('\0').filter(|name| !name.is_empty()).map(PathBuf::from);
-    // A file that was removed but not yet from the index is not there any more.
+    // The index can still list deleted files.
     files.filter(|file| root().join(file).is_file()).collect()
 }
 

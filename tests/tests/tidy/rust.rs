@@ -1,4 +1,4 @@
-//! Rules about Rust files: their size, their functions' size, whether anything includes them, what they may not say.
+//! Rules about Rust files: size limits, unused files, and unfinished code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -26,7 +26,7 @@ fn a_file_has_at_most_800_lines_before_its_tests() {
             found.push(format!("{}: {lines} lines", file.display()));
         }
     }
-    assert_none("files that are too long; split them where a reader would", found);
+    assert_none("files that are too long; split them by topic", found);
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn a_function_has_at_most_70_lines() {
             }
         }
     }
-    assert_none("functions that are too long; cut them where a name says more than a comment", found);
+    assert_none("functions that are too long; extract a part", found);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn every_rust_file_is_reached_by_a_mod_from_a_target() {
     let mut open: Vec<(PathBuf, bool)> = manifests::target_roots().into_iter().map(|file| (file, true)).collect();
     while let Some((file, is_root)) = open.pop() {
         let Some(syntax) = syntaxes.get(&file) else {
-            found.push(format!("{}: named but not there", file.display()));
+            found.push(format!("{}: declared, but missing", file.display()));
             continue;
         };
         if reached.insert(file.clone()) {
@@ -79,7 +79,7 @@ fn nothing_is_left_unfinished_or_unrun() {
     assert_none("leftovers of work in progress", found);
 }
 
-/// Every Rust file of the repository with its syntax.
+/// Parses every Rust file of the repository.
 pub(crate) fn parsed() -> BTreeMap<PathBuf, syn::File> {
     let parse = |file: PathBuf| {
         let text = text(&file).expect("a Rust file is text");
@@ -90,14 +90,16 @@ pub(crate) fn parsed() -> BTreeMap<PathBuf, syn::File> {
     files_with_extension("rs").into_iter().map(parse).collect()
 }
 
-/// The line where the tests begin that end the file.
+/// Returns true for `#[cfg(test)]`.
+pub(crate) fn is_test_only(attribute: &Attribute) -> bool {
+    attribute.path().is_ident("cfg") && attribute.parse_args::<syn::Ident>().is_ok_and(|name| name == "test")
+}
+
+/// Returns the first line of the test module at the end of the file.
 fn tests_at_the_end(syntax: &syn::File) -> Option<usize> {
     let Some(Item::Mod(module)) = syntax.items.last() else { return None };
-    let test_only = |attribute: &Attribute| {
-        attribute.path().is_ident("cfg") && attribute.parse_args::<syn::Ident>().is_ok_and(|name| name == "test")
-    };
     let is_inline = module.content.is_some();
-    (is_inline && module.attrs.iter().any(test_only)).then(|| module.span().start().line)
+    (is_inline && module.attrs.iter().any(is_test_only)).then(|| module.span().start().line)
 }
 
 /// The functions of a file with a body: name, first line from its signature on, last line. Doc comments do not count.
@@ -130,14 +132,14 @@ impl<'ast> Visit<'ast> for Functions {
     }
 }
 
-/// Where the modules lie that a file names: beside a target's root and a `mod.rs`, in the folder of its name otherwise.
+/// Returns the folder that contains a file's submodules.
 fn child_folder(file: &Path, is_root: bool) -> PathBuf {
-    let folder = file.parent().expect("a file lies in a folder");
+    let folder = file.parent().expect("a file has a parent folder");
     let is_module_root = is_root || file.file_name().is_some_and(|name| name == "mod.rs");
     if is_module_root { folder.to_path_buf() } else { folder.join(file.file_stem().expect("a file has a name")) }
 }
 
-/// The files that these items name by `mod`, in this file and in the modules written out in it.
+/// Returns the files that these items declare with `mod`, also inside inline modules.
 fn children(file: &Path, folder: &Path, items: &[Item]) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for item in items {
@@ -152,7 +154,7 @@ fn children(file: &Path, folder: &Path, items: &[Item]) -> Vec<PathBuf> {
 
 fn module_file(file: &Path, folder: &Path, module: &ItemMod) -> PathBuf {
     if let Some(path) = module.attrs.iter().find_map(path_attribute) {
-        return normalize(&file.parent().expect("a file lies in a folder").join(path));
+        return normalize(&file.parent().expect("a file has a parent folder").join(path));
     }
     let nested = folder.join(module.ident.to_string()).join("mod.rs");
     if fs::exists(root().join(&nested)).unwrap_or(false) {
@@ -168,9 +170,8 @@ fn path_attribute(attribute: &Attribute) -> Option<String> {
     pair.path.is_ident("path").then(|| path.value())
 }
 
-/// Tells of every macro and attribute that stands for work not done. It looks at tokens and not at syntax, so that the
-/// inside of a macro's call is seen too; strings and comments are not tokens of theirs, so this file may name them.
-fn leftovers(tokens: TokenStream, tell: &mut impl FnMut(usize, String)) {
+/// Reports macros and attributes that mark unfinished work. It reads tokens, so it also finds them inside macro calls.
+fn leftovers(tokens: TokenStream, report: &mut impl FnMut(usize, String)) {
     let mut before = None;
     let mut tokens = tokens.into_iter().peekable();
     while let Some(token) = tokens.next() {
@@ -178,15 +179,15 @@ fn leftovers(tokens: TokenStream, tell: &mut impl FnMut(usize, String)) {
             TokenTree::Ident(name) => {
                 let called = matches!(tokens.peek(), Some(TokenTree::Punct(next)) if next.as_char() == '!');
                 if called && ["dbg", "todo", "unimplemented"].iter().any(|banned| name == banned) {
-                    tell(name.span().start().line, format!("{name}!"));
+                    report(name.span().start().line, format!("{name}!"));
                 }
             }
             TokenTree::Group(group) => {
                 let in_attribute = matches!(&before, Some(TokenTree::Punct(sign)) if sign.as_char() == '#');
                 if in_attribute && names_ignore(group.stream()) {
-                    tell(group.span().start().line, "#[ignore]: a test that does not run is not a test".to_owned());
+                    report(group.span().start().line, "#[ignore]: run the test or remove it".to_owned());
                 }
-                leftovers(group.stream(), tell);
+                leftovers(group.stream(), report);
             }
             _ => {}
         }
@@ -209,7 +210,7 @@ fn names_ignore(attribute: TokenStream) -> bool {
     }
 }
 
-/// The rules themselves, on sources made to break them: a rule that finds nothing may also be one that cannot.
+/// Tests of the checks, with input that violates them.
 mod the_rules {
     use super::*;
 
