@@ -1,4 +1,4 @@
-//! How members are reached.
+//! Addresses of members.
 
 use annulus_client::MemberId;
 use annulus_client::node::MemberSpec;
@@ -6,10 +6,13 @@ use annulus_client::node::MemberSpec;
 use crate::model::Cluster;
 use crate::resources::{ADMIN_PORT, CLIENT_PORT, PEER_PORT, member_address};
 
-/// An ordinary member's share of the partitions.
+/// Default weight of a member. The weight determines its share of the partitions.
 const WEIGHT: u32 = 100;
 
-/// A member as the store is told of it. Its addresses are names, so that they stay when its pod comes back elsewhere.
+/// Returns a member's entry for the member list of the store.
+///
+/// Its addresses are DNS names of the headless Service, because a pod's IP changes with each restart. With IPs in the
+/// map, a store could not recover from a power cut without its operator.
 pub fn spec(cluster: &Cluster, name: &str, id: MemberId, zone: &str, weight: Option<u32>) -> MemberSpec {
     let address = |port| member_address(&cluster.name, &cluster.namespace, name, port);
     MemberSpec {

@@ -1,4 +1,5 @@
-//! What the watches have seen last. Reads of these cost the API server nothing; before anything is changed it is read anew.
+//! Caches that the watches fill. They can be stale, so the operator reads from the API server before it changes
+//! anything.
 
 use std::sync::Arc;
 
@@ -15,12 +16,10 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use crate::inject::missing::MissingSidecars;
 use crate::watches::Troubles;
 
-/// What the watches have seen last.
+/// One cache for each watched kind.
 #[derive(Clone)]
 pub struct Caches {
-    /// All clusters.
     pub clusters: Cache<StorageCluster>,
-    /// All access rules.
     pub accesses: Cache<StorageAccess>,
     /// Errors of their watch. The operator stays ready, because stores work without that CRD.
     pub access_troubles: Troubles,
@@ -28,49 +27,47 @@ pub struct Caches {
     pub config_maps: Cache<ConfigMap>,
     /// Admin ServiceAccounts.
     pub service_accounts: Cache<ServiceAccount>,
-    /// Pods that are members'.
+    /// Pods of members.
     pub pods: Cache<Pod>,
-    /// Claims that are members'.
+    /// Claims of members.
     pub volumes: Cache<PersistentVolumeClaim>,
-    /// Services that are clusters'.
     pub services: Cache<Service>,
-    /// Budgets that are clusters'.
     pub budgets: Cache<PodDisruptionBudget>,
     /// All network policies. Those of users lack their rules.
     pub policies: Cache<NetworkPolicy>,
-    /// Pods that have a sidecar: their marks.
+    /// Metadata of pods that have a sidecar.
     pub sidecars: Cache<PartialObjectMeta<Pod>>,
     /// Number of pods that ask for a sidecar and run without one.
     pub missing_sidecars: MissingSidecars,
-    /// All nodes; empty when the operator may not see them.
+    /// Empty if the operator has no permission to list nodes.
     pub nodes: Cache<Node>,
-    /// All storage classes; empty when the operator may not see them.
+    /// Empty if the operator has no permission to list storage classes.
     pub classes: Cache<StorageClass>,
 }
 
-/// Objects of one kind, of all namespaces that are watched.
+/// Objects of one kind from all watched namespaces.
 #[derive(Clone)]
 pub struct Cache<K: 'static + Resource<DynamicType = ()> + Clone>(Vec<Store<K>>);
 
 impl<K: 'static + Resource<DynamicType = ()> + Clone> Cache<K> {
-    /// Of these watches, one for each namespace.
+    /// Combines the stores of several watches, one per namespace.
     pub fn new(stores: Vec<Store<K>>) -> Self {
         Self(stores)
     }
 
-    /// One object.
+    /// Returns the object with this namespace and name.
     pub fn get(&self, key: &ObjectRef<K>) -> Option<Arc<K>> {
         self.0.iter().find_map(|store| store.get(key))
     }
 
-    /// All of them.
+    /// Returns all cached objects.
     pub fn state(&self) -> Vec<Arc<K>> {
         self.0.iter().flat_map(Store::state).collect()
     }
 
-    /// One of which this is true.
-    pub fn find(&self, is_it: impl Fn(&K) -> bool) -> Option<Arc<K>> {
-        self.0.iter().find_map(|store| store.find(&is_it))
+    /// Returns any object that matches the predicate.
+    pub fn find(&self, predicate: impl Fn(&K) -> bool) -> Option<Arc<K>> {
+        self.0.iter().find_map(|store| store.find(&predicate))
     }
 
     /// Whether every watch has finished its first list. Before that, a missing object may exist.
@@ -80,7 +77,7 @@ impl<K: 'static + Resource<DynamicType = ()> + Clone> Cache<K> {
             .all(|store| matches!(tokio::task::unconstrained(store.wait_until_ready()).now_or_never(), Some(Ok(()))))
     }
 
-    /// Whether there is none, or none was seen yet.
+    /// Returns whether the cache is empty, which it also is before the first list.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(Store::is_empty)
     }

@@ -1,6 +1,6 @@
-//! Events for people: on the StorageCluster, and on volumes that the operator keeps.
+//! Publishes Kubernetes events on the StorageCluster and on retained volumes.
 //!
-//! An event is never worth a failed round: what can't be published is only logged.
+//! A failure to publish is logged and never fails a round.
 
 use annulus_crds::{StorageCluster, StorageClusterStatus};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -37,7 +37,8 @@ fn action(reason: &str, note: &str) -> String {
     format!("{reason}-{digest}")
 }
 
-/// Publishes what is new in the status and needs attention. While members only restart, a lower redundancy is normal.
+/// Publishes the status changes that need attention. Reduced redundancy is expected during a restart and is not
+/// reported.
 pub async fn publish_changes(
     recorder: &Recorder,
     resource: &StorageCluster,
@@ -53,7 +54,7 @@ pub async fn publish_changes(
     }
 }
 
-type News = (EventType, String, String);
+type Notice = (EventType, String, String);
 
 fn changes(
     before: &StorageClusterStatus,
@@ -61,13 +62,13 @@ fn changes(
     planned: &Plan,
     problems: &[Problem],
     is_restart: bool,
-) -> Vec<News> {
-    let mut news = Vec::new();
+) -> Vec<Notice> {
+    let mut notices = Vec::new();
     let warning = |reason: &str, note: &str| (EventType::Warning, reason.to_owned(), note.to_owned());
     if let Some(problem) = problems.first() {
         let message = format!("{}: {}", problem.field, problem.message);
         if !before.conditions.iter().any(|condition| condition.message == message) {
-            news.push(warning("InvalidSpec", &message));
+            notices.push(warning("InvalidSpec", &message));
         }
     }
     let condition = |status: &StorageClusterStatus, kind: &str| {
@@ -77,38 +78,39 @@ fn changes(
         let (Some(was), Some(is)) = (condition(before, kind), condition(now, kind)) else { continue };
         let is_usual = kind == "QuorumAtRisk" && is.reason != "QuorumLost" && was.reason != "QuorumLost";
         let is_quiet = is_usual && (is_restart || is.status != bad);
-        // That a new store has no problem is no news.
-        let is_news = was.status == bad || is.status == bad;
-        if was.status != is.status && is_news && !is_quiet {
+        // Do not report the first healthy state of a new store.
+        let is_relevant = was.status == bad || is.status == bad;
+        if was.status != is.status && is_relevant && !is_quiet {
             let event = if is.status == bad { EventType::Warning } else { EventType::Normal };
-            news.push((event, is.reason, is.message));
+            notices.push((event, is.reason, is.message));
         }
     }
     for member in now.members.iter().filter(|member| !member.message.is_empty()) {
         if !before.members.iter().any(|known| known.message == member.message) {
-            news.push(warning("MemberInTrouble", &member.message));
+            notices.push(warning("MemberInTrouble", &member.message));
         }
     }
     let subject = |status: &StorageClusterStatus| status.plan.clone().map(|plan| (plan.gate, plan.member));
     let is_new = subject(now) != subject(before);
     if let Some(wait) = planned.wait.as_ref().filter(|wait| is_new && wait.gate.passes() == Passes::WithHelp) {
-        news.push(warning(wait.gate.name(), &wait.message));
+        notices.push(warning(wait.gate.name(), &wait.message));
     }
-    news
+    notices
 }
 
 /// Publishes that the store of an earlier StorageCluster continues.
 pub async fn publish_reuse(recorder: &Recorder, resource: &StorageCluster, observed: &Observed) {
     let volumes = observed.members.values().filter(|member| member.volume.is_some()).count();
     let note = format!(
-        "the store {} of an earlier StorageCluster of this name continues with its {volumes} volumes. For a new, empty store, delete \
-         this resource, and create it with spec.volumeRetention.adopt: Never",
+        "reusing the {volumes} volumes and the data of store {}, left by an earlier StorageCluster with this \
+         name. For a new, empty store, delete this resource and create it with spec.volumeRetention.adopt: \
+         Never",
         observed.cluster.id
     );
     publish(recorder, &resource.object_ref(&()), EventType::Normal, "VolumesReused", &note).await;
 }
 
-/// Publishes on each claim that the operator has just kept why it did so.
+/// Publishes an event with the reason on each claim that was just retained.
 pub async fn publish_kept_volumes(recorder: &Recorder, observed: &Observed, planned: &Plan) {
     let (namespace, cluster) = (&observed.cluster.namespace, &observed.cluster.name);
     for action in &planned.actions {
@@ -144,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_note_is_an_event_of_its_own() {
+    fn different_notes_get_different_actions() {
         assert_eq!(action("MemberInTrouble", "a"), action("MemberInTrouble", "a"));
         assert_ne!(action("MemberInTrouble", "a"), action("MemberInTrouble", "b"));
         assert!(action(&"x".repeat(100), "a").len() <= 128);
@@ -160,8 +162,8 @@ mod tests {
             ..StorageClusterStatus::default()
         };
         let notes = |before: &[&str], now: &[&str]| {
-            let news = changes(&status(before), &status(now), &Plan::default(), &[], false);
-            news.into_iter().map(|(_, _, note)| note).collect::<Vec<_>>()
+            let notices = changes(&status(before), &status(now), &Plan::default(), &[], false);
+            notices.into_iter().map(|(_, _, note)| note).collect::<Vec<_>>()
         };
         assert_eq!(notes(&["no image", ""], &["no image", "invalid log level"]), ["invalid log level"]);
         assert_eq!(notes(&["no image"], &["no image"]), Vec::<String>::new());

@@ -28,10 +28,9 @@ const TIMEOUTS: Timeouts = Timeouts {
     linger: Duration::from_secs(2),
 };
 
-/// What the responses report.
+/// State that the endpoints report.
 #[derive(Clone)]
 pub struct Health {
-    /// Metrics.
     pub metrics: Arc<Metrics>,
     /// Errors of the watches.
     pub troubles: Troubles,

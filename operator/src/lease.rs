@@ -1,18 +1,27 @@
-//! One operator acts at a time: whoever holds the Lease.
+//! Leader election: only the operator that holds the Lease acts.
 //!
 //! ```text
-//!  standing by ──free, given up, or unchanged for its duration──▶ holding ──renewed every third of it──┐
-//!      ▲                                                           │  ▲───────────────────────────────┘
-//!      └───────────── the process ends ◀── not renewed in time ────┘
+//!  standby ──free, released, or unchanged for its duration──▶ holding ──renewed every 3 s──┐
+//!     ▲                                                        │  ▲────────────────────────┘
+//!     └───────── the process exits ◀── not renewed in time ────┘
 //! ```
 //!
-//! Whether a lease has run out is judged by how long it has not changed, by this process's own clock: clocks of two machines are
-//! never compared. A holder that can't renew in time ends its process, so that nothing of it goes on; what it has sent by then is
-//! refused by the nodes, since every change of a store carries the generation of the lease. A holder whose machine was suspended renews
-//! the lease as soon as it resumes, and ends if another operator has taken it.
+//! Every change of a store carries the generation of the lease as a fence, so members reject late requests of a
+//! replaced operator. After a suspension of its machine, the holder renews at once, and exits if another operator has
+//! taken the lease.
 //!
-//! The generation never goes down. It is counted from when the Lease was made and from its holders, and the highest there was is
-//! written down in it, so that nobody who sets the count of holders back takes the operator's word away from it.
+//! # Invariants
+//!
+//! - Clocks of two machines are never compared to detect expiry. A lease has expired when it has not changed for its
+//!   duration on the local clock.
+//! - The generation never decreases, because stores would then reject the operator. Its high bits are the creation time
+//!   of the Lease, and its low bits count the holders. The highest generation is also stored in the annotation
+//!   `annulus.dev/generation`, in case a user resets that count.
+//!
+//! # Why not `kube-lease-manager`
+//!
+//! In version 0.13, a holder that cannot reach the API server still considers itself the leader. This implementation
+//! exits before another operator can acquire the lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,22 +35,23 @@ use kube::ResourceExt;
 use kube::api::{Api, ObjectMeta, PostParams};
 use tokio::time::{Instant, sleep, timeout};
 
-/// For how long a lease counts after it was renewed.
+/// Time for which a lease is valid after a renewal.
 pub const DURATION: Duration = Duration::from_secs(10);
 const RENEW_EVERY: Duration = Duration::from_secs(3);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// A holder that has not renewed for this long ends.
+/// The holder exits if it could not renew for this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(7);
-/// Least time for a renewal, also if the machine was suspended for longer than the lease lasts.
-const LEAST_TIME: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const CALL_LIMIT: Duration = Duration::from_secs(3);
-/// A lease that was deleted and made anew counts its holders from 0: its creation stands in front.
+/// Minimum timeout of a renewal, even after a suspension that outlasted the lease.
+const MIN_RENEW_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Low bits of the generation that count holders. A recreated Lease counts from 0, so its creation time fills the high
+/// bits.
 const GENERATION_BITS: u32 = 20;
-/// By how much this process's clock may be behind that of the API server, of which ages of Leases are.
-const CLOCKS_DIFFER_S: i64 = 365 * 24 * 60 * 60;
+/// Maximum time by which the local clock may lag behind the API server, which sets creation times.
+const MAX_CLOCK_SKEW_S: i64 = 365 * 24 * 60 * 60;
 
-/// The Lease of one operator.
+/// Client that acquires, renews and releases the Lease.
 #[derive(Clone)]
 pub struct Leases {
     api: Api<Lease>,
@@ -49,46 +59,46 @@ pub struct Leases {
     identity: String,
 }
 
-/// What a held lease is.
+/// A lease that this process holds.
 #[derive(Debug, Clone)]
 pub struct Held {
     lease: Lease,
-    /// Rises with every holder, also over the deletion of the Lease.
+    /// Increases with every holder, even if the Lease is deleted and recreated.
     pub generation: u64,
 }
 
 impl Leases {
-    /// The lease of this name, for a holder of this name.
+    /// Creates a client for the Lease `name`, with `identity` as the holder.
     pub fn new(api: Api<Lease>, name: String, identity: String) -> Self {
         Self { api, name, identity }
     }
 
-    /// Waits until the lease is this process's.
+    /// Waits until this process holds the lease.
     pub async fn acquire(&self) -> Held {
         let mut watched: Option<(String, Instant)> = None;
         loop {
-            match timeout(CALL_LIMIT, self.look(&mut watched)).await {
+            match timeout(REQUEST_TIMEOUT, self.try_acquire(&mut watched)).await {
                 Ok(Ok(Some(held))) => return held,
                 Ok(Ok(None)) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, lease = self.name, "the lease can't be read or taken; it is tried again")
+                    tracing::warn!(%error, lease = self.name, "could not read or acquire the lease; retrying")
                 }
-                Err(_) => tracing::warn!(lease = self.name, "the API server does not answer; the lease is tried again"),
+                Err(_) => tracing::warn!(lease = self.name, "timed out while acquiring the lease; retrying"),
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 
-    /// Takes the lease if it is free. `watched` is what was seen of it last, and since when.
-    async fn look(&self, watched: &mut Option<(String, Instant)>) -> kube::Result<Option<Held>> {
+    /// Acquires the lease if it is free. `watched` is the last resource version and the time when it was first seen.
+    async fn try_acquire(&self, watched: &mut Option<(String, Instant)>) -> kube::Result<Option<Held>> {
         let Some(lease) = self.api.get_opt(&self.name).await? else {
-            // When it was made is part of its generation, so that is written down with the first renewal.
+            // The generation depends on the creation time, so only the first renewal can record it.
             let lease = Lease {
                 metadata: ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() },
                 spec: Some(self.spec(0)),
             };
-            let made = self.api.create(&PostParams::default(), &lease).await?;
-            return Ok(Some(Held { generation: counted(&made), lease: made }));
+            let created = self.api.create(&PostParams::default(), &lease).await?;
+            return Ok(Some(Held { generation: computed_generation(&created), lease: created }));
         };
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.unwrap_or_default();
@@ -105,13 +115,13 @@ impl Leases {
         if !holder.is_empty() && since.elapsed() < lasts {
             return Ok(None);
         }
-        tracing::info!(lease = self.name, before = holder, "the lease is free, and is taken");
+        tracing::info!(lease = self.name, before = holder, "the lease is free; acquiring it");
         let transitions = spec.lease_transitions.unwrap_or_default().max(0).saturating_add(1);
         let before = recorded(&lease);
         let mut taken = Lease { spec: Some(self.spec(transitions)), ..lease };
-        let generation = counted(&taken).max(before.saturating_add(1));
+        let generation = computed_generation(&taken).max(before.saturating_add(1));
         record(&mut taken, generation);
-        // The version in it makes sure that only one of those who see it free gets it.
+        // The resource version ensures that only one candidate wins.
         match self.api.replace(&self.name, &PostParams::default(), &taken).await {
             Ok(lease) => Ok(Some(Held { lease, generation })),
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(None),
@@ -130,11 +140,11 @@ impl Leases {
         }
     }
 
-    /// Renews the lease; ends when it is lost.
+    /// Renews the lease until it is lost, and returns the reason.
     pub async fn keep(&self, held: &mut Held) -> String {
         let mut renewed = Renewed::now();
         loop {
-            // One that failed is tried again soon.
+            // Retry sooner after a failure.
             let age = renewed.age();
             tokio::select! {
                 () = sleep(if age < RENEW_EVERY { RENEW_EVERY - age } else { RETRY_EVERY }) => {}
@@ -146,25 +156,22 @@ impl Leases {
             if let Some(spec) = &mut lease.spec {
                 spec.renew_time = Some(MicroTime(Timestamp::now()));
             }
-            let left = GIVE_UP_AFTER.saturating_sub(renewed.age()).max(LEAST_TIME);
-            let asked =
-                timeout(CALL_LIMIT.min(left), self.api.replace(&self.name, &PostParams::default(), &lease)).await;
-            match asked {
+            let left = GIVE_UP_AFTER.saturating_sub(renewed.age()).max(MIN_RENEW_TIMEOUT);
+            let response =
+                timeout(REQUEST_TIMEOUT.min(left), self.api.replace(&self.name, &PostParams::default(), &lease)).await;
+            match response {
                 Ok(Ok(lease)) => (held.lease, renewed) = (lease, sent),
                 Ok(Err(kube::Error::Api(status))) if status.is_conflict() || status.is_not_found() => {
-                    // Our own renewal whose answer was lost looks the same as somebody else's.
-                    match timeout(CALL_LIMIT, self.api.get(&self.name)).await {
+                    // The conflict may come from our own renewal, if its response was lost.
+                    match timeout(REQUEST_TIMEOUT, self.api.get(&self.name)).await {
                         Ok(Ok(now)) if self.is_same(held, &now) => held.lease = now,
-                        _ => return format!("the lease {} is somebody else's now", self.name),
+                        _ => return format!("the lease {} was taken over or deleted", self.name),
                     }
                 }
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, lease = self.name, "the lease could not be renewed; it is tried again")
+                    tracing::warn!(%error, lease = self.name, "could not renew the lease; retrying")
                 }
-                Err(_) => tracing::warn!(
-                    lease = self.name,
-                    "the API server did not answer in time; the renewal is tried again"
-                ),
+                Err(_) => tracing::warn!(lease = self.name, "timed out while renewing the lease; retrying"),
             }
             if renewed.age() >= GIVE_UP_AFTER {
                 return format!("the lease {} could not be renewed for {} s", self.name, renewed.age().as_secs());
@@ -172,24 +179,24 @@ impl Leases {
         }
     }
 
-    /// Whether the lease is still this process's. Another holder has another name, or has written a higher generation down; a lower
-    /// one, or none, was set back by hand, and the next renewal puts it right.
+    /// Returns whether this process still holds the lease. Another holder has another identity or a higher generation.
+    /// A lower or missing generation is a manual edit, which the next renewal corrects.
     fn is_same(&self, held: &Held, now: &Lease) -> bool {
         let holder = now.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref());
         let is_lease = now.uid() == held.lease.uid();
         is_lease && holder == Some(&*self.identity) && recorded(now) <= held.generation
     }
 
-    /// Gives the lease up, so that the next one need not wait.
+    /// Releases the lease, so that the next operator does not have to wait for it to expire.
     pub async fn release(&self, held: Held) {
         let mut lease = held.lease;
         record(&mut lease, held.generation);
         if let Some(spec) = &mut lease.spec {
             spec.holder_identity = None;
         }
-        let given = timeout(CALL_LIMIT, self.api.replace(&self.name, &PostParams::default(), &lease)).await;
-        if !matches!(given, Ok(Ok(_))) {
-            tracing::info!(lease = self.name, "the lease was not given up; it ends by itself");
+        let released = timeout(REQUEST_TIMEOUT, self.api.replace(&self.name, &PostParams::default(), &lease)).await;
+        if !matches!(released, Ok(Ok(_))) {
+            tracing::info!(lease = self.name, "could not release the lease; it will expire");
         }
     }
 }
@@ -208,24 +215,24 @@ impl Renewed {
     }
 }
 
-/// The generation by the age of a Lease and the number of its holders.
-fn counted(lease: &Lease) -> u64 {
+/// Computes the generation from the creation time and the number of holders.
+fn computed_generation(lease: &Lease) -> u64 {
     let transitions = lease.spec.as_ref().and_then(|spec| spec.lease_transitions).unwrap_or_default();
-    let made = lease.creation_timestamp().map_or(0, |time| time.0.as_second());
-    // A count that somebody wrote must not reach beyond the age: a Lease that is made anew would stay below it.
+    let created = lease.creation_timestamp().map_or(0, |time| time.0.as_second());
+    // An edited count must not overflow into the creation time, or a recreated Lease would get a lower generation.
     let holders = u64::try_from(transitions).unwrap_or_default().min((1 << GENERATION_BITS) - 2);
-    since(made) + holders + 1
+    since(created) + holders + 1
 }
 
-/// The first generation of a Lease that was made then, in seconds since 1970.
-fn since(made_s: i64) -> u64 {
-    u64::try_from(made_s).unwrap_or_default() << GENERATION_BITS
+/// Returns the base generation of a Lease created at this Unix time.
+fn since(created_s: i64) -> u64 {
+    u64::try_from(created_s).unwrap_or_default() << GENERATION_BITS
 }
 
-/// The highest generation that is written down in a Lease; 0: none, as an operator of before this was written leaves it. One that
-/// no Lease could have by now was written by hand, and does not count: no store would take anything smaller ever again.
+/// Returns the generation in the annotation, or 0 if there is none (older operators do not write it). Ignores an
+/// impossibly high value, because stores would reject every lower generation afterwards.
 fn recorded(lease: &Lease) -> u64 {
-    let most = since(Timestamp::now().as_second().saturating_add(CLOCKS_DIFFER_S));
+    let most = since(Timestamp::now().as_second().saturating_add(MAX_CLOCK_SKEW_S));
     let written = lease.annotations().get(annotations::GENERATION).and_then(|text| text.parse().ok());
     written.filter(|generation| *generation < most).unwrap_or_default()
 }
@@ -235,15 +242,18 @@ fn record(lease: &mut Lease, generation: u64) {
     all.insert(annotations::GENERATION.to_owned(), generation.to_string());
 }
 
-/// What to do about a store that refuses a generation as an old one, though this process holds the lease.
-pub fn outspoken(namespace: &str, name: &str, generation: u64) -> String {
+/// Returns the error message for an operator that holds the lease but whose generation a store rejects as stale.
+pub fn stale_fence_message(namespace: &str, name: &str, generation: u64) -> String {
     format!(
-        "a store has heard of a newer operator than this one, whose lease {namespace}/{name} is of generation {generation}: see the \
-         round that failed before this. Either another operator with a lease of its own looks after the same namespace: \
-         uninstall one of the two. Or that lease was set back by hand: then delete it, and the next one counts from now \
-         (kubectl delete lease {name} --namespace {namespace})"
+        "a store has seen a newer operator than this one (lease {namespace}/{name}, generation {generation}); \
+         the previous log line of a failed round names the store. If two operators with different leases manage \
+         the same namespace, uninstall one. If the lease was reset manually, delete it: kubectl delete lease \
+         {name} --namespace {namespace}"
     )
 }
+
+#[doc(hidden)]
+pub use self::stale_fence_message as outspoken;
 
 #[cfg(test)]
 mod tests {
@@ -262,13 +272,13 @@ mod tests {
         cluster.patch::<Lease>("default", NAME, change).unwrap();
     }
 
-    /// Keeps the lease for so long; says why it was lost before that.
+    /// Renews the lease for `seconds`. Returns the reason if it is lost earlier.
     async fn keep(leases: &Leases, held: &mut Held, seconds: u64) -> Option<String> {
         timeout(Duration::from_secs(seconds), leases.keep(held)).await.ok()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_generation_rises_with_every_holder_whatever_count_of_them_somebody_writes() {
+    async fn generation_increases_even_if_transitions_are_edited() {
         let cluster = Cluster::new(1);
         let mut last = 0;
         for (number, count) in [(1, json!(9)), (2, json!(0)), (3, json!(-5)), (4, Value::Null), (5, json!(i32::MAX))] {
@@ -283,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_holder_whose_lease_is_set_back_goes_on_and_puts_it_right() {
+    async fn holder_repairs_a_lease_that_was_reset() {
         let cluster = Cluster::new(1);
         let leases = leases(&cluster, "operator-1");
         let mut held = leases.acquire().await;
@@ -303,7 +313,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_holder_ends_when_the_lease_is_somebody_elses_or_another_one() {
+    async fn holder_stops_when_the_lease_is_taken_over() {
         for is_named in [true, false] {
             let cluster = Cluster::new(1);
             let leases = leases(&cluster, "operator-1");
@@ -321,7 +331,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lease_that_was_deleted_and_made_anew_is_of_a_higher_generation() {
+    async fn recreated_lease_has_a_higher_generation() {
         let cluster = Cluster::new(1);
         let leases = leases(&cluster, "operator-1");
         let mut held = leases.acquire().await;

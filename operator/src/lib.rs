@@ -1,4 +1,4 @@
-//! Turns a `StorageCluster` into pods, volumes and a ring of members, and keeps it so.
+//! The Kubernetes operator: creates and manages the pods, volumes and members of each `StorageCluster`.
 //!
 //! ```text
 //!  watches ─▶ caches ─┐
@@ -8,8 +8,15 @@
 //!                        ▼  └── stores: the nodes ─────┘
 //! ```
 //!
-//! `plan`, `resources`, `status` and `validate` are pure. Before anything is changed all of it is read anew, past the caches.
-//! Certificates and access rules have rounds of their own, in `security`.
+//! One pass of this loop for one cluster is a *round*. Certificates and access rules have separate rounds, in
+//! `security`.
+//!
+//! # Invariants
+//!
+//! - `plan`, `resources`, `status` and `validate` are pure. They never read the cluster, a clock or the store.
+//! - A settled cluster has an empty plan. It causes no requests to the API server except watches, the lease, and these
+//!   once per minute: its status, its Secrets and Certificates, the API server's public keys, and a list of pods
+//!   without sidecars. The webhook's certificates are checked once an hour.
 
 pub mod addresses;
 pub mod apply;

@@ -1,4 +1,4 @@
-//! `annulus-operator`: turns StorageClusters into pods and rings of members.
+//! Command line of `annulus-operator`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -20,17 +20,17 @@ use tracing_subscriber::EnvFilter;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Turns StorageClusters into pods and rings of members, and keeps them so.
+/// Kubernetes operator that creates and manages the members of a StorageCluster.
 #[derive(Parser)]
 #[command(version, about)]
 struct Arguments {
-    /// The namespaces to look after, separated by commas [default: all]
+    /// Namespaces to manage, separated by commas [default: all]
     #[arg(long, env = "ANNULUS_NAMESPACES", value_delimiter = ',', hide_env_values = true)]
     namespaces: Vec<String>,
-    /// The image of members whose cluster names none
+    /// Image of members if the StorageCluster does not set one
     #[arg(long, env = "ANNULUS_NODE_IMAGE", default_value = concat!("annulus/node:", env!("CARGO_PKG_VERSION")))]
     node_image: String,
-    /// Where to answer /healthz, /readyz and /metrics
+    /// Listen address for /healthz, /readyz and /metrics
     #[arg(long, env = "ANNULUS_LISTEN", default_value = "[::]:8080")]
     listen: SocketAddr,
     /// Certificate (PEM) with which --listen also accepts https. Reloaded when it changes
@@ -39,13 +39,13 @@ struct Arguments {
     /// Private key (PEM) of --metrics-tls-cert
     #[arg(long, env = "ANNULUS_METRICS_TLS_KEY", value_name = "FILE", requires = "metrics_tls_cert")]
     metrics_tls_key: Option<PathBuf>,
-    /// The namespace of the Lease by which one operator acts at a time, and of the Secrets with the keys of the CAs
+    /// Namespace of the Lease for leader election, and of the Secrets with the CA keys
     #[arg(long, env = "ANNULUS_LEASE_NAMESPACE", default_value = "default")]
     lease_namespace: String,
-    /// The name of that Lease
+    /// Name of the Lease for leader election
     #[arg(long, env = "ANNULUS_LEASE_NAME", default_value = "annulus-operator")]
     lease_name: String,
-    /// This operator's own name: that of its pod
+    /// Identity of this operator in the Lease, usually the name of its pod
     #[arg(long, env = "ANNULUS_IDENTITY", default_value_t = identity())]
     identity: String,
     /// Give every store a NetworkPolicy that allows its peer and admin ports only to members and to the operator's pods
@@ -53,65 +53,65 @@ struct Arguments {
     member_network_policy: bool,
     #[command(flatten)]
     inject: Inject,
-    /// How log lines are written
+    /// Log format
     #[arg(long, env = "ANNULUS_LOG_FORMAT", value_enum, default_value_t = Format::Text)]
     log_format: Format,
-    /// What is logged: a level, or directives
+    /// Log level, or filter directives such as `info,kube=warn`
     #[arg(long, env = "ANNULUS_LOG_LEVEL", default_value = "info")]
     log_level: String,
 }
 
-/// Sidecars that are put into pods.
+/// Sidecar injection.
 #[derive(Args)]
 struct Inject {
-    /// Put sidecars into pods that ask for them: a MutatingWebhookConfiguration has to have the API server ask here
+    /// Inject sidecars into pods that request one. Needs a MutatingWebhookConfiguration that points to this operator
     #[arg(long, env = "ANNULUS_INJECT")]
     inject: bool,
-    /// Where to answer the API server, by HTTPS
+    /// Listen address of the webhook (HTTPS)
     #[arg(long, env = "ANNULUS_WEBHOOK_LISTEN", default_value = "[::]:9443")]
     webhook_listen: SocketAddr,
-    /// The Service by which the API server finds this, in the namespace of the Lease
+    /// Name of the webhook's Service, in the namespace of the Lease
     #[arg(long, env = "ANNULUS_WEBHOOK_SERVICE", default_value = "annulus-operator-webhook")]
     webhook_service: String,
-    /// The Secret of that namespace with the certificate
+    /// Name of the Secret with the webhook's certificate, in the namespace of the Lease
     #[arg(long, env = "ANNULUS_WEBHOOK_SECRET", default_value = "annulus-operator-webhook")]
     webhook_secret: String,
-    /// The MutatingWebhookConfiguration that has to trust it
+    /// Name of the MutatingWebhookConfiguration that must trust the certificate
     #[arg(long, env = "ANNULUS_WEBHOOK_CONFIGURATION", default_value = "annulus-operator")]
     webhook_configuration: String,
-    /// Who makes certificates
+    /// Issuer of the webhook's certificates
     #[arg(long, env = "ANNULUS_WEBHOOK_CERTIFICATES", value_enum, default_value_t = Certificates::Operator)]
     webhook_certificates: Certificates,
-    /// The image of sidecars [default: that of members]
+    /// Image of sidecars [default: --node-image]
     #[arg(long, env = "ANNULUS_SIDECAR_IMAGE")]
     sidecar_image: Option<String>,
-    /// When nodes pull it: Always, IfNotPresent or Never [default: as Kubernetes does by itself]
+    /// Pull policy of the sidecar image [default: the Kubernetes default]
     #[arg(long, env = "ANNULUS_SIDECAR_PULL_POLICY", value_parser = ["Always", "IfNotPresent", "Never"])]
     sidecar_pull_policy: Option<String>,
     /// Let pods choose the image of their sidecar
     #[arg(long, env = "ANNULUS_SIDECAR_ALLOW_IMAGE")]
     sidecar_allow_image: bool,
-    /// Limit of a sidecar's processor time if its pod names none, such as `100m` [default: no limit]
+    /// CPU limit of a sidecar if its pod does not set one, such as `100m` [default: no limit]
     #[arg(long, env = "ANNULUS_SIDECAR_CPU_LIMIT", value_parser = cpu)]
     sidecar_cpu_limit: Option<String>,
-    /// What becomes of a pod that names a cluster that does not exist
+    /// Action for a pod that refers to a StorageCluster that does not exist
     #[arg(long, env = "ANNULUS_SIDECAR_MISSING_CLUSTER", value_enum, default_value_t = MissingCluster::Refuse)]
     sidecar_missing_cluster: MissingCluster,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Certificates {
-    /// This operator, which also renews them
+    /// The operator issues and renews them
     Operator,
-    /// cert-manager, or somebody else
+    /// cert-manager or another tool provides them
     CertManager,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum MissingCluster {
-    /// It is refused
+    /// Reject the pod
     Refuse,
-    /// It starts without a sidecar
+    /// Start the pod without a sidecar
     Allow,
 }
 
@@ -145,9 +145,9 @@ impl Inject {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Format {
-    /// For people
+    /// Human-readable text
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
@@ -165,7 +165,7 @@ fn read_arguments() -> Arguments {
 fn cpu(text: &str) -> Result<String, String> {
     let is_enough =
         annulus_crds::quantity::thousandths(text).is_some_and(|thousandths| (10..=64_000).contains(&thousandths));
-    if is_enough { Ok(text.to_owned()) } else { Err("it has to be from 10m to 64, such as `100m`".to_owned()) }
+    if is_enough { Ok(text.to_owned()) } else { Err("must be from 10m to 64, such as `100m`".to_owned()) }
 }
 
 fn identity() -> String {
@@ -210,17 +210,17 @@ async fn main() -> ExitCode {
         isolates_members: arguments.member_network_policy,
         injection,
     };
-    match operate::run(settings, told_to_end()).await {
+    match operate::run(settings, shutdown_signal()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(error = chain(&error), "the operator ends");
+            tracing::error!(error = chain(&error), "the operator is exiting");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Ends when the process is asked to: by SIGTERM (Kubernetes) or SIGINT (Ctrl-C).
-async fn told_to_end() {
+/// Waits for SIGTERM (Kubernetes) or SIGINT (Ctrl-C).
+async fn shutdown_signal() {
     let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
         return std::future::pending().await;

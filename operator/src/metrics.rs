@@ -1,4 +1,4 @@
-//! What the operator counts, for `/metrics`.
+//! Prometheus metrics of the operator.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -51,7 +51,7 @@ struct Injection {
     outcome: &'static str,
 }
 
-/// What the operator counts.
+/// Registry and handles of all metrics.
 pub struct Metrics {
     registry: Mutex<Registry>,
     reconciles: Counter,
@@ -65,13 +65,13 @@ pub struct Metrics {
     moves: Family<Cluster, Gauge>,
     certificate_expiry: Family<Cluster, Gauge>,
     waits: Family<Waits, Gauge>,
-    /// What is told in `waits`.
+    /// Current label in `waits`, kept to remove the old series.
     gates: Mutex<BTreeMap<Key, String>>,
     rolled: Family<Cluster, Counter>,
     sidecars: Family<Sidecars, Gauge>,
     outdated: Family<Cluster, Gauge>,
     missing: Family<Cluster, Gauge>,
-    /// What is told in `sidecars`.
+    /// Current labels in `sidecars`, kept to remove old series.
     versions: Mutex<BTreeMap<Key, ByVersion>>,
     injections: Family<Injection, Counter>,
 }
@@ -90,7 +90,7 @@ const CONDITIONS: [&str; 9] = [
 ];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
-const NOT_MISSED: [&str; 2] = ["NotMade", "Deleting"];
+const EXPECTED_UNAVAILABLE: [&str; 2] = ["NotMade", "Deleting"];
 
 impl Default for Metrics {
     fn default() -> Self {
@@ -118,32 +118,32 @@ impl Default for Metrics {
         let mut whole = metrics.registry.lock().unwrap_or_else(PoisonError::into_inner);
         whole.register_collector(Box::new(Process));
         let registry = whole.sub_registry_with_prefix("annulus_operator");
-        registry.register("reconciles", "Rounds that were made", metrics.reconciles.clone());
-        registry.register("reconcile_errors", "Rounds that failed", metrics.errors.clone());
-        registry.register("reconcile_duration_seconds", "How long rounds took", metrics.duration.clone());
+        registry.register("reconciles", "Reconcile rounds", metrics.reconciles.clone());
+        registry.register("reconcile_errors", "Reconcile rounds that failed", metrics.errors.clone());
+        registry.register("reconcile_duration_seconds", "Duration of reconcile rounds", metrics.duration.clone());
         registry.register("is_leader", "Whether this operator holds the lease", metrics.leads.clone());
-        registry.register("api_requests", "What was asked of the API server", metrics.requests.clone());
-        registry.register("cluster_condition", "Conditions of clusters: 1 where one holds", metrics.conditions.clone());
-        registry.register("cluster_members", "Members that clusters have", metrics.members.clone());
-        registry.register("cluster_ready_members", "Those that are in the ring and caught up", metrics.ready.clone());
-        registry.register("cluster_moves_left", "Replicas that are still to be moved", metrics.moves.clone());
-        registry.register("cluster_waits", "What the next step of a cluster waits for: 1", metrics.waits.clone());
+        registry.register("api_requests", "Requests to the API server", metrics.requests.clone());
+        registry.register("cluster_condition", "Conditions of a cluster: 1 if True", metrics.conditions.clone());
+        registry.register("cluster_members", "Members of a cluster", metrics.members.clone());
+        registry.register("cluster_ready_members", "Members in the ring that are caught up", metrics.ready.clone());
+        registry.register("cluster_moves_left", "Remaining replica moves", metrics.moves.clone());
+        registry.register("cluster_waits", "1 for the gate that blocks the next step", metrics.waits.clone());
         let expiry = "Time at which the first certificate of a cluster's members expires";
         registry.register("cluster_certificate_expiry_timestamp_seconds", expiry, metrics.certificate_expiry.clone());
-        registry.register("cluster_rolled", "Members that were rolled", metrics.rolled.clone());
+        registry.register("cluster_rolled", "Members restarted by rollouts", metrics.rolled.clone());
         registry.register("sidecars", "Pods with a sidecar, by its version", metrics.sidecars.clone());
-        let outdated = "Those whose sidecar is two minor versions or more behind the operator";
+        let outdated = "Pods whose sidecar is two or more minor versions behind the operator";
         registry.register("sidecars_outdated", outdated, metrics.outdated.clone());
         let missing = "Running pods that ask for a sidecar and have none";
         registry.register("sidecars_missing", missing, metrics.missing.clone());
-        registry.register("injections", "Pods that the webhook was asked about", metrics.injections.clone());
+        registry.register("injections", "Pods reviewed by the webhook, by outcome", metrics.injections.clone());
         drop(whole);
         metrics
     }
 }
 
 impl Metrics {
-    /// A round for a cluster took this long.
+    /// Records the duration and outcome of a round.
     pub fn round(&self, (namespace, cluster): &Key, took: Duration, failed: bool) {
         self.reconciles.inc();
         let labels = Cluster { namespace: namespace.clone(), cluster: cluster.clone() };
@@ -151,17 +151,17 @@ impl Metrics {
         self.duration.observe(took.as_secs_f64());
     }
 
-    /// Whether this operator holds the lease.
+    /// Records whether this operator holds the lease.
     pub fn set_leads(&self, leads: bool) {
         self.leads.set(i64::from(leads));
     }
 
-    /// What was asked of the API server.
+    /// Returns the counters of requests to the API server.
     pub fn requests(&self) -> Requests {
         self.requests.clone()
     }
 
-    /// What a cluster's status says.
+    /// Updates the metrics of a cluster from its status.
     pub fn record_status(&self, key: &Key, status: &StorageClusterStatus) {
         self.set_gate(key, status.plan.as_ref().map(|plan| plan.gate.as_str()).unwrap_or_default());
         let (namespace, cluster) = key.clone();
@@ -169,9 +169,10 @@ impl Metrics {
             let holds = status.conditions.iter().any(|it| it.type_ == name && it.status == "True");
             let labels =
                 Condition { namespace: namespace.clone(), cluster: cluster.clone(), condition: name.to_owned() };
-            // Nobody misses a store that is still being made, or that is to go: no alarm is to come of it.
-            let is_missed = !status.conditions.iter().any(|it| it.type_ == name && NOT_MISSED.contains(&&*it.reason));
-            if is_missed {
+            // Omit the series while a store is being created or deleted, so that no alert fires.
+            let is_exported =
+                !status.conditions.iter().any(|it| it.type_ == name && EXPECTED_UNAVAILABLE.contains(&&*it.reason));
+            if is_exported {
                 self.conditions.get_or_create(&labels).set(i64::from(holds));
             } else {
                 self.conditions.remove(&labels);
@@ -190,7 +191,7 @@ impl Metrics {
         self.moves.get_or_create(&labels).set(status.plan.as_ref().map_or(0, |plan| plan.moves_left));
     }
 
-    /// The sidecars of a cluster, and how many of them are too old.
+    /// Records the number of a cluster's sidecars by version, and of outdated and missing ones.
     pub fn record_sidecars(&self, key: &Key, counts: &ByVersion, missing: u32) {
         let mut known = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let (namespace, cluster) = key;
@@ -216,12 +217,12 @@ impl Metrics {
         }
     }
 
-    /// What became of a pod: `patched`, `untouched`, `refused`, or `failed` and `malformed`, where nothing could be said.
+    /// Counts a webhook request. `outcome` is `patched`, `untouched`, `refused`, `failed` or `malformed`.
     pub fn injected(&self, outcome: &'static str) {
         self.injections.get_or_create(&Injection { outcome }).inc();
     }
 
-    /// At most one gate of a cluster is told at a time.
+    /// Replaces the gate of a cluster. An empty `gate` removes the series.
     fn set_gate(&self, key: &Key, gate: &str) {
         let mut known = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
         let labels = |gate: &str| {
@@ -237,7 +238,7 @@ impl Metrics {
         }
     }
 
-    /// A cluster is gone.
+    /// Removes all series of a deleted cluster.
     pub fn forget(&self, key: &Key) {
         self.set_gate(key, "");
         self.record_sidecars(key, &ByVersion::new(), 0);
@@ -255,7 +256,7 @@ impl Metrics {
         self.rolled.remove(&labels);
     }
 
-    /// All of it in the text format of OpenMetrics.
+    /// Returns all metrics in the OpenMetrics text format.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn one_gate_is_told_at_a_time_and_nothing_of_a_cluster_that_is_gone() {
+    fn old_gates_and_deleted_clusters_leave_no_series() {
         let (metrics, key) = (Metrics::default(), ("a".to_owned(), "demo".to_owned()));
         metrics.record_status(&key, &waiting("DiskSpace"));
         metrics.record_status(&key, &waiting("MassFailure"));
@@ -291,9 +292,9 @@ mod tests {
         assert!(!text.contains("demo"), "{text}");
     }
 
-    /// What `charts/annulus-operator` alerts on has to be within the histogram.
+    /// The buckets must cover the alert threshold in `charts/annulus-operator`.
     #[test]
-    fn a_round_that_takes_as_long_as_one_may_is_told_from_a_slow_one() {
+    fn histogram_distinguishes_slow_rounds_from_timeouts() {
         let metrics = Metrics::default();
         let key = ("a".to_owned(), "demo".to_owned());
         metrics.round(&key, Duration::from_secs(21), false);

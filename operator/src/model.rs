@@ -1,4 +1,4 @@
-//! What is known of a cluster at one moment, as plain values. `observe` makes it; `plan` and `status` read nothing else.
+//! Snapshot of a cluster as plain values. `observe` produces it, and it is the only input of `plan` and `status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,22 +13,19 @@ use crate::inject::sidecars::ByVersion;
 use crate::resources::network_policy::Network;
 use crate::security::settings::Settings;
 
-/// A cluster with all that belongs to it.
+/// Everything that one round has read about a cluster.
 #[derive(Debug, Clone)]
 pub struct Observed {
-    /// What is wanted.
     pub cluster: Cluster,
-    /// What there is of each member, by its name: those that have a volume or a pod.
+    /// Members that have a claim or a pod, by name.
     pub members: BTreeMap<String, Member>,
-    /// Names that the cluster's members can't have: somebody else's pod or volume has them.
+    /// Names that new members cannot use, because an unrelated pod or claim has them.
     pub taken: BTreeSet<String>,
-    /// UIDs of pods that this resource owns and that are no members, by name. They are deleted.
+    /// UIDs of pods that this resource owns but that are not members, by name. The operator deletes them.
     pub strays: BTreeMap<String, String>,
-    /// What the store says of itself.
     pub store: Store,
-    /// What the store has refused in this round: the rest is planned without it.
+    /// Steps that the store rejected in this round. The planner skips them.
     pub refused: Vec<Refused>,
-    /// Its sidecars, by their version.
     pub sidecars: ByVersion,
     /// Number of pods that ask for a sidecar and run without one.
     pub missing_sidecars: u32,
@@ -36,57 +33,53 @@ pub struct Observed {
     pub zones: BTreeSet<String>,
     /// Whether the Service for clients does not respond. Only checked before the store is available.
     pub is_service_silent: bool,
-    /// Seconds since 1970.
+    /// Unix time.
     pub now_s: i64,
 }
 
-/// A step that the store has refused.
+/// A step that the store rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// The name of the step.
+    /// See `Step::name`.
     pub step: &'static str,
-    /// The name of the reason, such as `quorum-at-risk`.
+    /// Problem type, such as `quorum-at-risk`.
     pub reason: String,
-    /// The same in words.
     pub message: String,
 }
 
-/// What is wanted.
+/// The desired state of a cluster, and the facts remembered in its status.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// Where the resource is.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// UID of the resource, which owns all objects except volumes.
     pub uid: String,
     /// Identity of the store. Names of members are derived from its text form.
     pub id: ClusterId,
-    /// Volumes that an earlier resource of this name left, as long as they have to be examined.
+    /// Volumes of an earlier resource with this name that still need to be examined.
     pub leftovers: Leftovers,
     /// The generation of the spec.
     pub generation: i64,
-    /// The spec as it takes effect: what can't be is replaced by what is (`validate`).
+    /// The effective spec: `validate` replaces impossible values with the current ones.
     pub spec: StorageClusterSpec,
-    /// The image that members are to run.
+    /// Desired image of the members.
     pub image: String,
-    /// The digest of what pods are to be made of.
+    /// Digest of the desired pod template.
     pub template: String,
     /// Initial security settings of new pods; `None`: they get no certificate.
     pub security: Option<Settings>,
     /// Inputs of the NetworkPolicy.
     pub network: Network,
-    /// Members whose replicas are to move away while they stay members.
+    /// Members to drain: they lose all replicas but remain members.
     pub drain: BTreeSet<String>,
     /// Members that leave first, in this order.
     pub remove: Vec<String>,
-    /// Whether the resource is being deleted.
     pub deleting: bool,
-    /// The highest number that a member was made with, as the status has it.
+    /// Highest member ordinal so far, according to the status.
     pub last_ordinal: u64,
-    /// Whether the store was made, as the status has it.
+    /// Whether the store was bootstrapped, according to the status.
     pub was_made: bool,
-    /// What the status says of members.
+    /// Members in the previous status.
     pub known: BTreeMap<String, Known>,
 }
 
@@ -102,127 +95,112 @@ pub enum Leftovers {
     SeveralStores(BTreeMap<ClusterId, Vec<String>>),
 }
 
-/// What the last status said of a member.
+/// Facts about a member from the previous status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Known {
     /// Its identity, if it was a member of the map.
     pub id: Option<MemberId>,
-    /// Since when nobody has heard of it; of one that never was a member, since when its node has been down without an answer.
+    /// Unix time since which the member is unreachable. If it never joined: since which it is stranded.
     pub unheard_since_s: Option<i64>,
     /// Whether it has left the map.
     pub has_left: bool,
 }
 
-/// What there is of a member in Kubernetes, and what it says of itself.
+/// A member's Kubernetes objects and the status that it reports.
 #[derive(Debug, Clone, Default)]
 pub struct Member {
-    /// Its number.
     pub ordinal: u64,
-    /// Its volume's claim.
     pub volume: Option<Volume>,
-    /// Its pod.
     pub pod: Option<Pod>,
-    /// What its node answered; `None`: it did not.
+    /// Response to the status request, if the member responded.
     pub answer: Option<Status>,
 }
 
-/// A claim of a volume.
+/// A member's PersistentVolumeClaim.
 #[derive(Debug, Clone, Default)]
 pub struct Volume {
-    /// Its UID.
     pub uid: String,
-    /// Whether it has a volume.
     pub is_bound: bool,
-    /// Whether the volume that it had is gone.
+    /// Whether the bound PersistentVolume no longer exists.
     pub is_lost: bool,
-    /// How many bytes it asks for.
     pub requested_bytes: u64,
     /// Size of the volume in bytes; 0: there is none yet.
     pub capacity_bytes: u64,
-    /// Why the volume does not grow to the requested size.
+    /// Reason why the volume has not grown to the requested size.
     pub resize_trouble: Option<String>,
     /// The zone that its member was created for; `None`: any.
     pub zone: Option<String>,
-    /// Whether it is being deleted.
     pub is_deleting: bool,
-    /// Whether its member has left, and it is only kept.
+    /// Whether the claim is retained after its member left.
     pub is_retired: bool,
-    /// The identity of the member of the map that it last belonged to, as the claim itself has it; absent: none that the operator
-    /// knew of. It outlives the status.
+    /// Member id in the claim's annotation. `None` if the operator never saw the member in the map. Survives a lost
+    /// status.
     pub mark: Option<String>,
-    /// Identity of the store that it belongs to, as the claim names it.
+    /// Store id in the claim's annotation.
     pub store: Option<ClusterId>,
     /// Whether it is labelled as kept although no member uses it.
     pub is_retained: bool,
-    /// Whether its storage class lets it grow; `None`: that is not known.
+    /// Whether the storage class allows expansion. `None` if unknown.
     pub may_grow: Option<bool>,
-    /// What hinders it, in words.
+    /// Reason why the claim has no volume.
     pub trouble: Option<String>,
-    /// Whether it is known by its name alone: somebody has taken off or changed what tells whose it is.
+    /// Whether identifying labels or annotations were removed or changed, so that only the name identifies the claim.
     pub lacks_marks: bool,
 }
 
-/// A pod.
+/// A member's pod.
 #[derive(Debug, Clone, Default)]
 pub struct Pod {
-    /// Its UID.
     pub uid: String,
-    /// The digest of what it was made of.
+    /// Digest of the template that the pod was created from.
     pub template: String,
-    /// Its address; `None`: it has none yet.
     pub ip: Option<String>,
-    /// The node that it is on.
     pub node: Option<String>,
-    /// Whether that node is known to be down.
     pub node_is_down: bool,
-    /// The zone of that node.
+    /// Zone of the pod's node.
     pub zone: Option<String>,
-    /// Whether it says that it is in the ring and caught up; also while it is being deleted.
+    /// The `Ready` condition: the member is in the ring and caught up. Can still be true during deletion.
     pub is_ready: bool,
-    /// When its container started, in seconds since 1970; `None`: it does not run.
+    /// Unix time at which the container started. `None` if it is not running.
     pub started_s: Option<i64>,
-    /// Whether it has ended, and will not start again by itself.
+    /// Whether the phase is `Failed` or `Succeeded`. The kubelet does not restart such a pod.
     pub has_ended: bool,
-    /// Whether it is being deleted.
     pub is_deleting: bool,
-    /// Whether nothing is waited for any more before it goes, but who holds it by a finalizer.
+    /// Whether the deletion grace period is zero, so that only a finalizer can still keep the pod.
     pub is_let_go: bool,
-    /// What hinders it.
     pub trouble: Option<Trouble>,
-    /// What its start waits for, as far as Kubernetes tells, in words; `None`: its container runs, or has run.
+    /// Description of the current startup stage. `None` once the container has started.
     pub starting: Option<String>,
-    /// Whether it is known by its name alone: somebody has taken off or changed what tells whose it is.
+    /// Whether identifying labels, annotations or the owner were removed or changed, so that only the name identifies
+    /// the pod.
     pub lacks_marks: bool,
 }
 
-/// What hinders a pod.
+/// A problem that keeps a pod from running or terminating.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trouble {
-    /// In a word, as the conditions have it.
     pub kind: TroubleKind,
-    /// In words, with what to do.
+    /// Description and remedy.
     pub text: String,
 }
 
-/// What kinds of troubles pods have.
+/// Kinds of pod problems. They appear as reasons of conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TroubleKind {
-    /// Its node is down.
     NodeDown,
-    /// No node takes it.
     Unschedulable,
-    /// Its image can't be had.
+    /// The image cannot be pulled.
     ImageUnavailable,
-    /// It can't be made as it should be.
+    /// The container cannot be created or started.
     CannotStart,
-    /// It ends, and is started again.
+    /// The container is in a crash loop.
     Crashing,
-    /// It is being deleted, and somebody keeps it by a finalizer.
+    /// A finalizer of another controller blocks the deletion.
     HeldByOthers,
 }
 
 impl TroubleKind {
-    /// A stable name.
+    /// Returns the stable name used in conditions.
     pub fn name(self) -> &'static str {
         match self {
             Self::NodeDown => "NodeDown",
@@ -235,31 +213,28 @@ impl TroubleKind {
     }
 }
 
-/// What the store says of itself.
+/// Result of querying the store.
 #[derive(Debug, Clone)]
 pub enum Store {
-    /// No member that answers belongs to a store.
+    /// No responding member belongs to the store.
     None,
-    /// Members belong to a store, and none could tell its map.
-    Unreachable {
-        /// Why not.
-        reason: String,
-    },
-    /// As the leader of the map has it.
+    /// Members belong to the store, but none returned the map.
+    Unreachable { reason: String },
+    /// The map leader responded.
     Known(Box<StoreView>),
 }
 
-/// What the leader of the map tells.
+/// State of the store as reported by the map leader.
 #[derive(Debug, Clone)]
 pub struct StoreView {
-    /// Who is a member, and what is still to be moved.
+    /// Members and remaining moves.
     pub plan: Plan,
-    /// Who holds what; while replicas move it may be of an older map than the plan.
+    /// Replica assignments. While replicas move, they may be from an older epoch than `plan`.
     pub ring: Arc<Ring>,
 }
 
 impl StoreView {
-    /// Number of replicas that each key has, or gets while the number changes.
+    /// Returns the replication factor, or its target while it changes.
     pub fn replication_factor(&self) -> u32 {
         // Members of older releases report it only with the ring, and never change it.
         match self.plan.replication_factor {
@@ -272,11 +247,11 @@ impl StoreView {
 /// Time that a member may take to become ready after its start.
 pub const START_SECONDS: i64 = 60;
 
-/// More members than any cluster ever had, one after the other.
-const MOST_MADE: u64 = 1_000_000_000_000;
+/// Upper bound for a plausible ordinal.
+const MAX_ORDINAL: u64 = 1_000_000_000_000;
 
 impl Pod {
-    /// Whether what hinders it would hinder any other pod like it, too: its image can't be had, or what it is made of is wrong.
+    /// Returns whether the image or the configuration is at fault, so that a replacement pod would fail too.
     pub fn is_made_wrong(&self) -> bool {
         let kind = self.trouble.as_ref().map(|trouble| trouble.kind);
         matches!(kind, Some(TroubleKind::ImageUnavailable | TroubleKind::CannotStart))
@@ -284,11 +259,11 @@ impl Pod {
 }
 
 impl Cluster {
-    /// Takes what the last status remembers.
+    /// Loads the facts stored in the previous status.
     pub fn remember(&mut self, status: &StorageClusterStatus) {
-        // No operator has made so many: somebody has written it there, and there would be no number after it.
+        // Ignore an implausibly high value. It was edited manually, and the next ordinal could overflow.
         let last_ordinal = u64::try_from(status.last_ordinal).unwrap_or_default();
-        self.last_ordinal = if last_ordinal > MOST_MADE { 0 } else { last_ordinal };
+        self.last_ordinal = if last_ordinal > MAX_ORDINAL { 0 } else { last_ordinal };
         self.was_made = status.cluster_id.is_some()
             || status.map_epoch.is_some()
             || status.members.iter().any(|member| !member.id.is_empty());
@@ -314,9 +289,10 @@ impl Cluster {
         self.leftovers == Leftovers::None && self.uid.parse() != Ok(self.id)
     }
 
-    /// Whether all that there is of it is to go. A deletion waits while the cluster is paused or protected, but not for
-    /// nothing: where the namespace itself is being deleted, pods and claims go whatever is said here, and with the last of them
-    /// the resource may go, so that it never holds the namespace up.
+    /// Returns whether the cluster must be torn down.
+    ///
+    /// A paused or protected cluster delays its deletion, but only while it has members. Deleting a namespace removes
+    /// pods and claims regardless, and the resource must not block the namespace afterwards.
     pub fn is_ending(&self, members: &BTreeMap<String, Member>) -> bool {
         let waits = self.spec.paused || self.spec.deletion_protection;
         self.deleting && (!waits || members.is_empty())
@@ -324,59 +300,59 @@ impl Cluster {
 }
 
 impl Observed {
-    /// Whether the store was ever made: the status says so, or a claim does, which outlives a status that is lost.
+    /// Returns whether the store was ever bootstrapped, according to the status or, if that is lost, a claim.
     pub fn was_made(&self) -> bool {
         let mut volumes = self.members.values().filter_map(|member| member.volume.as_ref());
         self.cluster.was_made || volumes.any(|volume| volume.mark.is_some())
     }
 
-    /// Whether all that there is of the cluster is to go.
+    /// Returns whether the cluster must be torn down. See [`Cluster::is_ending`].
     pub fn is_ending(&self) -> bool {
         self.cluster.is_ending(&self.members)
     }
 
-    /// The times that the store has refused a step in this round.
+    /// Returns the store's rejections of `step` in this round.
     pub fn refused(&self, step: &'static str) -> impl Iterator<Item = &Refused> {
         self.refused.iter().filter(move |refused| refused.step == step)
     }
 
-    /// What the leader of the map tells, if there is one.
+    /// Returns the state of the store if the map leader responded.
     pub fn store_view(&self) -> Option<&StoreView> {
         match &self.store {
-            Store::Known(told) => Some(told),
+            Store::Known(view) => Some(view),
             Store::None | Store::Unreachable { .. } => None,
         }
     }
 }
 
 impl Member {
-    /// The identity that its node says it has.
+    /// Returns the id that the member reports.
     pub fn id(&self) -> Option<MemberId> {
         self.answer.as_ref().map(|answer| answer.id)
     }
 
-    /// Whether it is in the ring and caught up, and stays so: a pod that is being deleted is ready until it ends.
+    /// Returns whether the pod is ready, is not terminating, and is on a node that is up.
     pub fn is_ready(&self) -> bool {
         self.has_pod() && self.pod.as_ref().is_some_and(|pod| pod.is_ready && !pod.node_is_down)
     }
 
-    /// Whether its pod is there, and stays.
+    /// Returns whether the pod exists and is neither terminating nor finished.
     pub fn has_pod(&self) -> bool {
         self.pod.as_ref().is_some_and(|pod| !pod.is_deleting && !pod.has_ended)
     }
 
-    /// Whether its node has said that it belongs to a store.
+    /// Returns whether the member reports that it belongs to a store.
     pub fn is_in_a_store(&self) -> bool {
         self.answer.as_ref().is_some_and(|answer| answer.cluster.is_some())
     }
 
-    /// Whether it does not respond because its node is down, or does not start its pod.
+    /// Returns whether the member is unreachable because its node is down or has not started the pod.
     pub fn is_stranded(&self) -> bool {
         let is_not_started = |pod: &Pod| pod.node.is_some() && pod.starting.is_some() && !pod.is_made_wrong();
         self.answer.is_none() && self.pod.as_ref().is_some_and(|pod| pod.node_is_down || is_not_started(pod))
     }
 
-    /// Whether its claim belongs to a member of the store, and its process has found no data of that member.
+    /// Returns whether the member started without data although its claim belonged to a member of the store.
     pub fn has_lost_data(&self) -> bool {
         let mark = self.volume.as_ref().and_then(|volume| volume.mark.as_ref());
         self.answer
@@ -385,12 +361,12 @@ impl Member {
             .is_some_and(|(answer, mark)| answer.cluster.is_none() && answer.id.to_string() != *mark)
     }
 
-    /// Whether it has a volume, and keeps it.
+    /// Returns whether the claim exists and is neither lost nor being deleted.
     pub fn has_volume(&self) -> bool {
         self.volume.as_ref().is_some_and(|volume| !volume.is_deleting && !volume.is_lost)
     }
 
-    /// Whether nothing is left of it but a volume that is kept.
+    /// Returns whether only a retained claim remains of the member.
     pub fn is_retired(&self) -> bool {
         self.pod.is_none() && self.volume.as_ref().is_some_and(|volume| volume.is_retired)
     }

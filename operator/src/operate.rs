@@ -1,4 +1,4 @@
-//! The operator as a whole: it waits for its lease, then watches, and works on clusters until it is told to end.
+//! The operator process: acquires the lease, starts the watches, and reconciles clusters until shutdown.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -27,63 +27,54 @@ use crate::security::{self, discovery};
 use crate::stores::{Http, Stores};
 use crate::watches::{self, Troubles};
 
-/// Most changes that wait to be looked at; a watch that has more waits.
+/// Capacity of the change channel. Watches block while it is full.
 const CHANGES: usize = 1024;
-/// How long a round may take: it asks nodes, which have limits of their own, and ends well before that.
+/// Timeout of a round. Requests to members have much shorter timeouts.
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
 /// Time until a round checks again whether the operator has its certificate.
 const CREDENTIALS_WAIT: Duration = Duration::from_millis(100);
 
-/// How an operator is to be.
+/// Configuration of the operator process.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The namespaces that it looks after; empty: all.
+    /// Namespaces to manage. Empty means all.
     pub namespaces: BTreeSet<String>,
-    /// The image of members whose cluster names none.
+    /// Image of members if the StorageCluster does not set one.
     pub node_image: String,
-    /// Where it answers probes.
+    /// Address for probes and metrics.
     pub listen: SocketAddr,
     /// The certificate for https on that port.
     pub metrics_tls: Option<annulus_tls::ServerTls>,
-    /// Where its lease is.
     pub lease_namespace: String,
-    /// What its lease is called.
     pub lease_name: String,
-    /// Its own name.
+    /// Holder identity in the Lease.
     pub identity: String,
     /// Whether every store gets a NetworkPolicy for its peer and admin ports.
     pub isolates_members: bool,
-    /// How it puts sidecars into pods; `None`: it does not.
+    /// `None` disables sidecar injection.
     pub injection: Option<Injection>,
 }
 
-/// Why an operator ends by itself.
+/// Fatal error of the operator process.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server can't be reached in any way that is known.
-    #[error("there is no way to the API server: run it in a pod, or name a kubeconfig in KUBECONFIG")]
+    #[error("no configuration for the API server: run the operator in a pod, or set KUBECONFIG")]
     NoApi(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Its probes can't be answered.
     #[error("cannot listen on {address}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// Why not.
-        source: std::io::Error,
-    },
-    /// It does not lead any more.
-    #[error("{0}; this process ends, so that nothing of it goes on")]
+    Listen { address: SocketAddr, source: std::io::Error },
+    /// The operator lost its lease, or a store rejected its fence.
+    #[error("this operator is no longer the leader: {0}")]
     Deposed(String),
 }
 
-/// Operates until `stop` ends.
+/// Runs the operator until `stop` completes.
 pub async fn run(settings: Settings, stop: impl Future<Output = ()>) -> Result<(), Error> {
     let metrics = Metrics::default();
     let client = requests::client(metrics.requests()).await.map_err(Error::NoApi)?;
     serve(client, metrics, Arc::new(Http::default()), settings, stop).await
 }
 
-/// Operates through this client, whose requests nobody counts, and reaches the stores this way.
+/// Like [`run`], with the given clients. Requests to the API server are not counted in the metrics.
 pub async fn run_with(
     client: Client,
     stores: Arc<dyn Stores>,
@@ -159,7 +150,7 @@ async fn operate(
         () = counting => None,
         lost = leases.keep(&mut held) => Some(lost),
         () = fenced.notified() => {
-            Some(lease::outspoken(&settings.lease_namespace, &settings.lease_name, fence))
+            Some(lease::stale_fence_message(&settings.lease_namespace, &settings.lease_name, fence))
         }
         () = working => None,
         () = queue::run(security_changes, |key| security_round(&context, key)) => None,
@@ -202,7 +193,7 @@ async fn follow_signer(context: &Context, changed: &mpsc::Sender<Key>) {
 
 async fn security_round(context: &Context, key: Key) -> Outcome {
     timeout(ROUND_LIMIT, security::reconcile(context, &key)).await.unwrap_or_else(|_| {
-        tracing::warn!(namespace = key.0, cluster = key.1, "the security round took too long; it is tried again");
+        tracing::warn!(namespace = key.0, cluster = key.1, "the security round timed out; retrying");
         Outcome::Failed
     })
 }
@@ -223,14 +214,14 @@ async fn round(context: &Context, fenced: &Notify, key: Key) -> Outcome {
     match ended {
         Ok(Ok(round)) => Outcome::Again(round.again),
         Ok(Err(error)) => {
-            tracing::warn!(namespace, cluster = name, error = chain(&error), "the round failed; it is tried again");
+            tracing::warn!(namespace, cluster = name, error = chain(&error), "the round failed; retrying");
             if error.is_fenced() {
                 fenced.notify_one();
             }
             Outcome::Failed
         }
         Err(_) => {
-            tracing::warn!(namespace, cluster = name, "the round took too long; it is tried again");
+            tracing::warn!(namespace, cluster = name, "the round timed out; retrying");
             Outcome::Failed
         }
     }

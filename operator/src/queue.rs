@@ -1,5 +1,13 @@
-//! Which cluster's turn it is: each one at once when something about it has changed, again when it asked to be, and later and
-//! later while it fails. No cluster waits for another, and none is worked on twice at a time.
+//! Work queue for clusters.
+//!
+//! A round starts after a change, after the delay that the previous round returned, or with exponential backoff after a
+//! failure. Clusters run concurrently, but each has at most one round at a time.
+//!
+//! # Why not kube's `Controller`
+//!
+//! It has no backoff per object, and it maps all watches onto the watch of one resource. Here every watch fills a cache
+//! that rounds read, so a settled cluster puts almost no load on the API server. Reconsider this if `Controller` gains
+//! backoff per object.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -12,82 +20,83 @@ use tokio::time::{Instant, sleep_until};
 /// A cluster: its namespace and its name.
 pub type Key = (String, String);
 
-/// How many are worked on at once.
+/// Maximum number of concurrent rounds.
 const CONCURRENCY: usize = 16;
-/// Changes that come together make one round.
-const TOGETHER: Duration = Duration::from_millis(50);
-const FIRST_RETRY: Duration = Duration::from_millis(500);
-const LAST_RETRY: Duration = Duration::from_secs(60);
+/// Changes within this time cause one round.
+const DEBOUNCE: Duration = Duration::from_millis(50);
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// What came of a round.
+/// Result of a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It went well; the next one is due then.
+    /// Success. The next round is due after this delay.
     Again(Duration),
-    /// It failed.
+    /// Retry with backoff.
     Failed,
-    /// The cluster is gone.
+    /// The cluster was deleted.
     Gone,
 }
 
 #[derive(Debug, Default)]
-struct Turn {
+struct Entry {
     due: Option<Instant>,
     is_running: bool,
     failures: u32,
 }
 
-/// Works on clusters until `changed` is closed.
+/// Runs `work` for each cluster that is due, until `changed` is closed.
 pub async fn run<F: Future<Output = Outcome>>(mut changed: mpsc::Receiver<Key>, work: impl Fn(Key) -> F) {
-    let mut turns: HashMap<Key, Turn> = HashMap::new();
+    let mut entries: HashMap<Key, Entry> = HashMap::new();
     let mut running = FuturesUnordered::new();
     loop {
         let now = Instant::now();
-        for (key, turn) in &mut turns {
-            if running.len() < CONCURRENCY && !turn.is_running && turn.due.is_some_and(|due| due <= now) {
-                (turn.is_running, turn.due) = (true, None);
+        for (key, entry) in &mut entries {
+            if running.len() < CONCURRENCY && !entry.is_running && entry.due.is_some_and(|due| due <= now) {
+                (entry.is_running, entry.due) = (true, None);
                 let (key, round) = (key.clone(), work(key.clone()));
                 running.push(async move { (key, round.await) });
             }
         }
         let has_room = running.len() < CONCURRENCY;
-        let waiting = turns.values().filter(|turn| !turn.is_running && has_room).filter_map(|turn| turn.due);
-        let next = waiting.min().unwrap_or_else(|| now + LAST_RETRY);
+        let waiting = entries.values().filter(|entry| !entry.is_running && has_room).filter_map(|entry| entry.due);
+        let next = waiting.min().unwrap_or_else(|| now + MAX_BACKOFF);
         tokio::select! {
             key = changed.recv() => {
                 let Some(key) = key else { return };
-                let turn = turns.entry(key).or_default();
-                let soon = Instant::now() + TOGETHER;
-                turn.due = Some(turn.due.map_or(soon, |due| due.min(soon)));
+                let entry = entries.entry(key).or_default();
+                let soon = Instant::now() + DEBOUNCE;
+                entry.due = Some(entry.due.map_or(soon, |due| due.min(soon)));
             }
-            Some((key, outcome)) = running.next() => ended(&mut turns, key, outcome),
+            Some((key, outcome)) = running.next() => reschedule(&mut entries, key, outcome),
             () = sleep_until(next) => {}
         }
     }
 }
 
-fn ended(turns: &mut HashMap<Key, Turn>, key: Key, outcome: Outcome) {
-    let Some(turn) = turns.get_mut(&key) else { return };
-    turn.is_running = false;
+fn reschedule(entries: &mut HashMap<Key, Entry>, key: Key, outcome: Outcome) {
+    let Some(entry) = entries.get_mut(&key) else { return };
+    entry.is_running = false;
     let again = match outcome {
         Outcome::Again(again) => {
-            turn.failures = 0;
+            entry.failures = 0;
             again
         }
         Outcome::Failed => {
-            turn.failures = turn.failures.saturating_add(1);
-            FIRST_RETRY.saturating_mul(1 << turn.failures.min(10).saturating_sub(1)).min(LAST_RETRY)
+            entry.failures = entry.failures.saturating_add(1);
+            MIN_BACKOFF.saturating_mul(1 << entry.failures.min(10).saturating_sub(1)).min(MAX_BACKOFF)
         }
         Outcome::Gone => {
-            if turn.due.is_none() {
-                turns.remove(&key);
+            if entry.due.is_none() {
+                entries.remove(&key);
             }
             return;
         }
     };
-    // What has changed meanwhile is looked at sooner, but what fails is not hurried by its own changes.
+    // A change during the round brings the next one forward, except after a failure: a failing round must not cancel
+    // its backoff with its own writes.
     let at = Instant::now() + again;
-    turn.due = Some(turn.due.filter(|_| outcome != Outcome::Failed).map_or(at, |due| due.min(at)));
+    entry.due = Some(entry.due.filter(|_| outcome != Outcome::Failed).map_or(at, |due| due.min(at)));
 }
 
 #[cfg(test)]
@@ -101,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_fails_waits_longer_and_longer_and_holds_nobody_up() {
+    async fn failing_cluster_backs_off_without_delaying_others() {
         let (sender, receiver) = mpsc::channel(8);
         let (began, rounds) = (Instant::now(), Mutex::new(Vec::new()));
         sender.send(key("bad")).await.unwrap();
@@ -123,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_changes_during_a_round_has_another_one_right_after_it() {
+    async fn change_during_a_round_triggers_another_round() {
         let (sender, receiver) = mpsc::channel(8);
         let rounds = Mutex::new(0);
         sender.send(key("a")).await.unwrap();

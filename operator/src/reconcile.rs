@@ -1,4 +1,9 @@
-//! One round for one cluster: observe, plan, and where there is something to do observe anew and do it; then tell.
+//! One reconcile round for one cluster: observe, plan, apply, and publish the status.
+//!
+//! # Invariants
+//!
+//! No step of a plan relies on caches. The cached state only shows whether there is work. Before changing anything, the
+//! round reads the resource, its objects and the store again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +14,7 @@ use kube::runtime::events::{EventType, Recorder};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
 
-use crate::apply::{self, Hands};
+use crate::apply::{self, Executor};
 use crate::caches::Caches;
 use crate::events::{self, publish};
 use crate::metrics::Metrics;
@@ -22,30 +27,24 @@ use crate::status::{describe, restarting, status};
 use crate::stores::Stores;
 use crate::validate::Problem;
 
-/// After something was done, what comes of it is looked at soon.
+/// Delay of the next round after a change.
 const SOON: Duration = Duration::from_millis(500);
-/// While something is waited for.
+/// Delay of the next round while a gate is closed.
 const WAITING: Duration = Duration::from_secs(2);
-/// While nothing is to be done. Changes of objects are heard of at once; this is for what only the store knows.
+/// Delay of the next round when idle. Watches report changed objects, so this only polls the store.
 const QUIET: Duration = Duration::from_secs(10);
 /// Attempts per round if the map changes between reading it and sending a step. Each move changes the map. With a pause between
 /// attempts, a scale-down could finish before the operator manages to cancel it.
 const MAX_ATTEMPTS: u32 = 10;
 const GONE: Round = Round { again: QUIET, status: None, acted: false };
 
-/// What every round needs.
+/// Clients and state that all rounds share.
 pub struct Context {
-    /// The API server.
     pub client: Client,
-    /// What the watches have seen last.
     pub caches: Caches,
-    /// The stores.
     pub stores: Arc<dyn Stores>,
-    /// What clusters may fall back on.
     pub defaults: Defaults,
-    /// Where events are published.
     pub recorder: Recorder,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
     /// The generation of the operator's lease.
     pub fence: u64,
@@ -54,59 +53,51 @@ pub struct Context {
 }
 
 impl Context {
-    /// The members of one store, for one round.
+    /// Returns a client with the credentials for this store, for use in one round.
     pub fn stores_of(&self, resource: &StorageCluster) -> Arc<dyn Stores> {
         Arc::clone(&self.stores).with_credentials(self.security.credentials(resource))
     }
 }
 
-/// Why a round could not be ended.
+/// Failure of a round.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The cluster could not be observed.
     #[error(transparent)]
     Observe(#[from] observe::Error),
-    /// Something was not done.
     #[error(transparent)]
     Apply(#[from] apply::Error),
-    /// The status could not be written.
-    #[error("the status of {name} can't be written")]
-    Status {
-        /// The cluster.
-        name: String,
-        /// Why not.
-        source: Box<kube::Error>,
-    },
+    #[error("could not write the status of {name}")]
+    Status { name: String, source: Box<kube::Error> },
 }
 
 impl Error {
-    /// Whether another operator has spoken in between, so that this one has to be quiet.
+    /// Returns whether the store has seen a newer operator. This operator must then stop.
     pub fn is_fenced(&self) -> bool {
         matches!(self, Self::Apply(error) if error.is_fenced())
     }
 }
 
-/// What came of a round.
+/// Result of a successful round.
 #[derive(Debug)]
 pub struct Round {
-    /// When the next one is due if nothing is heard before.
+    /// Delay of the next round, unless a change triggers it earlier.
     pub again: Duration,
-    /// What the status says now; `None`: the resource is gone.
+    /// The new status. `None` if the resource is gone.
     pub status: Option<StorageClusterStatus>,
-    /// Whether anything was done.
+    /// Whether a non-empty plan was applied.
     pub acted: bool,
 }
 
-/// One round for a cluster, as the watch has seen it last.
+/// Runs one round. `resource` is the cached copy of the cluster.
 pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<Round, Error> {
-    if was_let_go(resource) {
+    if is_finalized(resource) {
         return Ok(GONE);
     }
     let stores = &*context.stores_of(resource);
-    let (observed, problems) = look(context, stores, resource, Freshness::Cached).await?;
+    let (observed, problems) = read_state(context, stores, resource, Freshness::Cached).await?;
     let planned = plan(&observed);
     let has_all = apply::has_all(&context.caches, &facts(&observed.cluster, resource), &observed, &planned);
-    if planned.is_empty() && has_all && is_held(resource, &observed) {
+    if planned.is_empty() && has_all && is_finalizer_current(resource, &observed) {
         return publish_status(context, resource, &observed, &planned, &problems, None, false).await;
     }
     for _ in 1..MAX_ATTEMPTS {
@@ -128,16 +119,16 @@ async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, 
     let Some(resource) = read.map_err(unreadable)?.filter(|now| now.uid() == resource.uid()) else {
         return Ok(GONE);
     };
-    if was_let_go(&resource) {
+    if is_finalized(&resource) {
         return Ok(GONE);
     }
-    let (mut observed, problems) = look(context, stores, &resource, Freshness::Live).await?;
+    let (mut observed, problems) = read_state(context, stores, &resource, Freshness::Live).await?;
     let mut planned = plan(&observed);
-    let hands = Hands { client: &context.client, caches: &context.caches, stores, fence: context.fence };
+    let executor = Executor { client: &context.client, caches: &context.caches, stores, fence: context.fence };
     let facts = facts(&observed.cluster, &resource);
-    let mut done = apply::apply(&hands, &resource, &facts, &observed, &planned).await;
+    let mut done = apply::apply(&executor, &resource, &facts, &observed, &planned).await;
     while let Some(rest) = without_refused(&mut observed, &planned, &done) {
-        done = apply::apply(&hands, &resource, &facts, &observed, &rest).await;
+        done = apply::apply(&executor, &resource, &facts, &observed, &rest).await;
         planned = rest;
     }
     match done {
@@ -160,7 +151,7 @@ async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, 
             return Ok(Round { again: QUIET, status: None, acted: true });
         }
     }
-    let failure = done.as_ref().err().map(told);
+    let failure = done.as_ref().err().map(explain);
     let is_new =
         |text: &&String| resource.status.as_ref().and_then(|it| it.plan.as_ref()).is_none_or(|it| it.message != **text);
     if done.as_ref().is_err_and(apply::Error::is_refusal)
@@ -173,7 +164,7 @@ async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, 
     round
 }
 
-/// What is left of a plan whose step the store has refused.
+/// Plans again if the store rejected the step.
 fn without_refused(observed: &mut Observed, planned: &Plan, done: &Result<(), apply::Error>) -> Option<Plan> {
     let (reason, message) = done.as_ref().err()?.refused_by_store()?;
     let step = planned.step.as_ref()?;
@@ -182,12 +173,12 @@ fn without_refused(observed: &mut Observed, planned: &Plan, done: &Result<(), ap
         cluster = observed.cluster.name,
         step = step.name(),
         reason,
-        "the store refuses it: {message}"
+        "the store rejected the step: {message}"
     );
     without(observed, step, reason, message)
 }
 
-async fn look(
+async fn read_state(
     context: &Context,
     stores: &dyn Stores,
     resource: &StorageCluster,
@@ -196,17 +187,17 @@ async fn look(
     observe(&context.client, &context.caches, stores, &context.defaults, resource, freshness).await
 }
 
-/// Whether the operator has done its part of a deletion. The resource may stay for somebody else's finalizer.
-fn was_let_go(resource: &StorageCluster) -> bool {
+/// Returns whether the operator has finished its part of a deletion. Other finalizers may still keep the resource.
+fn is_finalized(resource: &StorageCluster) -> bool {
     resource.metadata.deletion_timestamp.is_some() && !resource.finalizers().iter().any(|it| it == FINALIZER)
 }
 
-/// Whether the resource waits for the operator when it is deleted, or need not.
-fn is_held(resource: &StorageCluster, observed: &Observed) -> bool {
+/// Returns whether the resource has the operator's finalizer or must not get it now.
+fn is_finalizer_current(resource: &StorageCluster, observed: &Observed) -> bool {
     observed.cluster.deleting || observed.cluster.spec.paused || resource.finalizers().iter().any(|it| it == FINALIZER)
 }
 
-/// Writes the status if it says something new, and publishes what a person should see.
+/// Updates the metrics. If the status has changed, writes it and publishes events.
 async fn publish_status(
     context: &Context,
     resource: &StorageCluster,
@@ -218,12 +209,12 @@ async fn publish_status(
 ) -> Result<Round, Error> {
     let before = resource.status.clone().unwrap_or_default();
     let now = status(observed, planned, problems, failure, &before);
-    // Also where the status can't be written: whoever is woken by a metric is not to wait for that.
+    // Update the metrics first, so that alerts fire even if the status cannot be written.
     let key = (observed.cluster.namespace.clone(), observed.cluster.name.clone());
     context.metrics.record_status(&key, &now);
     context.metrics.record_sidecars(&key, &observed.sidecars, observed.missing_sidecars);
     if now != before {
-        // Of what is to go nobody needs to hear that it is not there any more.
+        // Do not warn that a deleted cluster is unavailable.
         if !observed.is_ending() {
             let is_restart = observed.store_view().is_some_and(|view| restarting(observed, view).1);
             events::publish_changes(&context.recorder, resource, &before, &now, planned, problems, is_restart).await;
@@ -246,7 +237,7 @@ async fn publish_status(
     let again = match (acted && !planned.is_empty(), &planned.wait) {
         (true, _) => SOON,
         _ if observed.is_service_silent => SOON,
-        // Asked again at once it would say the same; what changes that is mostly heard of.
+        // An immediate retry would be rejected again, and watches report most changes that would help.
         (false, Some(_)) if !observed.refused.is_empty() => QUIET,
         (false, Some(_)) => WAITING,
         (false, None) => QUIET,
@@ -254,8 +245,8 @@ async fn publish_status(
     Ok(Round { again, status: Some(now), acted: acted && !planned.is_empty() })
 }
 
-/// An error with what lies behind it, and what to do where that is known.
-pub fn told(error: &apply::Error) -> String {
+/// Formats an error with its causes and, if known, the remedy.
+pub fn explain(error: &apply::Error) -> String {
     let text = chain(error);
     let status = match error {
         apply::Error::Kubernetes { source, .. } => match &**source {
@@ -264,29 +255,35 @@ pub fn told(error: &apply::Error) -> String {
         },
         _ => None,
     };
-    // Quotas and pod security refuse with 403, too, and say themselves what they want.
+    // Quotas and pod security also return 403, but their messages need no hint.
     let lacks_permission = status.is_some_and(|status| status.code == 403 && status.message.contains(" cannot "));
     if !lacks_permission {
         return text;
     }
-    format!("{text}; the operator's role lacks that: install the chart annulus-operator of the operator's version")
+    format!(
+        "{text}; the operator's role lacks this permission: install the annulus-operator chart that matches the \
+     operator's version"
+    )
 }
 
-/// An error with what lies behind it. Of what the API server says only its sentence: the rest of its answer is for programs.
+#[doc(hidden)]
+pub use self::explain as told;
+
+/// Formats an error with its causes. Includes only the `message` of an API server error.
 pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let said = |error: &(dyn std::error::Error + 'static)| {
+    let message_of = |error: &(dyn std::error::Error + 'static)| {
         let unboxed = error.downcast_ref::<Box<kube::Error>>().map(|error| &**error);
         match error.downcast_ref::<kube::Error>().or(unboxed) {
             Some(kube::Error::Api(status)) => (status.message.clone(), true),
             _ => (error.to_string(), false),
         }
     };
-    let (mut text, mut is_last) = said(error);
+    let (mut text, mut is_last) = message_of(error);
     let mut source = error.source().filter(|_| !is_last);
     while let Some(cause) = source {
-        let (cause_text, ends) = said(cause);
+        let (cause_text, ends) = message_of(cause);
         is_last = ends;
-        // Some errors say their cause themselves.
+        // Some errors already include their cause.
         if !text.contains(&cause_text) {
             text = format!("{text}: {cause_text}");
         }

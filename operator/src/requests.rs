@@ -1,4 +1,4 @@
-//! Counts what is asked of the API server: a settled operator asks nothing but watches and its lease.
+//! Counts requests to the API server, to show the load that the operator causes.
 
 use http::{Method, Request};
 use kube::client::{Body, ClientBuilder};
@@ -10,33 +10,36 @@ use tower::util::MapRequestLayer;
 
 use crate::security::discovery;
 
-/// What was asked, as Kubernetes names it in roles.
+/// Verb and resource of a request, as named in RBAC roles.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Asked {
+pub struct RequestLabels {
     /// Such as `get` or `watch`.
     pub verb: String,
     /// Such as `pods` or `storageclusters/status`.
     pub resource: String,
 }
 
-/// Requests, by what they asked.
-pub type Requests = Family<Asked, Counter>;
+#[doc(hidden)]
+pub use self::RequestLabels as Asked;
 
-/// A client as the pod or the kubeconfig says, whose requests are counted.
+/// Request counters by verb and resource.
+pub type Requests = Family<RequestLabels, Counter>;
+
+/// Creates a client from the in-cluster configuration or the kubeconfig, and counts its requests.
 pub async fn client(requests: Requests) -> Result<Client, Box<dyn std::error::Error + Send + Sync>> {
     let config = Config::infer().await?;
     let count = MapRequestLayer::new(move |request: Request<Body>| {
-        requests.get_or_create(&asked(&request)).inc();
+        requests.get_or_create(&classify(&request)).inc();
         request
     });
     Ok(ClientBuilder::try_from(config)?.with_layer(&count).build())
 }
 
-/// What a request asks. A path is `/api/v1` or `/apis/GROUP/VERSION`, then `/namespaces/NAMESPACE` unless it is of all of them, then
-/// `/RESOURCE`, `/NAME` and `/SUBRESOURCE` as far as there are any.
-fn asked<B>(request: &Request<B>) -> Asked {
+/// Parses a request. The path is `/api/v1` or `/apis/GROUP/VERSION`, followed by
+/// `[/namespaces/NAMESPACE]/RESOURCE[/NAME[/SUBRESOURCE]]`.
+fn classify<B>(request: &Request<B>) -> RequestLabels {
     if [discovery::CONFIGURATION_PATH, discovery::KEYS_PATH].contains(&request.uri().path()) {
-        return Asked { verb: "get".to_owned(), resource: "openid".to_owned() };
+        return RequestLabels { verb: "get".to_owned(), resource: "openid".to_owned() };
     }
     let mut path = request.uri().path().split('/').filter(|part| !part.is_empty());
     match path.next() {
@@ -64,7 +67,7 @@ fn asked<B>(request: &Request<B>) -> Asked {
         Method::DELETE => "delete",
         _ => "other",
     };
-    Asked { verb: verb.to_owned(), resource }
+    RequestLabels { verb: verb.to_owned(), resource }
 }
 
 #[cfg(test)]
@@ -72,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_told_as_roles_name_it() {
+    fn requests_are_labelled_with_rbac_names() {
         let cases = [
             (Method::GET, "/api/v1/pods?watch=true&resourceVersion=7", "watch pods"),
             (Method::GET, "/api/v1/namespaces/default/pods?labelSelector=a%3Db", "list pods"),
@@ -91,7 +94,7 @@ mod tests {
         ];
         for (method, uri, wanted) in cases {
             let request = Request::builder().method(method).uri(uri).body(()).unwrap();
-            let Asked { verb, resource } = asked(&request);
+            let RequestLabels { verb, resource } = classify(&request);
             assert_eq!(format!("{verb} {resource}"), wanted, "{uri}");
         }
     }

@@ -1,4 +1,8 @@
-//! The way to the stores themselves: what the operator asks of nodes, behind a trait so that tests can put a simulated store there.
+//! Requests from the operator to members. A trait lets tests substitute a simulated store.
+//!
+//! # Invariants
+//!
+//! No address is cached for a name, because pods keep their names but change their addresses.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,16 +17,16 @@ use futures_util::future::BoxFuture;
 
 use crate::model::StoreView;
 
-/// How long the leader of the map may take for an answer, and a change to be agreed on.
+/// Deadline of a request to the map leader, including the commit of a change.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// The same for reading the policy. It is short, because newer access rules wait for the request.
+/// Deadline for reading the policy. It is short, because newer access rules wait for the request.
 const POLICY_DEADLINE: Duration = Duration::from_secs(3);
-/// For how long a member takes no leader again after it was asked to hand them over: its pod is gone by then.
+/// Time for which a member declines leadership after an eviction. Its pod is deleted well within it.
 const EVICTED_FOR: Duration = Duration::from_secs(60);
 
-/// What can be asked of the nodes of stores. Addresses are `host:port` of admin ports.
+/// Admin requests to the members of stores. Addresses are `host:port` of admin ports.
 pub trait Stores: Send + Sync {
-    /// The same for the members of one store. Requests for their status come first, and find out which of them use TLS.
+    /// Returns a client for one store. Call `status` first, because it detects which members use TLS.
     fn with_credentials(self: Arc<Self>, credentials: Credentials) -> Arc<dyn Stores>;
     /// Returns the security policy.
     fn policy(&self, at: Vec<NodeAddress>) -> BoxFuture<'_, Result<VersionedPolicy, Error>>;
@@ -33,13 +37,13 @@ pub trait Stores: Send + Sync {
         fence: u64,
         policy: VersionedPolicy,
     ) -> BoxFuture<'_, Result<u64, Error>>;
-    /// What a node says of itself.
+    /// Returns the status of one member.
     fn status(&self, address: String) -> BoxFuture<'_, Result<Status, Error>>;
-    /// What the leader of the map says, asked through any of these.
+    /// Queries the map leader through any of `nodes`.
     fn store_view(&self, cluster: ClusterId, nodes: Vec<NodeAddress>) -> BoxFuture<'_, Result<StoreView, Error>>;
-    /// Makes a store.
+    /// Creates a store.
     fn bootstrap(&self, address: String, bootstrap: Bootstrap) -> BoxFuture<'_, Result<(), Error>>;
-    /// States who the members are.
+    /// Replaces the member list.
     fn set_members(&self, at: Vec<NodeAddress>, fence: u64, members: Members) -> BoxFuture<'_, Result<Changed, Error>>;
     /// Changes the number of replicas of each key, if the map still has this epoch.
     fn set_replication_factor(
@@ -49,12 +53,12 @@ pub trait Stores: Send + Sync {
         epoch: u64,
         factor: u32,
     ) -> BoxFuture<'_, Result<(), Error>>;
-    /// Has everything move away from a member, or not any more.
+    /// Starts or cancels the drain of a member.
     fn drain(&self, at: Vec<NodeAddress>, fence: u64, member: String, drains: bool)
     -> BoxFuture<'_, Result<(), Error>>;
-    /// Has a node hand over its leaders; returns how many it still has.
+    /// Transfers a member's leaderships. Returns the number that remain.
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>>;
-    /// Whether a connection to this address, that of a Service, succeeds.
+    /// Returns whether a Service address accepts connections.
     fn accepts(&self, address: String) -> BoxFuture<'_, bool>;
 }
 
@@ -67,7 +71,7 @@ pub struct Credentials {
     pub requires_tls: bool,
 }
 
-/// Where a node is reached.
+/// Addresses of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddress {
     /// `host:port` for clients.
@@ -76,30 +80,29 @@ pub struct NodeAddress {
     pub admin: String,
 }
 
-/// Why a store did not do what it was asked.
+/// Failure of a request to a store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// It refused, and nothing was changed.
+    /// The store rejected the request. Nothing was changed.
     #[error("{message}")]
     Refused {
-        /// The name of the reason, such as `stale-fence`.
+        /// Problem type, such as `stale-fence`.
         reason: String,
-        /// The same in words.
         message: String,
     },
-    /// It could not be asked, or its answer was lost.
+    /// The request or its response was lost.
     #[error("{0}")]
     Unreachable(String),
 }
 
 impl Error {
-    /// Whether it was refused for what it is: asked again a moment later, it would be refused again.
+    /// Returns whether the store would also reject an immediate retry.
     pub fn is_refusal(&self) -> bool {
-        const PASSING: [&str; 3] = ["stale-fence", "map-changed", "change-in-progress"];
-        matches!(self, Self::Refused { reason, .. } if !PASSING.contains(&reason.as_str()))
+        const TRANSIENT: [&str; 3] = ["stale-fence", "map-changed", "change-in-progress"];
+        matches!(self, Self::Refused { reason, .. } if !TRANSIENT.contains(&reason.as_str()))
     }
 
-    /// Whether another operator has spoken in between, so that this one has to be quiet.
+    /// Returns whether the store has seen a newer operator. This operator must then stop.
     pub fn is_fenced(&self) -> bool {
         matches!(self, Self::Refused { reason, .. } if reason == "stale-fence")
     }
@@ -116,7 +119,7 @@ impl From<annulus_client::Error> for Error {
     }
 }
 
-/// The nodes themselves, over HTTP.
+/// Implementation of [`Stores`] for real members.
 #[derive(Debug, Default)]
 pub struct Http {
     credentials: Credentials,
@@ -199,7 +202,7 @@ impl Stores for Http {
     fn store_view(&self, cluster: ClusterId, nodes: Vec<NodeAddress>) -> BoxFuture<'_, Result<StoreView, Error>> {
         Box::pin(async move {
             let plan = self.admin(&nodes)?.plan().await?;
-            // While replicas move, nodes go by maps that are a little older than the leader's.
+            // While replicas move, a member's map can lag behind the leader's.
             let mut newest: Option<Arc<Ring>> = None;
             for node in &nodes {
                 let Ok(ring) = self.client(std::slice::from_ref(node))?.ring().await else { continue };
@@ -211,7 +214,8 @@ impl Stores for Http {
                     break;
                 }
             }
-            let ring = newest.ok_or_else(|| Error::Unreachable("no node tells who holds what".to_owned()))?;
+            let ring =
+                newest.ok_or_else(|| Error::Unreachable("no member returned the replica assignments".to_owned()))?;
             Ok(StoreView { plan, ring })
         })
     }

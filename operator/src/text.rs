@@ -1,8 +1,8 @@
-//! Long texts of others, such as logs and errors, in little space.
+//! Shortens logs and errors for use in events and the status.
 
 const ELLIPSIS: &str = " … ";
 
-/// Takes out the middle of a text that has too many bytes. The end stays, because causes are there.
+/// Cuts the middle out of a text that exceeds `max_bytes`. The end is kept, because it usually has the cause.
 pub fn shortened(text: &str, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text.to_owned();
@@ -13,9 +13,9 @@ pub fn shortened(text: &str, max_bytes: usize) -> String {
     format!("{}{ELLIPSIS}{}", &text[..head], &text[tail..])
 }
 
-/// The last message of a program, from the end of its log: lines of text, or of JSON objects.
+/// Returns the last message of a log in text or JSON format.
 pub fn last_message(log: &str) -> String {
-    // What the Rust runtime adds to a panic.
+    // Skip the note that the Rust runtime prints after a panic.
     let is_hint = |line: &&str| line.is_empty() || line.starts_with("note: ");
     let Some(line) = log.lines().rev().map(str::trim).find(|line| !is_hint(line)) else { return String::new() };
     let Ok(serde_json::Value::Object(entry)) = serde_json::from_str(line) else {
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_beginning_and_the_end_of_a_long_text_stay() {
+    fn shortening_keeps_the_start_and_the_end() {
         let text = format!("failed to pull: {}: no such host", "x".repeat(2000));
         let short = shortened(&text, 100);
         assert!(

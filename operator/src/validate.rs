@@ -1,6 +1,7 @@
-//! What the spec asks for and can't have. The schema refuses most of it; a schema can be old, absent, or ignorant of what there is.
+//! Validates the spec. The schema rejects most invalid values, but it can be outdated or missing, and it cannot see the
+//! running store.
 //!
-//! Nothing stops for it: what can't be is replaced by what is, and told.
+//! An invalid value never stops a round. It is replaced by a usable one and reported.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +9,21 @@ use annulus_crds::{StorageCluster, StorageClusterSpec, quantity};
 
 use crate::model::{Member, Observed, Store, Volume};
 use crate::resources::{affinity, was_made};
-use crate::security::hindrance::Reason;
+use crate::security::blocker::Reason;
 use crate::security::settings::Settings;
 
-/// Something in the spec that does not take effect.
+/// A value in the spec that cannot take effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The field.
+    /// Path such as `spec.replicas`.
     pub field: &'static str,
-    /// What is wrong, what is done instead, and what to do.
+    /// The cause, the value used instead, and the remedy.
     pub message: String,
-    /// Whether it holds up that the cluster becomes smaller.
+    /// Whether it sets the condition `ScaleDownBlocked`.
     pub blocks_scale_down: bool,
 }
 
-/// Replaces what can't be, and tells.
+/// Replaces invalid values in `spec`, and returns a problem for each.
 pub fn settle(spec: &mut StorageClusterSpec, members: &BTreeMap<String, Member>, store: &Store) -> Vec<Problem> {
     let mut problems = Vec::new();
     let is_too_large = spec.replicas > annulus_crds::storage_cluster::MAX_REPLICAS;
@@ -30,23 +31,26 @@ pub fn settle(spec: &mut StorageClusterSpec, members: &BTreeMap<String, Member>,
         problems.push(Problem { field, message, blocks_scale_down: field == "spec.replicas" && !is_too_large });
     };
     let factor = match store {
-        Store::Known(told) => i32::try_from(told.replication_factor()).unwrap_or(3),
+        Store::Known(view) => i32::try_from(view.replication_factor()).unwrap_or(3),
         Store::None | Store::Unreachable { .. } => 3,
     };
     if !(1..=7).contains(&spec.replication_factor) {
         report(
             "spec.replicationFactor",
-            format!("{} is not from 1 to 7; it counts as {factor}", spec.replication_factor),
+            format!("{} is outside the range 1 to 7; the operator uses {factor}", spec.replication_factor),
         );
         spec.replication_factor = factor;
     }
     partitions(spec, store, &mut report);
-    // More replicas never make more members.
+    // A higher replication factor never adds members.
     let is_above = spec.replicas < spec.replication_factor && factor < spec.replication_factor;
     if is_above && matches!(store, Store::Known(_)) {
         report(
             "spec.replicationFactor",
-            format!("{} is above replicas ({}); it counts as {factor}", spec.replication_factor, spec.replicas),
+            format!(
+                "{} is above spec.replicas ({}), so the operator uses {factor}: raise spec.replicas",
+                spec.replication_factor, spec.replicas
+            ),
         );
         spec.replication_factor = factor;
     }
@@ -55,7 +59,8 @@ pub fn settle(spec: &mut StorageClusterSpec, members: &BTreeMap<String, Member>,
         report(
             "spec.replicas",
             format!(
-                "{} is below replicationFactor: every key is on {factor} members; it counts as {factor}",
+                "{} is below spec.replicationFactor, so the operator keeps {factor} members: lower \
+                 spec.replicationFactor too",
                 spec.replicas
             ),
         );
@@ -63,21 +68,22 @@ pub fn settle(spec: &mut StorageClusterSpec, members: &BTreeMap<String, Member>,
     }
     if spec.replicas > annulus_crds::storage_cluster::MAX_REPLICAS {
         let most = annulus_crds::storage_cluster::MAX_REPLICAS;
-        report("spec.replicas", format!("{} is more than {most}; it counts as {most}", spec.replicas));
+        report("spec.replicas", format!("{} is above the maximum; the operator uses {most}", spec.replicas));
         spec.replicas = most;
     }
     storage(spec, members, &mut report);
     if let Some(Err(error)) = spec.pod_template.affinity.as_ref().map(affinity::parse) {
-        report("spec.podTemplate.affinity", format!("it is no affinity of a pod ({error}); it is left out"));
+        report("spec.podTemplate.affinity", format!("{error}; the operator ignores this affinity"));
         spec.pod_template.affinity = None;
     }
     problems
 }
 
-/// Names in annotations that no member has or ever had. A member that has left may still be named: that is how it came to leave.
+/// Reports a name in the drain or remove annotation that no member ever had. Former members are valid, because the
+/// annotation stays after a removal.
 pub fn names(observed: &Observed) -> Option<Problem> {
     let cluster = &observed.cluster;
-    // The status tells who is in the map when the store does not.
+    // Also use the status, because the store may be unreachable.
     let last = observed.members.values().map(|member| member.ordinal).max().max(Some(cluster.last_ordinal));
     let is_known = |name: &str| {
         observed.members.contains_key(name)
@@ -94,7 +100,7 @@ pub fn names(observed: &Observed) -> Option<Problem> {
     Some(Problem { field, message, blocks_scale_down: false })
 }
 
-/// The spec restricts clients, the pods can't enforce that, and no rolling update is about to change them.
+/// Reports a spec that restricts clients if the pods cannot enforce it and no rollout is about to change them.
 pub fn unenforced(observed: &Observed, resource: &StorageCluster) -> Option<Problem> {
     let status = resource.status.as_ref()?.security.as_ref()?;
     let is_unsupported = [Reason::ImageTooOld, Reason::RestartNeeded].iter().any(|it| it.name() == status.waits_for);
@@ -108,8 +114,8 @@ pub fn unenforced(observed: &Observed, resource: &StorageCluster) -> Option<Prob
 }
 
 fn partitions(spec: &mut StorageClusterSpec, store: &Store, report: &mut impl FnMut(&'static str, String)) {
-    if let Store::Known(told) = store {
-        let partitions = i32::try_from(told.ring.partitions()).unwrap_or(i32::MAX);
+    if let Store::Known(view) = store {
+        let partitions = i32::try_from(view.ring.partitions()).unwrap_or(i32::MAX);
         if spec.partitions != partitions {
             report(
                 "spec.partitions",
@@ -125,7 +131,7 @@ fn partitions(spec: &mut StorageClusterSpec, store: &Store, report: &mut impl Fn
         if !is_power || spec.partitions > 4096 {
             report(
                 "spec.partitions",
-                format!("{} is no power of two from 1 to 4096; it counts as 128", spec.partitions),
+                format!("{} is not a power of two from 1 to 4096; the operator uses 128", spec.partitions),
             );
             spec.partitions = 128;
         }

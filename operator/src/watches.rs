@@ -1,4 +1,4 @@
-//! The watches: they keep the caches, and say which cluster has changed.
+//! Watches that fill the caches and queue the clusters that have changed.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -24,17 +24,17 @@ use crate::inject::missing::MissingSidecars;
 use crate::inject::sidecars;
 use crate::queue::Key;
 
-/// What hinders a watch, by the kind that it is of; empty: nothing.
+/// The current error of each watch, by resource kind.
 #[derive(Debug, Clone, Default)]
 pub struct Troubles(Arc<Mutex<std::collections::BTreeMap<&'static str, String>>>);
 
 impl Troubles {
-    /// All of them, in words.
+    /// Returns all error messages.
     pub fn messages(&self) -> Vec<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// Sets what hinders this; `None`: nothing does.
+    /// Sets or clears the error for `kind`, and logs it if it is new.
     pub fn set(&self, kind: &'static str, trouble: Option<String>) {
         let mut troubles = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match trouble {
@@ -49,8 +49,8 @@ impl Troubles {
     }
 }
 
-/// Starts all watches, in these namespaces or in all. Returns what they keep; `changed` hears of every cluster of which
-/// something has changed. `security_changed` is the same for the security rounds.
+/// Starts all watches and returns their caches. Empty `namespaces` means all. Changed clusters are sent to `changed`
+/// for the main rounds and to `security_changed` for the security rounds.
 pub fn start(
     client: &Client,
     namespaces: &BTreeSet<String>,
@@ -75,8 +75,8 @@ pub fn start(
         policies: watch.policies(),
         sidecars: watch.sidecars(),
         missing_sidecars: MissingSidecars::default(),
-        nodes: watch.of_all("nodes", without_images),
-        classes: watch.of_all("storageclasses", |_| {}),
+        nodes: watch.cluster_scoped("nodes", without_images),
+        classes: watch.cluster_scoped("storageclasses", |_| {}),
     }
 }
 
@@ -100,13 +100,13 @@ impl Watch<'_> {
         self.namespaces.iter().map(|namespace| Api::namespaced(self.client.clone(), namespace)).collect()
     }
 
-    /// Clusters. One that can't be read is told, and stops nobody else's watch.
+    /// Watches clusters. One that cannot be parsed is logged and skipped.
     fn clusters(&self) -> Cache<StorageCluster> {
         let apis = self.apis::<DeserializeGuard<StorageCluster>>();
         let stores = apis.into_iter().map(|api| {
             let events = watcher(api, watcher::Config::default()).default_backoff();
             let events = events.filter_map(|event| std::future::ready(event.map(readable).transpose())).boxed();
-            self.keep("storageclusters", events, |cluster: &StorageCluster| {
+            self.spawn_reflector("storageclusters", events, |cluster: &StorageCluster| {
                 cluster.namespace().map(|namespace| (namespace, cluster.name_any()))
             })
         });
@@ -126,7 +126,7 @@ impl Watch<'_> {
             let events = watcher(api, watcher::Config::default()).default_backoff();
             let events =
                 events.filter_map(move |event| std::future::ready(event.map(|it| convert(it, read)).transpose()));
-            self.keep("storageaccesses", events.boxed(), |access: &StorageAccess| {
+            self.spawn_reflector("storageaccesses", events.boxed(), |access: &StorageAccess| {
                 let (name, namespace) = split_reference(&access.spec.cluster, access.metadata.namespace.as_ref()?);
                 Some((namespace.to_owned(), name.to_owned()))
             })
@@ -145,12 +145,12 @@ impl Watch<'_> {
         };
         let stores = self.apis::<NetworkPolicy>().into_iter().map(|api| {
             let events = watcher(api, watcher::Config::default()).default_backoff().modify(shorten);
-            self.keep("networkpolicies", events.boxed(), cluster_of)
+            self.spawn_reflector("networkpolicies", events.boxed(), cluster_of)
         });
         Cache::new(stores.collect())
     }
 
-    /// Objects that the operator has made.
+    /// Watches objects that the operator has created.
     fn owned<K>(&self, kind: &'static str) -> Cache<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -164,34 +164,34 @@ impl Watch<'_> {
         let config = watcher::Config::default().labels(&format!("{}={}", labels::MANAGED_BY, labels::MANAGER));
         let stores = self.apis::<K>().into_iter().map(|api| {
             let events = watcher(api, config.clone()).default_backoff().boxed();
-            self.keep(kind, events, cluster_of)
+            self.spawn_reflector(kind, events, cluster_of)
         });
         Cache::new(stores.collect())
     }
 
-    /// Pods that have a sidecar and have not ended: their marks alone. How many there are is told with the next round.
+    /// Watches the metadata of running pods with a sidecar. Changes do not trigger a round.
     fn sidecars(&self) -> Cache<PartialObjectMeta<Pod>> {
         let config = watcher::Config::default().labels(inject::SIDECAR).fields(sidecars::RUNNING);
         let stores = self.apis::<PartialObjectMeta<Pod>>().into_iter().map(|api| {
             let events = watcher(api, config.clone()).default_backoff();
             let events = events.map(|event| event.map(|event| event.modify(sidecars::shorten))).boxed();
-            self.keep("pods with sidecars", events, |_| None)
+            self.spawn_reflector("pods with sidecars", events, |_| None)
         });
         Cache::new(stores.collect())
     }
 
-    /// Objects of the whole cluster. What changes about them is looked at in the next round of whom it concerns.
-    fn of_all<K>(&self, kind: &'static str, shorten: fn(&mut K)) -> Cache<K>
+    /// Watches cluster-scoped objects. Changes do not trigger a round.
+    fn cluster_scoped<K>(&self, kind: &'static str, shorten: fn(&mut K)) -> Cache<K>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     {
         let api = Api::<K>::all(self.client.clone());
         let events = watcher(api, watcher::Config::default()).default_backoff();
         let events = events.map(move |event| event.map(|event| event.modify(shorten))).boxed();
-        Cache::new(vec![self.keep(kind, events, |_| None)])
+        Cache::new(vec![self.spawn_reflector(kind, events, |_| None)])
     }
 
-    fn keep<K>(
+    fn spawn_reflector<K>(
         &self,
         kind: &'static str,
         events: Events<K>,
@@ -203,7 +203,7 @@ impl Watch<'_> {
     {
         let (reader, mut writer) = reflector::store();
         let (cached, queues, troubles) = (reader.clone(), self.queues.to_vec(), self.troubles.clone());
-        // Who wrote which field fills half of an object, and nobody here reads it.
+        // Managed fields are about half of an object's size, and no reader of the caches needs them.
         let mut events = events.modify(|object| object.managed_fields_mut().clear()).boxed();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
@@ -255,14 +255,14 @@ fn cluster_of<K: Resource>(object: &K) -> Option<Key> {
     }
 }
 
-/// A node without the list of all its images, which is most of it.
+/// Drops the lists of images and volumes, which are most of a node's size.
 fn without_images(node: &mut Node) {
     if let Some(status) = &mut node.status {
         (status.images, status.volumes_attached, status.volumes_in_use) = (None, None, None);
     }
 }
 
-/// An event without what could not be read.
+/// Drops an event whose object cannot be parsed.
 fn readable(event: watcher::Event<DeserializeGuard<StorageCluster>>) -> Option<watcher::Event<StorageCluster>> {
     let read = |guard: DeserializeGuard<StorageCluster>| match guard.0 {
         Ok(cluster) => Some(cluster),
@@ -273,7 +273,8 @@ fn readable(event: watcher::Event<DeserializeGuard<StorageCluster>>) -> Option<w
                 namespace,
                 name,
                 error = invalid.error,
-                "this StorageCluster can't be read, and is left alone: it may be of a newer version; correct it, or update the operator"
+                "ignoring a StorageCluster that cannot be parsed; correct it, or upgrade the operator if the \
+                 resource is from a newer version"
             );
             None
         }
@@ -291,7 +292,7 @@ fn convert<A, B>(event: watcher::Event<A>, read: impl Fn(A) -> Option<B>) -> Opt
     })
 }
 
-/// Why a watch does not work, and what to do.
+/// Returns the cause and the remedy for a watch error.
 pub(crate) fn explained(kind: &str, error: &watcher::Error) -> String {
     let api = match error {
         watcher::Error::InitialListFailed(kube::Error::Api(status))
@@ -309,6 +310,6 @@ pub(crate) fn explained(kind: &str, error: &watcher::Error) -> String {
         Some(403) => format!(
             "the operator may not list and watch {kind}: its role lacks that permission; install the chart annulus-operator of this version"
         ),
-        _ => format!("{kind} can't be watched: {}", crate::reconcile::chain(error)),
+        _ => format!("could not watch {kind}: {}", crate::reconcile::chain(error)),
     }
 }

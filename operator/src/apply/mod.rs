@@ -1,8 +1,15 @@
-//! Does what a plan says, and has no choices left.
+//! Executes a plan. Makes no decisions.
 //!
-//! What is made is made by name, so that making it twice finds it there; what is deleted is deleted by its UID, so that nobody's
-//! successor goes in its place. What the API server refuses holds up nothing else, and is told afterwards. Any other failure ends
-//! the round: what is left is planned anew from what there is.
+//! If the API server rejects one write (a claim that cannot grow, a Service whose name is taken, a pod over the quota),
+//! the round continues and reports the error at the end. Any other failure ends the round, and the next round plans
+//! again.
+//!
+//! # Invariants
+//!
+//! - Objects have deterministic names, so creating them is idempotent.
+//! - Pods and claims are deleted only by UID, so a newer object with the same name is never deleted by mistake.
+//! - No ordinal is used twice: it is stored in the status before the first object uses it.
+//! - No step runs before the member ids of the plan are recorded on their claims.
 
 mod shared;
 
@@ -31,47 +38,41 @@ use crate::stores::{self, Stores};
 
 pub use shared::is_within;
 
-/// Why something was not done.
+/// Failure to execute a part of a plan.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server did not do it.
-    #[error("{what} {name} can't be {verb}")]
+    #[error("{what} {name} could not be {verb}")]
     Kubernetes {
-        /// What was to be done.
+        /// Past participle, such as "created".
         verb: &'static str,
-        /// A kind of object.
+        /// Kind of the object.
         what: &'static str,
-        /// Its name.
         name: String,
-        /// Why not.
         source: Box<kube::Error>,
     },
-    /// Somebody else has something of that name.
+    /// An object with this name exists and does not belong to the cluster.
     #[error(
-        "there is a {what} {name} in namespace {namespace} that is not this cluster's: {whose}; remove it, or name the cluster otherwise"
+        "{what} {name} already exists in namespace {namespace} and does not belong to this cluster: {whose}. \
+         Delete it, or give the StorageCluster another name"
     )]
     NameTaken {
-        /// A kind of object.
+        /// Kind of the object.
         what: &'static str,
-        /// Its name.
         name: String,
-        /// Where it is.
         namespace: String,
-        /// What tells that it is somebody else's, in words.
+        /// Description of the object's owner.
         whose: String,
     },
-    /// The store did not do it.
-    #[error("the store did not take {step}: {source}")]
+    #[error("could not {step}: {source}")]
     Store {
-        /// What was to be done.
+        /// Verb phrase, such as "update the member list".
         step: &'static str,
-        /// Why not.
         source: stores::Error,
     },
 }
 
 impl Error {
-    /// Whether the API server has looked at it and said no, to this alone.
+    /// Returns whether the API server rejected only this request, so that others can still succeed.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::NameTaken { .. } => true,
@@ -82,7 +83,7 @@ impl Error {
         }
     }
 
-    /// What the store has refused, if it was the store, and it would refuse it again.
+    /// Returns the reason and message if the store rejected the step and would also reject a retry.
     pub fn refused_by_store(&self) -> Option<(&str, &str)> {
         match self {
             Self::Store { source: source @ stores::Error::Refused { reason, message }, .. } if source.is_refusal() => {
@@ -97,7 +98,7 @@ impl Error {
         matches!(self, Self::Store { source: stores::Error::Refused { reason, .. }, .. } if reason == "map-changed")
     }
 
-    /// Whether another operator has spoken in between, so that this one has to be quiet.
+    /// Returns whether the store has seen a newer operator. This operator must then stop.
     pub fn is_fenced(&self) -> bool {
         matches!(self, Self::Store { source, .. } if source.is_fenced())
     }
@@ -108,7 +109,7 @@ fn failed(verb: &'static str, what: &'static str, name: &str) -> impl FnOnce(kub
     move |source| Error::Kubernetes { verb, what, name, source: Box::new(source) }
 }
 
-/// What each member has one of.
+/// Kinds of objects that exist once per member.
 trait Member:
     Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Serialize + DeserializeOwned
 {
@@ -117,67 +118,67 @@ trait Member:
 impl Member for Pod {}
 impl Member for PersistentVolumeClaim {}
 
-/// What a plan is carried out with.
-pub struct Hands<'a> {
-    /// The API server.
+/// Clients and state needed to execute a plan.
+pub struct Executor<'a> {
     pub client: &'a Client,
-    /// What the watches have seen last.
     pub caches: &'a Caches,
-    /// The stores.
     pub stores: &'a dyn Stores,
     /// The generation of the operator's lease.
     pub fence: u64,
 }
 
-/// Does what the plan says. `resource` is the cluster, and `facts` what objects are made of.
+#[doc(hidden)]
+pub use self::Executor as Hands;
+
+/// Executes `plan` for the cluster `resource`. New objects are built from `facts`.
 pub async fn apply(
-    hands: &Hands<'_>,
+    executor: &Executor<'_>,
     resource: &StorageCluster,
     facts: &Facts,
     observed: &Observed,
     plan: &Plan,
 ) -> Result<(), Error> {
-    let cluster = Cluster { hands, resource, facts, observed };
-    // What is being deleted takes no new finalizer.
+    let cluster = Cluster { executor, resource, facts, observed };
+    // The API server rejects new finalizers on an object that is being deleted.
     if !observed.cluster.deleting && !observed.cluster.spec.paused {
-        cluster.hold().await?;
+        cluster.add_finalizer().await?;
     }
-    // A service that can't be made as it should be, or a claim that may not grow, is no reason to leave a member without its pod: all
-    // that can be done is done, and what was refused is told afterwards.
-    let mut told = cluster.share(plan).await;
+    // A rejected Service or volume resize must not leave a member without its pod. Continue, and return the first
+    // rejection at the end.
+    let mut result = cluster.apply_shared(plan).await;
     let numbered = cluster.remember_ordinals(&plan.actions).await;
     let is_new = |action: &Action| matches!(action, Action::CreateVolume { ordinal, .. } if *ordinal > observed.cluster.last_ordinal);
-    let mut held: BTreeSet<&str> = BTreeSet::new();
+    let mut skipped: BTreeSet<&str> = BTreeSet::new();
     if numbered.is_err() {
-        held.extend(plan.actions.iter().filter(|action| is_new(action)).map(Action::member));
+        skipped.extend(plan.actions.iter().filter(|action| is_new(action)).map(Action::member));
     }
-    told = told.and(numbered);
+    result = result.and(numbered);
     let mut marked = true;
     for action in &plan.actions {
-        if held.contains(action.member()) {
+        if skipped.contains(action.member()) {
             continue;
         }
         let Err(error) = cluster.act(action).await else { continue };
         if !error.is_refusal() {
             return Err(error);
         }
-        // Without its claim, or under a name that is somebody else's, there is no pod to be made.
+        // Do not create a pod if its claim is missing or belongs to another owner.
         if matches!(action, Action::CreateVolume { .. }) || matches!(error, Error::NameTaken { .. }) {
-            held.insert(action.member());
+            skipped.insert(action.member());
         }
         marked &= !matches!(action, Action::MarkVolume { .. });
-        told = told.and(Err(error));
+        result = result.and(Err(error));
     }
-    // What is on a volume is written on it before anything is taken away.
+    // Record the member id on each claim before anything is removed.
     if let Some(step) = plan.step.as_ref().filter(|_| marked) {
         cluster.step(step).await?;
     }
-    told
+    result
 }
 
-/// Whether what a cluster has once is as it should be, as far as the watches have seen.
+/// Returns whether the cached Services, budget and network policy match the desired state.
 pub fn has_all(caches: &Caches, facts: &Facts, observed: &Observed, plan: &Plan) -> bool {
-    has_no_services(observed) || shared::are_there(caches, facts, pods(observed), plan.evictable)
+    has_no_services(observed) || shared::are_current(caches, facts, pods(observed), plan.evictable)
 }
 
 /// Whether Services and the like are left as they are. Before the store is known, clients could reach members of an old one.
@@ -185,14 +186,14 @@ fn has_no_services(observed: &Observed) -> bool {
     observed.is_ending() || observed.cluster.spec.paused || observed.cluster.leftovers != Leftovers::None
 }
 
-/// How many pods there are.
+/// Counts the members that have a pod.
 fn pods(observed: &Observed) -> u32 {
-    let there = observed.members.values().filter(|member| member.pod.is_some()).count();
-    u32::try_from(there).unwrap_or(u32::MAX)
+    let existing = observed.members.values().filter(|member| member.pod.is_some()).count();
+    u32::try_from(existing).unwrap_or(u32::MAX)
 }
 
 struct Cluster<'a> {
-    hands: &'a Hands<'a>,
+    executor: &'a Executor<'a>,
     resource: &'a StorageCluster,
     facts: &'a Facts,
     observed: &'a Observed,
@@ -200,27 +201,27 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     fn clusters(&self) -> Api<StorageCluster> {
-        Api::namespaced(self.hands.client.clone(), &self.facts.namespace)
+        Api::namespaced(self.executor.client.clone(), &self.facts.namespace)
     }
 
     fn pods(&self) -> Api<Pod> {
-        Api::namespaced(self.hands.client.clone(), &self.facts.namespace)
+        Api::namespaced(self.executor.client.clone(), &self.facts.namespace)
     }
 
     fn volumes(&self) -> Api<PersistentVolumeClaim> {
-        Api::namespaced(self.hands.client.clone(), &self.facts.namespace)
+        Api::namespaced(self.executor.client.clone(), &self.facts.namespace)
     }
 
-    /// Makes what the cluster has once.
-    async fn share(&self, plan: &Plan) -> Result<(), Error> {
+    /// Applies the Services, the budget and the network policy.
+    async fn apply_shared(&self, plan: &Plan) -> Result<(), Error> {
         if has_no_services(self.observed) {
             return Ok(());
         }
-        shared::apply(self.hands, self.facts, pods(self.observed), plan.evictable).await
+        shared::apply(self.executor, self.facts, pods(self.observed), plan.evictable).await
     }
 
-    /// Lets the resource not go before its members have.
-    async fn hold(&self) -> Result<(), Error> {
+    /// Adds the finalizer, which keeps the resource until its members are removed.
+    async fn add_finalizer(&self) -> Result<(), Error> {
         if self.resource.finalizers().iter().any(|it| it == FINALIZER) {
             return Ok(());
         }
@@ -228,8 +229,8 @@ impl Cluster<'_> {
         self.set_finalizers(&finalizers).await
     }
 
-    async fn let_go(&self) -> Result<(), Error> {
-        let Hands { client, caches, .. } = self.hands;
+    async fn finalize(&self) -> Result<(), Error> {
+        let Executor { client, caches, .. } = self.executor;
         let removed = security::remove(client, caches, self.resource, &self.facts.network.operator_namespace).await;
         removed.map_err(failed("deleted", "the CA of", &self.facts.name))?;
         let kept: Vec<&str> =
@@ -238,15 +239,15 @@ impl Cluster<'_> {
     }
 
     async fn set_finalizers(&self, finalizers: &[&str]) -> Result<(), Error> {
-        // The version makes sure that nobody else's finalizer is lost.
+        // The resource version prevents overwriting a finalizer that another controller just added.
         let patch =
             json!({"metadata": {"finalizers": finalizers, "resourceVersion": self.resource.resource_version()}});
         let patched = self.clusters().patch(&self.facts.name, &PatchParams::default(), &Patch::Merge(patch)).await;
-        patched.map(drop).map_err(failed("marked", "StorageCluster", &self.facts.name))
+        patched.map(drop).map_err(failed("updated", "StorageCluster", &self.facts.name))
     }
 
-    /// No number is used twice, so it is written down before the first object has it; but not for a claim that would be refused, or
-    /// each round would take another.
+    /// Stores the highest new ordinal before any object uses it, so that it is never reused. A dry run comes first:
+    /// otherwise a rejected claim would use up an ordinal in every round.
     async fn remember_ordinals(&self, actions: &[Action]) -> Result<(), Error> {
         let numbered = actions.iter().filter_map(|action| match action {
             Action::CreateVolume { member, ordinal, zone } => Some(member_name(member, *ordinal, zone.as_ref())),
@@ -256,12 +257,12 @@ impl Cluster<'_> {
         let Some(last) = last.filter(|last| last.ordinal > self.observed.cluster.last_ordinal) else {
             return Ok(());
         };
-        let tried = self.volumes().create(&tried(), &resources::volume::volume(self.facts, &last)).await;
-        would_be_taken(tried).map_err(failed("made", "claim", &last.name))?;
+        let dry_run = self.volumes().create(&dry_run(), &resources::volume::volume(self.facts, &last)).await;
+        check_dry_run(dry_run).map_err(failed("created", "claim", &last.name))?;
         let patch = json!({"status": {"lastOrdinal": last.ordinal}});
         let patched =
             self.clusters().patch_status(&self.facts.name, &PatchParams::default(), &Patch::Merge(patch)).await;
-        patched.map(drop).map_err(failed("numbered", "StorageCluster", &self.facts.name))
+        patched.map(drop).map_err(failed("updated", "status.lastOrdinal of StorageCluster", &self.facts.name))
     }
 
     async fn act(&self, action: &Action) -> Result<(), Error> {
@@ -269,20 +270,20 @@ impl Cluster<'_> {
             Action::CreateVolume { member, ordinal, zone } => {
                 let member = member_name(member, *ordinal, zone.as_ref());
                 let volume = resources::volume::volume(self.facts, &member);
-                self.make(&self.volumes(), "claim", &member, &volume).await
+                self.create_or_reclaim(&self.volumes(), "claim", &member, &volume).await
             }
             Action::CreatePod { member, ordinal, zone } => {
                 let member = member_name(member, *ordinal, zone.as_ref());
                 let pod = resources::pod::pod(self.facts, &member);
-                self.make(&self.pods(), "pod", &member, &pod).await
+                self.create_or_reclaim(&self.pods(), "pod", &member, &pod).await
             }
             Action::ReclaimVolume { member, ordinal } => {
                 let member = member_name(member, *ordinal, None);
-                self.mark(&self.volumes(), "claim", &member, false).await
+                self.restore_metadata(&self.volumes(), "claim", &member, false).await
             }
             Action::ReclaimPod { member, ordinal } => {
                 let member = member_name(member, *ordinal, None);
-                self.mark(&self.pods(), "pod", &member, true).await
+                self.restore_metadata(&self.pods(), "pod", &member, true).await
             }
             Action::ClearPod { member, uid } => self.delete_pod(member, uid, false).await,
             Action::ResizeVolume { member } => {
@@ -316,26 +317,28 @@ impl Cluster<'_> {
         }
     }
 
-    /// What is there already was made before, or is somebody else's.
-    async fn make<K: Member>(
+    /// Creates an object. If it already exists, checks its owner and restores its metadata.
+    async fn create_or_reclaim<K: Member>(
         &self,
         api: &Api<K>,
         what: &'static str,
         member: &MemberName,
         wanted: &K,
     ) -> Result<(), Error> {
-        match api.create(&created(), wanted).await {
+        match api.create(&create_params(), wanted).await {
             Ok(_) => Ok(()),
             Err(kube::Error::Api(status)) if status.is_already_exists() => {
-                self.mark(api, what, member, !wanted.owner_references().is_empty()).await
+                self.restore_metadata(api, what, member, !wanted.owner_references().is_empty()).await
             }
-            Err(error) => Err(failed("made", what, &member.name)(error)),
+            Err(error) => Err(failed("created", what, &member.name)(error)),
         }
     }
 
-    /// Puts back what tells whose an object is, unless that is there. The name is this member's alone, so whatever has it and
-    /// nobody else controls is ours. What it was made of is not guessed: a pod without its digest is made anew in its turn.
-    async fn mark<K: Member>(
+    /// Restores missing labels, the ordinal and the owner reference.
+    ///
+    /// The name is unique to this member, so the object is ours unless it has another controller. The template digest
+    /// is not restored: a pod without it is restarted by the next rollout.
+    async fn restore_metadata<K: Member>(
         &self,
         api: &Api<K>,
         what: &'static str,
@@ -343,9 +346,9 @@ impl Cluster<'_> {
         is_owned: bool,
     ) -> Result<(), Error> {
         let name = &member.name;
-        let Some(there) = api.get_opt(name).await.map_err(failed("read", what, name))? else { return Ok(()) };
-        let has_owner = there.owner_references().iter().any(|owner| owner.uid == self.facts.uid);
-        if !has_owner && let Some(owner) = controller(&there) {
+        let Some(existing) = api.get_opt(name).await.map_err(failed("read", what, name))? else { return Ok(()) };
+        let has_owner = existing.owner_references().iter().any(|owner| owner.uid == self.facts.uid);
+        if !has_owner && let Some(owner) = controller(&existing) {
             let whose = format!("{} {} controls it", owner.kind, owner.name);
             let namespace = self.facts.namespace.clone();
             return Err(Error::NameTaken { what, name: name.clone(), namespace, whose });
@@ -355,23 +358,23 @@ impl Cluster<'_> {
             "annotations": {annotations::ORDINAL: member.ordinal.to_string()},
         });
         if is_owned && !has_owner {
-            let owners = there.owner_references().iter().cloned().chain([self.facts.owner()]);
+            let owners = existing.owner_references().iter().cloned().chain([self.facts.owner()]);
             metadata["ownerReferences"] = json!(owners.collect::<Vec<_>>());
         }
-        if is_within(&metadata, &json!(there.meta())) {
+        if is_within(&metadata, &json!(existing.meta())) {
             return Ok(());
         }
         tracing::warn!(
             namespace = self.facts.namespace,
             name,
-            "a {what} of this name has lost what tells whose it is; that is put back"
+            "restoring the labels, annotations or owner of a {what}"
         );
-        // By its version and its UID nothing is changed but what was looked at.
-        metadata["resourceVersion"] = json!(there.resource_version());
-        metadata["uid"] = json!(there.uid());
+        // The version and the UID make the patch fail if the object has changed since it was read.
+        metadata["resourceVersion"] = json!(existing.resource_version());
+        metadata["uid"] = json!(existing.uid());
         let patch = Patch::Merge(json!({"metadata": metadata}));
-        let parameters = PatchParams { field_manager: created().field_manager, ..PatchParams::default() };
-        api.patch(name, &parameters, &patch).await.map(drop).map_err(failed("marked", what, name))
+        let parameters = PatchParams { field_manager: create_params().field_manager, ..PatchParams::default() };
+        api.patch(name, &parameters, &patch).await.map(drop).map_err(failed("updated", what, name))
     }
 
     async fn patch_volume(&self, member: &str, patch: serde_json::Value) -> Result<(), Error> {
@@ -382,7 +385,7 @@ impl Cluster<'_> {
     async fn delete_pod(&self, member: &str, uid: &str, at_once: bool) -> Result<(), Error> {
         let mut parameters = of_uid(uid);
         parameters.grace_period_seconds = at_once.then_some(0);
-        gone(self.pods().delete(member, &parameters).await.map(drop), "pod", member)
+        ignore_gone(self.pods().delete(member, &parameters).await.map(drop), "pod", member)
     }
 
     async fn step(&self, step: &Step) -> Result<(), Error> {
@@ -390,12 +393,13 @@ impl Cluster<'_> {
             Step::Bootstrap { members } => self.bootstrap(members).await,
             Step::SetMembers { epoch, members, .. } => {
                 let members = Members { epoch: Some(*epoch), members: members.clone() };
-                let asked = self.hands.stores.set_members(self.nodes(), self.hands.fence, members).await;
-                asked.map(drop).map_err(|source| Error::Store { step: "the list of its members", source })
+                let response = self.executor.stores.set_members(self.nodes(), self.executor.fence, members).await;
+                response.map(drop).map_err(|source| Error::Store { step: "update the member list", source })
             }
             Step::SetReplicationFactor { epoch, to, .. } => {
-                let asked = self.hands.stores.set_replication_factor(self.nodes(), self.hands.fence, *epoch, *to).await;
-                asked.map_err(|source| Error::Store { step: "its replication factor", source })
+                let response =
+                    self.executor.stores.set_replication_factor(self.nodes(), self.executor.fence, *epoch, *to).await;
+                response.map_err(|source| Error::Store { step: "change the replication factor", source })
             }
             Step::Drain { member } => self.drain(member, true).await,
             Step::Undrain { member } => self.drain(member, false).await,
@@ -412,9 +416,9 @@ impl Cluster<'_> {
                 Ok(())
             }
             Step::DiscardVolume { member, uid } => {
-                gone(self.volumes().delete(member, &of_uid(uid)).await.map(drop), "claim", member)
+                ignore_gone(self.volumes().delete(member, &of_uid(uid)).await.map(drop), "claim", member)
             }
-            Step::Finish => self.let_go().await,
+            Step::Finish => self.finalize().await,
         }
     }
 
@@ -432,37 +436,37 @@ impl Cluster<'_> {
         };
         let mut ips = self.observed.members.values().filter_map(|member| member.pod.as_ref()?.ip.as_ref());
         let first = ips.next().map(|ip| address(ip, ADMIN_PORT)).unwrap_or_default();
-        let made = self.hands.stores.bootstrap(first, bootstrap).await;
-        made.map_err(|source| Error::Store { step: "its bootstrap", source })
+        let response = self.executor.stores.bootstrap(first, bootstrap).await;
+        response.map_err(|source| Error::Store { step: "bootstrap the store", source })
     }
 
     async fn drain(&self, member: &str, drains: bool) -> Result<(), Error> {
-        let asked = self.hands.stores.drain(self.nodes(), self.hands.fence, member.to_owned(), drains).await;
-        let step = if drains { "a drain" } else { "the end of a drain" };
-        asked.map_err(|source| Error::Store { step, source })
+        let response = self.executor.stores.drain(self.nodes(), self.executor.fence, member.to_owned(), drains).await;
+        let step = if drains { "drain the member" } else { "cancel the drain" };
+        response.map_err(|source| Error::Store { step, source })
     }
 
-    /// Asks whether the pod that is to come would be taken: one that is refused is no reason to take away one that serves.
+    /// Checks with a dry run that the new pod would be admitted, before the working pod is deleted.
     async fn try_pod(&self, member: &str) -> Result<(), Error> {
-        let there = self.observed.members.get(member);
-        let ordinal = there.map(|there| there.ordinal).unwrap_or_default();
-        let zone = there.and_then(|there| there.volume.as_ref()?.zone.as_ref());
+        let existing = self.observed.members.get(member);
+        let ordinal = existing.map(|existing| existing.ordinal).unwrap_or_default();
+        let zone = existing.and_then(|existing| existing.volume.as_ref()?.zone.as_ref());
         let pod = resources::pod::pod(self.facts, &member_name(member, ordinal, zone));
-        match would_be_taken(self.pods().create(&tried(), &pod).await) {
-            // The pod that is there counts until it has gone.
+        match check_dry_run(self.pods().create(&dry_run(), &pod).await) {
+            // The old pod counts against the quota until it is gone.
             Err(kube::Error::Api(status)) if status.code == 403 && status.message.contains("exceeded quota") => Ok(()),
-            tried => tried.map_err(failed("made anew, and is left as it is", "pod", member)),
+            dry_run => dry_run.map_err(failed("recreated, so it was not restarted", "pod", member)),
         }
     }
 
-    /// Leaders that are handed over before the pod is told to end are not missed by anybody. One that can't be asked does it
-    /// itself when it is told to end, or is dead.
+    /// Transfers the member's leaderships before its pod is deleted, so that clients notice nothing. Errors are only
+    /// logged: the member either is down or does the transfer on SIGTERM.
     async fn evict(&self, member: &str) {
-        let pod = self.observed.members.get(member).and_then(|there| there.pod.as_ref());
+        let pod = self.observed.members.get(member).and_then(|existing| existing.pod.as_ref());
         let Some(ip) = pod.and_then(|pod| pod.ip.as_ref()) else { return };
-        match self.hands.stores.evict(address(ip, ADMIN_PORT)).await {
-            Ok(leaders_left) => tracing::info!(member, leaders_left, "leaders were handed over"),
-            Err(error) => tracing::info!(member, %error, "leaders were not handed over beforehand"),
+        match self.executor.stores.evict(address(ip, ADMIN_PORT)).await {
+            Ok(leaders_left) => tracing::info!(member, leaders_left, "transferred leaderships before the restart"),
+            Err(error) => tracing::info!(member, %error, "could not transfer leaderships before the restart"),
         }
     }
 }
@@ -471,23 +475,22 @@ fn member_name(name: &str, ordinal: u64, zone: Option<&String>) -> MemberName {
     MemberName { name: name.to_owned(), ordinal, zone: zone.cloned() }
 }
 
-fn created() -> PostParams {
+fn create_params() -> PostParams {
     PostParams { field_manager: Some(field_managers::MEMBERS.to_owned()), ..PostParams::default() }
 }
 
-/// A creation that is only tried.
-fn tried() -> PostParams {
-    PostParams { dry_run: true, ..created() }
+fn dry_run() -> PostParams {
+    PostParams { dry_run: true, ..create_params() }
 }
 
-/// Whether what was only tried would be done.
-fn would_be_taken<T>(tried: kube::Result<T>) -> kube::Result<()> {
-    match tried {
-        // All else was looked at before that.
+/// Interprets the result of a dry run. Returns an error only if the real request would be rejected.
+fn check_dry_run<T>(dry_run: kube::Result<T>) -> kube::Result<()> {
+    match dry_run {
+        // The API server checks the name last, so all other checks have passed.
         Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
-        // Some admission webhook can't be asked without its doing something: then nobody knows.
+        // An admission webhook with side effects does not support dry runs. Assume success.
         Err(kube::Error::Api(status)) if status.code == 400 && status.message.contains("dry run") => Ok(()),
-        tried => tried.map(drop),
+        dry_run => dry_run.map(drop),
     }
 }
 
@@ -498,14 +501,14 @@ fn of_uid(uid: &str) -> DeleteParams {
     }
 }
 
-/// Who controls an object, as it says itself.
+/// Returns the owner reference that is marked as the controller.
 fn controller<K: Resource>(object: &K) -> Option<&OwnerReference> {
     object.owner_references().iter().find(|owner| owner.controller == Some(true))
 }
 
-/// What is not there any more, or is another one of that name, has gone.
-fn gone(answer: kube::Result<()>, what: &'static str, name: &str) -> Result<(), Error> {
-    match answer {
+/// Treats a deletion as successful if the object is already gone or has another UID.
+fn ignore_gone(response: kube::Result<()>, what: &'static str, name: &str) -> Result<(), Error> {
+    match response {
         Ok(()) => Ok(()),
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
         Err(error) => Err(failed("deleted", what, name)(error)),

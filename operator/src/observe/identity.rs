@@ -1,4 +1,4 @@
-//! Which store a StorageCluster continues: its own, or one whose volumes an earlier StorageCluster of this name left.
+//! Decides whether a StorageCluster has its own store or adopts the volumes of an earlier one with the same name.
 //!
 //! ```text
 //!  status.clusterId ─▶ the store of this resource
@@ -23,12 +23,12 @@ use kube::ResourceExt;
 use crate::model::{Cluster, Leftovers};
 use crate::resources;
 
-/// The store that a claim names, if it names one.
+/// Returns the store id in a claim's annotation.
 pub(super) fn store_of(claim: &PersistentVolumeClaim) -> Option<ClusterId> {
     claim.annotations().get(annotations::STORE)?.parse().ok()
 }
 
-/// The number of the member that a claim was created for.
+/// Returns the member ordinal in a claim's annotation.
 pub(super) fn ordinal(claim: &PersistentVolumeClaim) -> Option<u64> {
     claim.annotations().get(annotations::ORDINAL)?.parse().ok()
 }
@@ -39,7 +39,7 @@ fn is_named_after(cluster: &Cluster, claim: &PersistentVolumeClaim, store: Clust
     ordinal(claim).is_some_and(|ordinal| claim.metadata.name.as_deref() == Some(&*name(ordinal)))
 }
 
-/// Sets the identity of the store, or what has to be examined first. `known` is the identity in the status.
+/// Sets `cluster.id`, or `cluster.leftovers` if volumes must be examined first. `known` is the id in the status.
 pub(super) fn resolve(cluster: &mut Cluster, known: Option<ClusterId>, claims: &[Arc<PersistentVolumeClaim>]) {
     if let Some(known) = known {
         cluster.id = known;

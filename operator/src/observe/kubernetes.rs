@@ -1,4 +1,4 @@
-//! What Kubernetes has of a cluster's members, as plain values.
+//! Converts pods and claims into the members of the model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,30 +14,28 @@ use crate::caches::Caches;
 use crate::model::{Cluster, Leftovers, Member, Pod, Trouble, TroubleKind, Volume};
 use crate::resources;
 
-/// The annotation of a class that is used where none is named.
+/// Annotation that marks the default storage class.
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// How many numbers, down from the highest known one, an object's name is looked for among if it does not tell its own.
-const LOOKED_THROUGH: u64 = 10_000;
+/// Number of ordinals, counting down from the highest, that are tried to match an object without an ordinal annotation.
+const ORDINALS_SEARCHED: u64 = 10_000;
 
-/// The cluster that an object says it belongs to.
+/// Returns the cluster name in an object's labels.
 pub(super) fn instance(meta: &ObjectMeta) -> Option<&str> {
     let labels = meta.labels.as_ref()?;
     let is_ours = labels.get(labels::NAME).is_some_and(|name| name == labels::APP);
     labels.get(labels::INSTANCE).filter(|_| is_ours).map(String::as_str)
 }
 
-/// What there is in Kubernetes of a cluster's members.
+/// Pods and claims, sorted by whether they belong to members.
 pub(super) struct Found {
-    /// The members by name.
     pub(super) members: BTreeMap<String, Member>,
-    /// Names that objects of others have.
+    /// Names of unrelated objects.
     pub(super) taken: Taken,
-    /// UIDs of pods that the resource owns and that are no members, by name.
+    /// UIDs of pods that the resource owns but that are not members, by name.
     pub(super) strays: BTreeMap<String, String>,
 }
 
-/// Finds the members.
 pub(super) fn members(
     cluster: &Cluster,
     caches: &Caches,
@@ -61,7 +59,7 @@ pub(super) fn members(
     for pod in pods {
         let owners = pod.owner_references();
         let is_owned = owners.iter().any(|owner| owner.uid == cluster.uid);
-        // One that has lost its owner is still ours; one that has another is not.
+        // A pod without a controller is still ours. A pod with another controller is not.
         let is_ours = is_owned || !owners.iter().any(|owner| owner.controller == Some(true));
         match names.identify(&pod.metadata).filter(|_| is_ours) {
             Some((ordinal, is_marked)) => {
@@ -77,7 +75,7 @@ pub(super) fn members(
             }
         }
     }
-    // A member is whole or somebody else's: a stranger's pod on our volume would be the worst of both.
+    // A name that belongs to a member is never also counted as taken or stray.
     taken.retain(|name| !members.contains_key(name));
     strays.retain(|name, _| !members.contains_key(name));
     Found { members, taken, strays }
@@ -121,12 +119,12 @@ impl<'a> Names<'a> {
     fn identify(&self, meta: &ObjectMeta) -> Option<(u64, bool)> {
         let name = meta.name.as_deref()?;
         let Some(ordinal) = self.ordinal(meta) else {
-            let mut numbers = (self.last.saturating_sub(LOOKED_THROUGH)..=self.last).rev();
+            let mut numbers = (self.last.saturating_sub(ORDINALS_SEARCHED)..=self.last).rev();
             return numbers.find(|number| self.name(*number) == name).map(|ordinal| (ordinal, false));
         };
-        let there = meta.labels.as_ref();
+        let existing = meta.labels.as_ref();
         let mut wanted = resources::member_labels(&self.cluster.name, name).into_iter();
-        Some((ordinal, wanted.all(|(key, value)| there.is_some_and(|there| there.get(&key) == Some(&value)))))
+        Some((ordinal, wanted.all(|(key, value)| existing.is_some_and(|existing| existing.get(&key) == Some(&value)))))
     }
 }
 
@@ -177,7 +175,7 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
         is_lost,
         requested_bytes: resize::requested(claim),
         capacity_bytes,
-        resize_trouble: resize::hindrance(claim, spec_size, class.as_deref().unwrap_or("(default)"), now_s),
+        resize_trouble: resize::why_stuck(claim, spec_size, class.as_deref().unwrap_or("(default)"), now_s),
         zone: claim.annotations().get(annotations::ZONE).cloned(),
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
         is_retired: claim.annotations().contains_key(annotations::RETIRED),
@@ -204,10 +202,10 @@ fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
     let waiting = containers.iter().find_map(|it| trouble::of_container(pod, it));
     let started = containers.iter().filter_map(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref()).max();
     let unscheduled = unscheduled.and_then(|condition| {
-        let text = format!("no node accepts pod {name}: {}", condition.message.as_ref()?);
+        let text = format!("pod {name} cannot be scheduled: {}", condition.message.as_ref()?);
         Some(Trouble { kind: TroubleKind::Unschedulable, text })
     });
-    // A node that the watch of nodes does not have is gone, if there is such a watch.
+    // If nodes are watched, a node that is missing from the cache was deleted.
     let node_is_down = node_name.is_some() && !caches.nodes.is_empty() && node.as_ref().is_none_or(|node| !is_up(node));
     let down = node_is_down.then(|| Trouble {
         kind: TroubleKind::NodeDown,

@@ -1,7 +1,7 @@
-//! Reads all that is known of a cluster: what Kubernetes has of it, what its nodes answer, what its store says.
+//! Reads the state of a cluster from Kubernetes, from each member and from the map leader.
 //!
-//! Never changes anything. What it can't read is absent in what it returns, never guessed; only Kubernetes' own objects must be
-//! readable, or there is nothing to go by.
+//! Never changes anything. Data that cannot be read is left out, never guessed. Only a failure to read pods or claims
+//! is an error.
 
 mod identity;
 mod kubernetes;
@@ -35,39 +35,31 @@ use crate::security::settings;
 use crate::stores::{NodeAddress, Stores};
 use crate::validate::{self, Problem};
 
-/// How long a node may take to say who it is.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How many nodes of a cluster are asked at once.
-const ASKED_AT_ONCE: usize = 16;
+/// Timeout of a status request to a member.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of concurrent requests per cluster.
+const CONCURRENT_REQUESTS: usize = 16;
 
-/// Why a cluster could not be observed.
+/// Failure to observe a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server did not tell.
-    #[error("{what} in namespace {namespace} can't be listed")]
-    List {
-        /// What was asked for.
-        what: &'static str,
-        /// Where.
-        namespace: String,
-        /// Why not.
-        source: Box<kube::Error>,
-    },
-    /// The resource is not as the API server would have let it be.
+    #[error("could not list {what} in namespace {namespace}")]
+    List { what: &'static str, namespace: String, source: Box<kube::Error> },
+    /// The resource lacks a field that the API server always sets.
     #[error("the resource has no {0}")]
     Incomplete(&'static str),
 }
 
-/// Where pods and volumes are read.
+/// Source of pods and claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// What the watches have seen last.
+    /// The watch caches, which may be stale.
     Cached,
-    /// What the API server says now.
+    /// The API server.
     Live,
 }
 
-/// Everything that is known of a cluster, and what is wrong with its spec.
+/// Returns the state of a cluster and the problems in its spec.
 pub async fn observe(
     client: &kube::Client,
     caches: &Caches,
@@ -84,10 +76,10 @@ pub async fn observe(
         kubernetes::members(&cluster, caches, &pods, &volumes, defaults.now_s());
     cluster.image = image(&cluster, resource, defaults, &members, &pods, &volumes);
     let store = if cluster.is_ending(&members) {
-        // Whatever they say, they are stopped; and a store that is dead would only be waited for.
+        // The members are stopped in any case, and querying a dead store would only add a delay.
         Store::None
     } else {
-        ask(stores, &mut members).await;
+        fetch_statuses(stores, &mut members).await;
         store(stores, &cluster, &members).await
     };
     let mut problems = validate::settle(&mut cluster.spec, &members, &store);
@@ -132,19 +124,19 @@ async fn is_service_silent(caches: &Caches, stores: &dyn Stores, cluster: &Clust
     let service = caches.services.get(&ObjectRef::new(&cluster.name).within(&cluster.namespace));
     let ip = service.and_then(|service| service.spec.as_ref()?.cluster_ip.clone());
     let Some(ip) = ip.filter(|ip| !matches!(ip.as_str(), "" | "None")) else { return true };
-    !timeout(ANSWER_WITHIN, stores.accepts(address(&ip, CLIENT_PORT))).await.unwrap_or_default()
+    !timeout(STATUS_TIMEOUT, stores.accepts(address(&ip, CLIENT_PORT))).await.unwrap_or_default()
 }
 
-/// What the operator was started with that a cluster may fall back on.
+/// Operator settings that apply to all clusters.
 #[derive(Clone)]
 pub struct Defaults {
-    /// The image of members whose cluster names none.
+    /// Image of members if the StorageCluster does not set one.
     pub node_image: String,
     /// The operator's namespace, which has the keys of the CAs.
     pub operator_namespace: String,
     /// Whether every store gets a NetworkPolicy for its peer and admin ports.
     pub isolates_members: bool,
-    /// The time; tests stop it.
+    /// Tests replace the clock.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
 }
 
@@ -154,7 +146,7 @@ impl Defaults {
     }
 }
 
-/// What objects are made of.
+/// Collects the inputs from which Kubernetes objects are built.
 pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
     Facts {
         namespace: cluster.namespace.clone(),
@@ -198,7 +190,8 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
     Ok(cluster)
 }
 
-/// The image: the one that is named, else the one that the cluster began with, so that a newer operator rolls nobody.
+/// Returns `spec.image`, or else the image that the cluster already uses, so that an operator upgrade restarts no
+/// member.
 fn image(
     cluster: &Cluster,
     resource: &StorageCluster,
@@ -211,11 +204,11 @@ fn image(
         return image.clone();
     }
     let is_marked = |member: &Member| member.volume.as_ref().is_some_and(|volume| volume.mark.is_some());
-    // Before there is a store nothing has begun: where the operator was started with the wrong image, the right one mends it.
+    // Follow the default until the store exists, so that correcting a wrong default image takes effect.
     if !cluster.was_made && !members.values().any(is_marked) {
         return defaults.node_image.clone();
     }
-    let begun_with = resource.status.as_ref().and_then(|status| status.image.clone());
+    let in_status = resource.status.as_ref().and_then(|status| status.image.clone());
     let running = || {
         let ours = pods.iter().filter(|pod| members.contains_key(&pod.name_any()));
         ours.filter_map(|pod| pod.spec.as_ref()?.containers.first()?.image.clone()).min()
@@ -225,7 +218,7 @@ fn image(
             volumes.iter().filter(|claim| members.get(&claim.name_any()).is_some_and(|member| !member.is_retired()));
         ours.find_map(|claim| claim.annotations().get(annotations::IMAGE).cloned())
     };
-    begun_with.or_else(running).or_else(before_deletion).unwrap_or_else(|| defaults.node_image.clone())
+    in_status.or_else(running).or_else(before_deletion).unwrap_or_else(|| defaults.node_image.clone())
 }
 
 type Found = (Vec<Arc<Pod>>, Vec<Arc<PersistentVolumeClaim>>);
@@ -261,19 +254,19 @@ async fn found(
     Ok((pods, volumes))
 }
 
-/// The names of all members that are known of.
+/// Returns the member names found in the status, pods and claims.
 fn names(cluster: &Cluster, pods: &[Arc<Pod>], volumes: &[Arc<PersistentVolumeClaim>]) -> BTreeSet<String> {
     let listed = pods.iter().map(|pod| pod.name_any()).chain(volumes.iter().map(|volume| volume.name_any()));
     let prefix = format!("{}-", cluster.name);
-    // What stands in a status may have been written by anybody.
+    // Users can edit the status, so validate the names.
     let is_name = |name: &String| {
         name.strip_prefix(&prefix).is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric()))
     };
     cluster.known.keys().cloned().chain(listed).filter(is_name).collect()
 }
 
-/// What a list by labels does not show, and a member's name does: somebody has taken its labels off. Without it a member whose
-/// claim only lost a label would count as one that has lost its data.
+/// Fetches by name the objects that the label selector missed. Otherwise a claim that only lost a label would count as
+/// a lost volume.
 async fn unlisted<K>(
     client: &kube::Client,
     namespace: &str,
@@ -290,26 +283,26 @@ where
         let api = api.clone();
         async move { api.get_opt(&name).await }
     });
-    let read: Vec<_> = stream::iter(reads).buffered(ASKED_AT_ONCE).collect().await;
+    let read: Vec<_> = stream::iter(reads).buffered(CONCURRENT_REQUESTS).collect().await;
     read.into_iter().filter_map(|object| object.map(|object| object.map(Arc::new)).transpose()).collect()
 }
 
-/// Asks every node that has an address who it is.
-async fn ask(stores: &dyn Stores, members: &mut BTreeMap<String, Member>) {
-    let asked: Vec<(String, String)> = members
+/// Requests the status of every member whose pod has an IP.
+async fn fetch_statuses(stores: &dyn Stores, members: &mut BTreeMap<String, Member>) {
+    let targets: Vec<(String, String)> = members
         .iter()
         .filter_map(|(name, member)| {
             let pod = member.pod.as_ref().filter(|pod| !pod.has_ended)?;
             Some((name.clone(), address(pod.ip.as_ref()?, ADMIN_PORT)))
         })
         .collect();
-    let answers = stream::iter(asked.into_iter().map(|(name, address)| async move {
-        let answer = timeout(ANSWER_WITHIN, stores.status(address)).await;
+    let answers = stream::iter(targets.into_iter().map(|(name, address)| async move {
+        let answer = timeout(STATUS_TIMEOUT, stores.status(address)).await;
         (name, answer.ok().and_then(Result::ok))
     }));
-    let answers: Vec<_> = answers.buffer_unordered(ASKED_AT_ONCE).collect().await;
+    let answers: Vec<_> = answers.buffer_unordered(CONCURRENT_REQUESTS).collect().await;
     for (name, answer) in answers {
-        // Whoever answers under another name has taken over the address of a pod that is gone.
+        // A response with another name comes from a pod that has reused the IP.
         let answer = answer.filter(|answer| answer.name == name);
         if let Some(member) = members.get_mut(&name) {
             member.answer = answer;
@@ -317,18 +310,18 @@ async fn ask(stores: &dyn Stores, members: &mut BTreeMap<String, Member>) {
     }
 }
 
-/// The nodes that belong to the store.
+/// Returns the addresses of the store's responding members, ready ones first. Uses pod IPs, which need no DNS.
 pub fn addresses(cluster: &Cluster, members: &BTreeMap<String, Member>) -> Vec<NodeAddress> {
     let ours =
         members.values().filter(|member| member.answer.as_ref().is_some_and(|it| it.cluster == Some(cluster.id)));
     let mut ours: Vec<&Member> = ours.collect();
-    // One that is ready knows the leader; one that only starts may not.
+    // A ready member knows the leader. A starting one may not.
     ours.sort_by_key(|member| member.pod.as_ref().is_none_or(|pod| !pod.is_ready));
     let ips = ours.into_iter().filter_map(|member| member.pod.as_ref()?.ip.clone());
     ips.map(|ip| NodeAddress { client: address(&ip, CLIENT_PORT), admin: address(&ip, ADMIN_PORT) }).collect()
 }
 
-/// `host:port` of an IP address of either kind.
+/// Formats `host:port` for an IPv4 or IPv6 address.
 pub fn address(ip: &str, port: i32) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
@@ -338,21 +331,21 @@ async fn store(stores: &dyn Stores, cluster: &Cluster, members: &BTreeMap<String
     if addresses.is_empty() {
         return Store::None;
     }
-    let asking = stores.store_view(cluster.id, addresses);
+    let query = stores.store_view(cluster.id, addresses);
     let view = if members.values().any(Member::is_ready) {
-        asking.await
+        query.await
     } else {
         // The store has probably lost its quorum. A long wait in every round would delay new pods and the status.
-        let Ok(view) = timeout(2 * ANSWER_WITHIN, asking).await else {
+        let Ok(view) = timeout(2 * STATUS_TIMEOUT, query).await else {
             return Store::Unreachable { reason: "no member is ready".to_owned() };
         };
         view
     };
     match view {
-        Ok(told) => Store::Known(Box::new(told)),
+        Ok(view) => Store::Known(Box::new(view)),
         Err(error) => Store::Unreachable { reason: error.to_string() },
     }
 }
 
-/// Names that somebody else's objects have.
+/// Names of pods and claims that do not belong to a member.
 type Taken = BTreeSet<String>;

@@ -1,4 +1,4 @@
-//! Why a volume does not get the size that its claim requests.
+//! Explains why a volume has not reached its requested size.
 
 use annulus_crds::{annotations, quantity};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -19,8 +19,8 @@ pub(super) fn requested(claim: &PersistentVolumeClaim) -> u64 {
     requests.and_then(|size| quantity::bytes(&size.0)).unwrap_or_default()
 }
 
-/// What keeps the volume of a claim from growing; `None`: nothing, or the resize has only begun.
-pub(super) fn hindrance(
+/// Returns the reason why a resize is stuck. `None` if there is no resize or it has only just started.
+pub(super) fn why_stuck(
     claim: &PersistentVolumeClaim,
     spec_size: Option<u64>,
     class: &str,
@@ -68,7 +68,8 @@ pub(super) fn hindrance(
         ));
     }
     Some(format!(
-        "{head}: no program has started to resize it. Does the driver of storage class {class} run with a resizer (external-resizer)?"
+        "{head}: the resize has not started. Check that the driver of storage class {class} runs a resizer \
+         (external-resizer)"
     ))
 }
 
@@ -85,21 +86,21 @@ mod tests {
             "status": {"phase": "Bound", "capacity": {"storage": "10Gi"}},
         });
         claim["status"].as_object_mut().unwrap().extend(status.as_object().unwrap().clone());
-        hindrance(&serde_json::from_value(claim).unwrap(), Some(20 << 30), "fast", 1000 + since_s).unwrap_or_default()
+        why_stuck(&serde_json::from_value(claim).unwrap(), Some(20 << 30), "fast", 1000 + since_s).unwrap_or_default()
     }
 
     #[test]
-    fn a_request_that_can_not_be_taken_back_is_explained() {
+    fn request_that_cannot_be_lowered_is_explained() {
         let claim = json!({
             "metadata": {"name": "demo-a"}, "spec": {"resources": {"requests": {"storage": "100Gi"}}},
             "status": {"phase": "Bound", "capacity": {"storage": "10Gi"}},
         });
-        let message = hindrance(&serde_json::from_value(claim).unwrap(), Some(10 << 30), "fast", 0).unwrap();
+        let message = why_stuck(&serde_json::from_value(claim).unwrap(), Some(10 << 30), "fast", 0).unwrap();
         assert!(message.contains("still requests 100Gi") && message.contains("slightly above 10Gi"), "{message}");
     }
 
     #[test]
-    fn a_resize_that_does_not_happen_is_explained() {
+    fn stuck_resize_is_explained() {
         let condition =
             |kind: &str, message: &str| json!({"conditions": [{"type": kind, "status": "True", "message": message}]});
         for (status, since_s, part) in [

@@ -1,4 +1,4 @@
-//! What hinders pods, and what their start waits for, in words.
+//! Builds the messages for pods that are failing or still starting.
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod as KubePod};
 use kube::ResourceExt;
@@ -6,23 +6,24 @@ use kube::ResourceExt;
 use crate::model::{Trouble, TroubleKind};
 use crate::text::{last_message, shortened};
 
-/// Most bytes of a text of others in a message.
+/// Maximum length of a quoted error or log line.
 const MAX_TEXT_BYTES: usize = 500;
 
-/// Who keeps a pod that is being deleted. The operator puts nothing on pods that would.
+/// Reports finalizers that block the deletion of a pod. The operator adds none to pods.
 pub(super) fn of_finalizers(pod: &KubePod) -> Option<Trouble> {
     if pod.metadata.deletion_timestamp.is_none() || pod.finalizers().is_empty() {
         return None;
     }
     let text = format!(
-        "pod {} is being deleted, and kept by somebody's finalizer {}: whoever put it there has to take it off",
+        "the deletion of pod {} is blocked by finalizer {}: check the controller that added it, or remove the \
+         finalizer",
         pod.name_any(),
         pod.finalizers().join(", ")
     );
     Some(Trouble { kind: TroubleKind::HeldByOthers, text })
 }
 
-/// What a container that does not run waits for, if that is more than its start.
+/// Reports a container that is waiting because of an error.
 pub(super) fn of_container(pod: &KubePod, container: &ContainerStatus) -> Option<Trouble> {
     let waiting = container.state.as_ref()?.waiting.as_ref()?;
     let name = pod.name_any();
@@ -54,7 +55,7 @@ pub(super) fn of_container(pod: &KubePod, container: &ContainerStatus) -> Option
     Some(Trouble { kind, text })
 }
 
-/// How the container exited last. The number of restarts is left out: each change of the message is a new event.
+/// Describes the last exit. Omits the restart count, because each change of the message publishes a new event.
 fn crashing(pod: &KubePod, container: &ContainerStatus) -> String {
     let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
     let how = last.map(exited).unwrap_or_default();
@@ -75,7 +76,7 @@ fn exited(last: &ContainerStateTerminated) -> String {
     format!(" with code {}{message}{remedy}", last.exit_code)
 }
 
-/// What the start of a pod waits for, as far as its status tells: a node, its kubelet, volumes and network, or the image.
+/// Describes what a pending pod is waiting for: a node, its kubelet, volumes and network, or the image.
 pub(super) fn starting(pod: &KubePod) -> Option<String> {
     let status = pod.status.clone().unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
@@ -89,17 +90,17 @@ pub(super) fn starting(pod: &KubePod) -> Option<String> {
     }
     let name = pod.name_any();
     let what = match pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()) {
-        None => "no node has been chosen for it yet".to_owned(),
+        None => "it is not scheduled yet".to_owned(),
         Some(node) if containers.is_empty() => format!("node {node} has not started it yet"),
         Some(node) => match holds("PodReadyToStartContainers") {
-            Some(false) => format!("node {node} attaches its volume and sets up its network"),
-            Some(true) if reason == "PodInitializing" => format!("its init containers run on node {node}"),
-            Some(true) => format!("node {node} pulls its image and creates its container"),
-            None => format!("node {node} attaches its volume, sets up its network, or pulls its image"),
+            Some(false) => format!("node {node} is attaching its volume and setting up its network"),
+            Some(true) if reason == "PodInitializing" => format!("its init containers are running on node {node}"),
+            Some(true) => format!("node {node} is pulling its image and creating its container"),
+            None => format!("node {node} is attaching its volume, setting up its network, or pulling its image"),
         },
     };
     let since = pod.metadata.creation_timestamp.as_ref().map(|at| format!(" since {}", at.0)).unwrap_or_default();
-    Some(format!("pod {name} is starting{since}: {what}; see `kubectl describe pod {name}`"))
+    Some(format!("pod {name} has been starting{since}: {what}; see `kubectl describe pod {name}`"))
 }
 
 #[cfg(test)]
@@ -118,23 +119,23 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_tells_how_it_ended_and_says_the_same_however_often_it_does() {
+    fn crash_message_has_the_exit_reason_but_no_restart_count() {
         let waiting = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 5m0s"}});
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
-        let told = trouble(json!({"state": waiting, "lastState": killed}));
-        assert_eq!(told.kind, TroubleKind::Crashing);
-        assert!(told.text.contains("raise spec.resources.limits.memory"), "{}", told.text);
+        let reported = trouble(json!({"state": waiting, "lastState": killed}));
+        assert_eq!(reported.kind, TroubleKind::Crashing);
+        assert!(reported.text.contains("raise spec.resources.limits.memory"), "{}", reported.text);
         let failed = json!({"terminated": {"exitCode": 2, "reason": "Error", "message": "no such volume\n"}});
-        let told = trouble(json!({"state": waiting, "lastState": failed}));
+        let reported = trouble(json!({"state": waiting, "lastState": failed}));
         assert_eq!(
-            told.text,
+            reported.text,
             "the container of pod demo-a keeps exiting with code 2: no such volume; correct spec.settings or spec.podTemplate; see \
              `kubectl logs demo-a --namespace stores --previous`"
         );
     }
 
     #[test]
-    fn an_image_that_may_not_be_pulled_is_told_from_one_that_can_not() {
+    fn pull_policy_never_has_its_own_message() {
         let never = trouble(json!({"state": {"waiting": {"reason": "ErrImageNeverPull"}}}));
         assert!(never.text.contains("annulus/node:x") && !never.text.contains("imagePullSecrets"), "{}", never.text);
         let other = trouble(json!({"state": {"waiting": {"reason": "ErrImagePull", "message": "denied"}}}));
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_starts_says_since_when_and_what_it_waits_for() {
+    fn pending_pod_reports_its_start_time_and_stage() {
         let creating = |ready: &str| {
             json!({
                 "phase": "Pending", "conditions": [{"type": "PodReadyToStartContainers", "status": ready}],
@@ -164,15 +165,19 @@ mod tests {
                 }],
             })
         };
-        let says = |status, node, what: &str| {
+        let assert_message = |status, node, what: &str| {
             let message = why(status, node).unwrap_or_default();
-            let head = "pod demo-a is starting since 2026-11-28T07:00:00Z: ";
+            let head = "pod demo-a has been starting since 2026-11-28T07:00:00Z: ";
             assert!(message.starts_with(head) && message.contains(what), "{message}");
         };
-        says(json!({"phase": "Pending"}), None, "no node has been chosen");
-        says(json!({"phase": "Pending"}), Some("node-1"), "node node-1 has not started it");
-        says(creating("False"), Some("node-1"), "node node-1 attaches its volume and sets up its network");
-        says(creating("True"), Some("node-1"), "node node-1 pulls its image");
+        assert_message(json!({"phase": "Pending"}), None, "it is not scheduled yet");
+        assert_message(json!({"phase": "Pending"}), Some("node-1"), "node node-1 has not started it");
+        assert_message(
+            creating("False"),
+            Some("node-1"),
+            "node node-1 is attaching its volume and setting up its network",
+        );
+        assert_message(creating("True"), Some("node-1"), "node node-1 is pulling its image");
         assert_eq!(why(json!({"phase": "Running"}), Some("node-1")), None);
     }
 }

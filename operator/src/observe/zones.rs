@@ -10,7 +10,7 @@ use super::kubernetes::is_up;
 use crate::caches::Cache;
 use crate::resources::affinity;
 
-/// The zones of nodes that would accept a member of this cluster. Free processors and memory are not considered.
+/// Returns the zones of nodes that would accept a member of this cluster. Ignores free CPU and memory.
 pub(super) fn usable(nodes: &Cache<Node>, spec: &StorageClusterSpec) -> BTreeSet<String> {
     let nodes = nodes.state();
     let affinity = spec.pod_template.affinity.as_ref().and_then(|value| affinity::parse(value).ok());

@@ -1,17 +1,17 @@
-//! Volumes that an earlier StorageCluster of this name left, until it is known which store continues.
+//! Plans for volumes that an earlier StorageCluster with this name left, until their store is identified.
 //!
-//! Claims of older releases do not name their store. The operator starts their pods, without the Services, and writes down what
-//! the members report. Nothing is deleted here.
+//! Claims of older releases do not name their store. The operator starts their pods, without the Services, and records
+//! the store that each member reports. No volume is deleted here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_client::ClusterId;
 
 use super::create::is_empty;
-use super::{Action, Gate, Plan, Wait, upkeep, why_silent};
+use super::{Action, Gate, Plan, Wait, ensure_objects, why_silent};
 use crate::model::{Leftovers, Observed};
 
-/// The plan while volumes have to be examined; `None`: there are none.
+/// Returns `None` if no volumes need to be examined.
 pub(super) fn plan(observed: &Observed) -> Option<Plan> {
     match &observed.cluster.leftovers {
         Leftovers::None => None,
@@ -22,7 +22,7 @@ pub(super) fn plan(observed: &Observed) -> Option<Plan> {
 
 fn identify(observed: &Observed, names: &BTreeSet<String>) -> Plan {
     let mut plan = Plan::default();
-    let (mut asked, mut silent) = (names.len(), None);
+    let (mut pending, mut silent) = (names.len(), None);
     for name in names {
         let member = observed.members.get(name);
         match member.and_then(|member| member.answer.as_ref()).map(|answer| answer.cluster) {
@@ -31,16 +31,16 @@ fn identify(observed: &Observed, names: &BTreeSet<String>) -> Plan {
                 plan.actions.push(Action::RetireVolume { member: name.clone() });
             }
             _ => {
-                upkeep(observed, name, false, &mut plan.actions);
+                ensure_objects(observed, name, false, &mut plan.actions);
                 silent = silent.or(Some((name, member)));
                 continue;
             }
         }
-        asked -= 1;
+        pending -= 1;
     }
     let reason = silent.map(|(name, member)| format!(": {}", why_silent(name, member).message)).unwrap_or_default();
     let message = format!(
-        "an earlier StorageCluster of this name left volumes; {asked} of their pods have not reported their store yet{reason}. \
+        "an earlier StorageCluster of this name left volumes; {pending} of their pods have not reported their store yet{reason}. \
          For a new, empty store, set spec.volumeRetention.adopt to Never"
     );
     plan.wait = Some(Wait::new(Gate::VolumesUnidentified, silent.map(|(name, _)| name.as_str()), message));

@@ -1,6 +1,6 @@
-//! A cluster whose store does not answer: it is being made, or none of its members can be asked.
+//! Plans for a cluster whose store is not created yet or is unreachable.
 
-use super::{Gate, Plan, Step, Wait, make_new, stranded, upkeep, why_new_is_silent, why_silent};
+use super::{Gate, Plan, Step, Wait, create_members, ensure_objects, stranded, why_new_is_silent, why_silent};
 use crate::addresses;
 use crate::model::{Member, Observed, START_SECONDS, Store};
 use crate::security::settings::Settings;
@@ -11,21 +11,21 @@ pub(super) fn plan(observed: &Observed) -> Plan {
     let members: Vec<(&String, &Member)> = observed.members.iter().filter(|(_, member)| !member.is_retired()).collect();
     if exists {
         for (name, _) in &members {
-            // Nobody's volume is made anew: what is gone is replaced, when the store can be asked.
-            upkeep(observed, name, false, &mut plan.actions);
+            // Never recreate a missing claim. Its member is replaced once the store is reachable.
+            ensure_objects(observed, name, false, &mut plan.actions);
         }
         plan.wait = Some(why_unreachable(observed, &members));
         return plan;
     }
-    let (given_up, members) = given_up(observed, members);
+    let (abandoned, members) = abandoned(observed, members);
     for (name, _) in &members {
-        upkeep(observed, name, true, &mut plan.actions);
+        ensure_objects(observed, name, true, &mut plan.actions);
     }
     let wanted = usize::try_from(observed.cluster.spec.replicas).unwrap_or_default();
     if members.len() < wanted {
-        make_new(observed, wanted - members.len(), None, &mut plan.actions);
+        create_members(observed, wanted - members.len(), None, &mut plan.actions);
     }
-    let next = given_up.iter().find_map(|(name, member)| discard(name, member, true));
+    let next = abandoned.iter().find_map(|(name, member)| discard(name, member, true));
     if next.is_some() {
         plan.step = next;
         return plan;
@@ -40,19 +40,21 @@ pub(super) fn plan(observed: &Observed) -> Plan {
 
 type Members<'a> = Vec<(&'a String, &'a Member)>;
 
-/// Those that can't become members any more, and the others. As long as those that do not say that they are empty could be a
-/// quorum of anything, the store might have been made of them just now, and been told of to nobody.
-fn given_up<'a>(observed: &Observed, members: Members<'a>) -> (Members<'a>, Members<'a>) {
+/// Splits the members into abandoned and usable ones.
+///
+/// Stranded members are not abandoned while the members that are not known to be empty could form a quorum: a bootstrap
+/// may have succeeded without being recorded.
+fn abandoned<'a>(observed: &Observed, members: Members<'a>) -> (Members<'a>, Members<'a>) {
     let factor = usize::try_from(observed.cluster.spec.replication_factor).unwrap_or_default();
     let could_hold = members.iter().filter(|(_, member)| !is_empty(member)).count() > factor / 2;
-    let is_given_up = |(name, member): &(&String, &Member)| {
+    let is_abandoned = |(name, member): &(&String, &Member)| {
         let is_going = member.volume.as_ref().is_some_and(|volume| volume.is_deleting);
-        is_going || (!could_hold && stranded::is_given_up(observed, name, member))
+        is_going || (!could_hold && stranded::is_abandoned(observed, name, member))
     };
-    members.into_iter().partition(is_given_up)
+    members.into_iter().partition(is_abandoned)
 }
 
-/// The store is made when all of its members answer, and none belongs to a store.
+/// Plans the bootstrap once all members respond and none belongs to a store.
 fn bootstrap(observed: &Observed, members: &[(&String, &Member)], wanted: usize, plan: &mut Plan) {
     let mut specs = Vec::new();
     for (name, member) in members {
@@ -98,7 +100,7 @@ pub(super) fn foreign(name: &str, observed: &Observed) -> Wait {
     Wait::new(Gate::ForeignVolume, Some(name), message)
 }
 
-/// The last of those that are too many, before there is a store. Only one that says itself that it holds nothing may go.
+/// Returns the newest member if there are too many before the bootstrap, and only if it has no data.
 fn surplus<'a>(members: &[(&'a String, &'a Member)], wanted: usize) -> Option<(&'a String, &'a Member)> {
     let last = members.iter().max_by_key(|(_, member)| member.ordinal).copied();
     last.filter(|(_, member)| {
@@ -106,13 +108,15 @@ fn surplus<'a>(members: &[(&'a String, &'a Member)], wanted: usize) -> Option<(&
     })
 }
 
-/// Whether a node says that its volume belongs to no store.
+/// Returns whether a member reports that its volume belongs to no store.
 pub(super) fn is_empty(member: &Member) -> bool {
     member.answer.as_ref().is_some_and(|answer| answer.cluster.is_none())
 }
 
-/// What is next to go of somebody who is no member: the pod, then the volume. That one holds nothing can only be told as long as its
-/// pod is there: so its claim goes first, and Kubernetes keeps it until the pod is gone.
+/// Returns the next step to delete a non-member: first its pod, then its claim.
+///
+/// With `holds_nothing` the claim is deleted first, because only a running pod can confirm that the volume is empty.
+/// Kubernetes keeps the claim until the pod is gone.
 pub(super) fn discard(name: &str, member: &Member, holds_nothing: bool) -> Option<Step> {
     let volume = member.volume.as_ref().filter(|volume| holds_nothing && member.pod.is_some() && !volume.is_deleting);
     if let Some(volume) = volume {
@@ -177,7 +181,7 @@ fn why_unreachable(observed: &Observed, members: &[(&String, &Member)]) -> Wait 
     )
 }
 
-/// Volumes of an earlier StorageCluster need no help while their pods are created.
+/// Reports normal startup while the pods for adopted volumes are being created.
 fn attaching(members: &[(&String, &Member)]) -> Option<Wait> {
     let has_not_run =
         |member: &Member| member.pod.as_ref().is_none_or(|pod| pod.started_s.is_none() && !pod.node_is_down);
@@ -185,7 +189,7 @@ fn attaching(members: &[(&String, &Member)]) -> Option<Wait> {
     Some(why_silent(name, Some(member)))
 }
 
-/// A store of which members have just started needs no help yet.
+/// Reports normal startup if a member started recently and no pod is failing.
 fn starting(observed: &Observed, members: &[(&String, &Member)]) -> Option<Wait> {
     let started = members.iter().filter_map(|(_, member)| member.pod.as_ref()?.started_s).max()?;
     let is_new = observed.now_s.saturating_sub(started) < START_SECONDS;
@@ -194,7 +198,7 @@ fn starting(observed: &Observed, members: &[(&String, &Member)]) -> Option<Wait>
     (is_new && !members.iter().any(is_in_trouble)).then(|| Wait::new(Gate::MemberSilent, None, message))
 }
 
-/// A sentence on volumes that an earlier StorageCluster left, of which some may be missing.
+/// Returns a message suffix about adopted volumes, some of which may be missing.
 fn left_by_earlier(observed: &Observed, members: &[(&String, &Member)]) -> String {
     if !observed.cluster.continues_earlier_store() {
         return String::new();
@@ -207,10 +211,10 @@ fn left_by_earlier(observed: &Observed, members: &[(&String, &Member)]) -> Strin
     )
 }
 
-/// Most names in a message.
+/// Maximum number of names in a message.
 const NAMED: usize = 8;
 
-/// A sentence on members that only the status knows.
+/// Returns a message suffix about members that are in the status but have neither pod nor claim.
 fn gone(observed: &Observed) -> String {
     let was_member = observed.cluster.known.iter().filter(|(_, known)| known.id.is_some() && !known.has_left);
     let gone: Vec<&str> =

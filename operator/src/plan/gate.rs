@@ -1,70 +1,72 @@
-//! What a step can wait for. A new gate is a variant and a row of the table; the resource's documentation lists it, too
-//! (`crds/src/storage_cluster.rs`), and a test holds the two together.
+//! Gates: the reasons why the next step must wait.
+//!
+//! A new gate needs a variant, an entry in `ALL` and in `row`, a description in `crds/src/storage_cluster.rs`, and a
+//! section in `docs/troubleshooting.md`. Tests check that the descriptions are complete.
 
-/// What a step waits for.
+/// Reason why the next step must wait. Shown in `status.plan.gate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gate {
     /// The cluster is paused.
     Paused,
     /// The cluster must not be deleted.
     DeletionProtected,
-    /// Pods have to end first.
+    /// Pods or claims are terminating.
     PodsStopping,
-    /// A pod is not there yet, or can't start.
+    /// A pod does not exist yet or cannot start.
     PodNotReady,
-    /// A volume is not there yet.
+    /// A claim has no volume.
     VolumeNotBound,
-    /// A member does not answer yet.
+    /// A member does not respond yet.
     MemberSilent,
-    /// A member is on a node of Kubernetes that is down.
+    /// A member's Kubernetes node is down.
     NodeDown,
-    /// Somebody else keeps what is to go.
+    /// A finalizer of another controller blocks the deletion of a pod.
     HeldByOthers,
     /// A volume belongs to another store.
     ForeignVolume,
     /// Members have to report which store their volumes belong to.
     VolumesUnidentified,
-    /// Volumes of several earlier stores are there.
+    /// Volumes of several earlier stores exist.
     SeveralStores,
-    /// Nobody can tell the map.
+    /// The map leader does not respond.
     StoreUnreachable,
-    /// The store was made, and all volumes are empty.
+    /// The store existed, but all volumes are empty.
     StoreLost,
-    /// The store still moves replicas.
+    /// The store is still moving replicas.
     MovesUnderWay,
     /// Another member is not ready.
     MemberNotReady,
-    /// Another member is not heard by its peers, or goes by an older map.
+    /// A member is unreachable for its peers or has an older map.
     MemberBehind,
     /// A partition would lose its quorum.
     QuorumAtRisk,
-    /// Too many members are gone at once for it to be their own fault.
+    /// At least half of the members are unreachable, which suggests a network or zone outage.
     MassFailure,
-    /// As many members are being replaced as may be.
+    /// `spec.replacement.maxConcurrent` is reached.
     ReplacementBudget,
-    /// The members that stay have no room for what would move to them.
+    /// The members lack disk space for the replicas that would move to them.
     DiskSpace,
-    /// Too few members would be left to hold anything.
+    /// Too few undrained members would remain for the replication factor.
     DrainRefused,
-    /// The store does not do what it was asked.
+    /// The store rejected a change.
     StoreRefuses,
     /// The image of a new store can't enforce its security settings.
     SecurityUnsupported,
 }
 
-/// How a gate is passed.
+/// Whether a gate opens without intervention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Passes {
-    /// Something is being done, and comes to its end.
+    /// Work is in progress and will finish.
     Soon,
-    /// In the course of things, unless something hinders that.
+    /// Opens automatically unless something is broken.
     ByItself,
-    /// Not before somebody does something, or something comes back.
+    /// Needs a user action or the end of an outage.
     WithHelp,
 }
 
 impl Gate {
-    /// All of them.
+    /// Every gate, for tests and documentation.
     pub const ALL: [Self; 23] = [
         Self::Paused,
         Self::DeletionProtected,
@@ -91,7 +93,6 @@ impl Gate {
         Self::SecurityUnsupported,
     ];
 
-    /// The table: its name in the status, which stays as it is, and how it is passed.
     fn row(self) -> (&'static str, Passes) {
         match self {
             Self::Paused => ("Paused", Passes::WithHelp),
@@ -120,12 +121,12 @@ impl Gate {
         }
     }
 
-    /// A stable name, as the status has it.
+    /// Returns the stable name used in the status.
     pub fn name(self) -> &'static str {
         self.row().0
     }
 
-    /// How it is passed.
+    /// Returns whether the gate opens without intervention.
     pub fn passes(self) -> Passes {
         self.row().1
     }

@@ -1,4 +1,4 @@
-//! Who should be a member: as many as the spec wants, of those that there are.
+//! Chooses the members that join and leave so that their number matches `spec.replicas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,32 +14,32 @@ use super::{Gate, Step, Wait, is_heard, stranded};
 use crate::addresses;
 use crate::model::{Member, Observed, Refused, StoreView};
 
-/// Members of the map that are not on their way out.
-pub(super) fn staying(told: &StoreView) -> Vec<&PlannedMember> {
-    told.plan.members.iter().filter(|member| member.state != MemberState::Leaving).collect()
+/// Returns the members of the map that are not leaving.
+pub(super) fn staying(view: &StoreView) -> Vec<&PlannedMember> {
+    view.plan.members.iter().filter(|member| member.state != MemberState::Leaving).collect()
 }
 
-/// Who should be a member, and who is needed for that.
+/// The desired membership, and the role of each observed pod and claim in it.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
-    /// The members that the store should have: those that are known by now.
+    /// Desired member list, without new members whose id is still unknown.
     specs: Vec<MemberSpec>,
-    /// Everybody who is a member, or is to become one.
+    /// Current and future members.
     pub(super) kept: BTreeSet<String>,
-    /// Those with pods or volumes that never were members.
+    /// Names with a pod or claim that were never in the map.
     pub(super) fresh: BTreeSet<String>,
-    /// Fresh ones that are wanted and do not answer yet.
+    /// Fresh members that are needed but do not respond yet.
     pub(super) silent: Vec<String>,
-    /// Those with pods or volumes that nobody needs.
+    /// Names whose pod or claim is no longer needed.
     pub(super) unneeded: Vec<String>,
-    /// Those whose volume belongs to another store.
+    /// Names whose volume belongs to another store.
     pub(super) foreign: Vec<String>,
-    /// How many are still to be made.
+    /// Number of members to create.
     pub(super) missing: usize,
 }
 
-/// Everybody by what they are now.
-struct Parts<'a> {
+/// Members grouped by their current state.
+struct Classified<'a> {
     staying: BTreeMap<&'a str, &'a PlannedMember>,
     leaving: BTreeMap<&'a str, &'a PlannedMember>,
     fresh: Vec<&'a str>,
@@ -47,11 +47,11 @@ struct Parts<'a> {
     foreign: Vec<&'a str>,
 }
 
-impl<'a> Parts<'a> {
-    fn of(observed: &'a Observed, told: &'a StoreView) -> Self {
+impl<'a> Classified<'a> {
+    fn of(observed: &'a Observed, view: &'a StoreView) -> Self {
         let by_name = |leaves: bool| {
             let members =
-                told.plan.members.iter().filter(move |member| (member.state == MemberState::Leaving) == leaves);
+                view.plan.members.iter().filter(move |member| (member.state == MemberState::Leaving) == leaves);
             members.map(|member| (member.name.as_str(), member)).collect::<BTreeMap<_, _>>()
         };
         let (staying, leaving) = (by_name(false), by_name(true));
@@ -75,9 +75,9 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Whether somebody who is not in the map once was: its volume holds what the store has elsewhere by now.
+/// Returns whether a name outside the map was once a member. Its data has then moved to other members.
 fn was_member(observed: &Observed, name: &str, member: &Member) -> bool {
-    // What the claim says holds, whatever else is lost.
+    // The claim's annotation is authoritative, because it survives a lost status.
     if member.volume.as_ref().is_some_and(|volume| volume.mark.is_some()) {
         return true;
     }
@@ -88,29 +88,29 @@ fn was_member(observed: &Observed, name: &str, member: &Member) -> bool {
 }
 
 impl Membership {
-    /// Decides from who there is, and who is to be replaced.
-    pub(super) fn decide(observed: &Observed, told: &StoreView, replaced: &BTreeSet<String>) -> Self {
-        let parts = Parts::of(observed, told);
+    /// Computes the desired membership. Members in `replaced` get successors.
+    pub(super) fn decide(observed: &Observed, view: &StoreView, replaced: &BTreeSet<String>) -> Self {
+        let parts = Classified::of(observed, view);
         let wanted = usize::try_from(observed.cluster.spec.replicas).unwrap_or_default();
-        let standing: Vec<&str> = parts.staying.keys().copied().filter(|name| !replaced.contains(*name)).collect();
-        let mut members = standing.clone();
-        let surplus = standing.len().saturating_sub(wanted);
-        let victims = victims(observed, &parts, &standing, surplus);
+        let remaining: Vec<&str> = parts.staying.keys().copied().filter(|name| !replaced.contains(*name)).collect();
+        let mut members = remaining.clone();
+        let surplus = remaining.len().saturating_sub(wanted);
+        let victims = victims(observed, &parts, &remaining, surplus);
         members.retain(|name| !victims.contains(name));
 
         let mut decided = Self::default();
-        // Whoever was told to leave can turn back as long as it is there.
+        // A leaving member that is still healthy can be taken back.
         let may_return = parts.leaving.keys().filter(|name| {
             !parts.staying.contains_key(*name)
                 && !observed.cluster.remove.iter().any(|it| it == *name)
-                && is_there(observed, parts.leaving[*name])
+                && is_healthy(observed, parts.leaving[*name])
         });
         members.extend(may_return.take(wanted.saturating_sub(members.len())));
         let needed = wanted.saturating_sub(members.len());
-        let (given_up, fresh): (Vec<&str>, Vec<&str>) =
-            parts.fresh.iter().partition(|name| stranded::is_given_up(observed, name, &observed.members[**name]));
+        let (abandoned, fresh): (Vec<&str>, Vec<&str>) =
+            parts.fresh.iter().partition(|name| stranded::is_abandoned(observed, name, &observed.members[**name]));
         let (joining, unneeded) = fresh.split_at(needed.min(fresh.len()));
-        // One whose pod is being deleted still answers, and comes back.
+        // A terminating pod still responds. Wait for its successor.
         let may_join = |name: &str| observed.members[name].answer.is_some() && observed.members[name].has_pod();
         let (answering, silent): (Vec<&str>, Vec<&str>) = joining.iter().partition(|name| may_join(name));
         decided.missing = needed - joining.len();
@@ -118,9 +118,9 @@ impl Membership {
         decided.foreign = parts.foreign.iter().map(|name| (*name).to_owned()).collect();
         decided.fresh = parts.fresh.iter().map(|name| (*name).to_owned()).collect();
         decided.unneeded =
-            given_up.iter().chain(unneeded).chain(&parts.removed).map(|name| (*name).to_owned()).collect();
+            abandoned.iter().chain(unneeded).chain(&parts.removed).map(|name| (*name).to_owned()).collect();
         members.extend(answering);
-        // Who is gone keeps its place until the one that takes it is there.
+        // A lost member stays in the list until its replacement can join.
         let waiting = replaced.iter().map(String::as_str).take(wanted.saturating_sub(members.len()));
         members.extend(waiting);
 
@@ -131,19 +131,19 @@ impl Membership {
         decided
     }
 
-    /// The store is told, if it does not say so already. Nobody's joining waits for somebody else's leave that has to: who can't
-    /// leave stays a member meanwhile.
-    pub(super) fn step(&self, observed: &Observed, told: &StoreView) -> Stated {
-        let now: Vec<MemberSpec> = staying(told).into_iter().map(PlannedMember::spec).collect();
+    /// Returns the update of the member list, if it differs from the map. A blocked removal does not delay joins: that
+    /// member stays in the list.
+    pub(super) fn step(&self, observed: &Observed, view: &StoreView) -> MemberListUpdate {
+        let now: Vec<MemberSpec> = staying(view).into_iter().map(PlannedMember::spec).collect();
         let leaving = |specs: &[MemberSpec]| -> Vec<MemberSpec> {
             now.iter().filter(|known| !specs.iter().any(|spec| known.id == spec.id)).cloned().collect()
         };
-        let held = self.held(observed, told, &leaving(&self.specs));
+        let held = self.held(observed, view, &leaving(&self.specs));
         let stays = |known: &&MemberSpec| {
             held.as_ref().is_some_and(|held| held.ids.iter().any(|id| id.to_string() == known.id))
         };
         let stay: Vec<MemberSpec> = leaving(&self.specs).iter().filter(stays).cloned().collect();
-        // Who has begun anew does not take its own place before that is left.
+        // A member that restarted without data cannot rejoin under its name until its old id can leave.
         let waits = |spec: &MemberSpec| stay.iter().any(|stays| stays.name == spec.name);
         let mut specs: Vec<MemberSpec> = self.specs.iter().filter(|spec| !waits(spec)).chain(&stay).cloned().collect();
         specs.sort_by(|a, b| a.name.cmp(&b.name));
@@ -153,48 +153,48 @@ impl Membership {
         let updated = specs.iter().filter(|spec| now.iter().any(|known| known.id == spec.id && known != *spec));
         let names = |specs: &[&MemberSpec]| specs.iter().map(|spec| spec.name.as_str()).collect::<Vec<_>>().join(", ");
         let parts: [(&str, Vec<&MemberSpec>); 3] =
-            [("join", joins.collect()), ("leave", leaves.iter().collect()), ("are updated", updated.collect())];
-        let told_of = parts.iter().filter(|(_, specs)| !specs.is_empty());
-        let change = told_of.map(|(what, specs)| format!("{what}: {}", names(specs))).collect::<Vec<_>>().join("; ");
+            [("adding", joins.collect()), ("removing", leaves.iter().collect()), ("updating", updated.collect())];
+        let changes = parts.iter().filter(|(_, specs)| !specs.is_empty());
+        let change = changes.map(|(what, specs)| format!("{what} {}", names(specs))).collect::<Vec<_>>().join("; ");
         let is_refused = observed.refused(Step::SET_MEMBERS).count() > 1;
         let step = (!change.is_empty() && !is_refused).then_some(Step::SetMembers {
-            epoch: told.plan.epoch,
+            epoch: view.plan.epoch,
             members: specs,
             change,
         });
-        Stated { step, held: held.map(|held| held.wait) }
+        MemberListUpdate { step, held: held.map(|held| held.wait) }
     }
 
-    /// Leaves that the store would refuse, or that would fill the disks of those that stay.
-    fn held(&self, observed: &Observed, told: &StoreView, leaves: &[MemberSpec]) -> Option<Held> {
+    /// Returns the removals that the store would reject or that would fill the remaining disks.
+    fn held(&self, observed: &Observed, view: &StoreView, leaves: &[MemberSpec]) -> Option<Held> {
         if let Some(refused) = observed.refused(Step::SET_MEMBERS).next() {
-            return held_by_refusal(observed, told, leaves, refused);
+            return held_by_refusal(observed, view, leaves, refused);
         }
-        // Who has begun anew takes its own place.
+        // A member that restarted without data replaces itself and needs no check.
         let leaves: Vec<&MemberSpec> =
             leaves.iter().filter(|leaves| !self.specs.iter().any(|spec| spec.name == leaves.name)).collect();
         if leaves.is_empty() {
             return None;
         }
-        self.enough_hold(told, &leaves).and_then(|()| room_for(observed, told, &leaves, &self.specs)).err()
+        self.check_enough_undrained(view, &leaves).and_then(|()| room_for(observed, view, &leaves, &self.specs)).err()
     }
 
-    /// Members that are drained hold nothing, and those that are left without the ones that leave have to be enough.
-    fn enough_hold(&self, told: &StoreView, leaves: &[&MemberSpec]) -> Result<(), Held> {
+    /// Checks that enough undrained members remain for the replication factor.
+    fn check_enough_undrained(&self, view: &StoreView, leaves: &[&MemberSpec]) -> Result<(), Held> {
         let drained = |id: &str| {
-            let mut draining = told.plan.members.iter().filter(|member| member.state == MemberState::Draining);
+            let mut draining = view.plan.members.iter().filter(|member| member.state == MemberState::Draining);
             draining.any(|member| member.id.to_string() == id)
         };
         let (drains, holders): (Vec<&MemberSpec>, Vec<&MemberSpec>) =
             self.specs.iter().partition(|spec| drained(&spec.id));
-        let factor = usize::try_from(told.replication_factor()).unwrap_or(usize::MAX);
+        let factor = usize::try_from(view.replication_factor()).unwrap_or(usize::MAX);
         if holders.len() >= factor || drains.is_empty() {
             return Ok(());
         }
         let names = |specs: &[&MemberSpec]| specs.iter().map(|spec| spec.name.as_str()).collect::<Vec<_>>().join(", ");
         let message = format!(
-            "without {}, {} members would be left that may hold something, and every key needs {factor}: take {} out of the \
-             annotation {}, or let it leave first (annotation {})",
+            "cannot remove {}: only {} undrained members would remain, and every key needs {factor}. Remove {} \
+             from the annotation {}, or choose it for removal with the annotation {}",
             names(leaves),
             holders.len(),
             names(&drains),
@@ -207,10 +207,10 @@ impl Membership {
     }
 }
 
-/// The store has refused the list. Those of its leaves that it may be about wait, and what else is in the list is tried without
-/// them: those that hold partitions without a quorum, or all.
-fn held_by_refusal(observed: &Observed, told: &StoreView, leaves: &[MemberSpec], refused: &Refused) -> Option<Held> {
-    let of_lost = holders_of_lost(observed, told);
+/// Chooses the removals to postpone after the store rejected the member list: members of partitions without a quorum,
+/// or else all. The other changes are retried without them.
+fn held_by_refusal(observed: &Observed, view: &StoreView, leaves: &[MemberSpec], refused: &Refused) -> Option<Held> {
+    let of_lost = holders_of_lost(observed, view);
     let all: BTreeSet<MemberId> = leaves.iter().filter_map(|spec| spec.id.parse().ok()).collect();
     let mut ids: BTreeSet<MemberId> = all.intersection(&of_lost).copied().collect();
     if ids.is_empty() || observed.refused(Step::SET_MEMBERS).count() > 1 {
@@ -218,30 +218,31 @@ fn held_by_refusal(observed: &Observed, told: &StoreView, leaves: &[MemberSpec],
     }
     let names = leaves.iter().filter(|spec| spec.id.parse().is_ok_and(|id| ids.contains(&id)));
     let names: Vec<&str> = names.map(|spec| spec.name.as_str()).collect();
-    let wait = Wait::refused(refused, &names, "is to leave");
+    let change = if names.is_empty() { "the member list".to_owned() } else { format!("removing {}", names.join(", ")) };
+    let wait = Wait::refused(refused, &names, &change);
     Some(Held { ids, wait })
 }
 
-/// What the store is to be told.
+/// The planned update of the member list.
 #[derive(Debug)]
-pub(super) struct Stated {
-    /// The list of its members, if it is not what it says itself.
+pub(super) struct MemberListUpdate {
+    /// `None` if the map already has the desired list.
     pub(super) step: Option<Step>,
-    /// Why somebody who should leave is still in it.
+    /// Reason why a removal is postponed.
     pub(super) held: Option<Wait>,
 }
 
-/// Whether a member can be counted on.
-fn is_there(observed: &Observed, member: &PlannedMember) -> bool {
-    is_heard(member) && observed.members.get(&member.name).is_some_and(|there| there.has_volume() && there.has_pod())
+/// Returns whether a member is reachable and has a pod and a volume.
+fn is_healthy(observed: &Observed, member: &PlannedMember) -> bool {
+    is_heard(member) && observed.members.get(&member.name).is_some_and(|actual| actual.has_volume() && actual.has_pod())
 }
 
-/// Who leaves when there are too many: who was named, then who is drained or is to be, then who is not there, then who leaves the zones most even and moves least,
-/// then the youngest.
-fn victims<'a>(observed: &Observed, parts: &Parts<'a>, standing: &[&'a str], count: usize) -> BTreeSet<&'a str> {
+/// Chooses `count` members to remove. In order of preference: named in the annotation, drained or marked for draining,
+/// unreachable, in the largest zone, with the fewest replicas, newest.
+fn victims<'a>(observed: &Observed, parts: &Classified<'a>, remaining: &[&'a str], count: usize) -> BTreeSet<&'a str> {
     let mut victims = BTreeSet::new();
     for _ in 0..count {
-        let left: Vec<&str> = standing.iter().copied().filter(|name| !victims.contains(name)).collect();
+        let left: Vec<&str> = remaining.iter().copied().filter(|name| !victims.contains(name)).collect();
         let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
         for name in &left {
             *zones.entry(parts.staying[name].zone.as_str()).or_default() += 1;
@@ -259,18 +260,18 @@ fn victims<'a>(observed: &Observed, parts: &Parts<'a>, standing: &[&'a str], cou
     victims
 }
 
-/// A member as the store is to be told of it. The node says who it is: one that came back with an empty volume is another.
-fn spec(observed: &Observed, parts: &Parts<'_>, name: &str) -> Option<MemberSpec> {
+/// Returns a member's entry for the member list. A member that restarted with an empty volume has a new id.
+fn spec(observed: &Observed, parts: &Classified<'_>, name: &str) -> Option<MemberSpec> {
     let known = parts.staying.get(name).or_else(|| parts.leaving.get(name)).copied();
-    let there = observed.members.get(name);
-    let answered = there.and_then(|member| member.answer.as_ref());
-    let begun_anew = answered.filter(|answer| answer.cluster.is_none()).map(|answer| answer.id);
-    let id: MemberId = match (known, begun_anew) {
+    let actual = observed.members.get(name);
+    let answered = actual.and_then(|member| member.answer.as_ref());
+    let new_id = answered.filter(|answer| answer.cluster.is_none()).map(|answer| answer.id);
+    let id: MemberId = match (known, new_id) {
         (_, Some(id)) => id,
         (Some(known), None) => known.id,
         (None, None) => return None,
     };
-    let zone = there.map(zone).filter(|zone| !zone.is_empty());
+    let zone = actual.map(zone).filter(|zone| !zone.is_empty());
     let zone = zone.or(known.map(|known| known.zone.as_str())).unwrap_or_default();
     Some(addresses::spec(&observed.cluster, name, id, zone, known.map(|known| known.weight)))
 }

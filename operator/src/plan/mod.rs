@@ -1,19 +1,28 @@
-//! What is to be done about a cluster: a pure function of what is known of it.
+//! The planner: a pure function from the observed state of a cluster to the next changes.
 //!
 //! ```text
-//!              ending   ─▶ teardown     pods, then volumes, then the finalizer
+//!              deleted  ─▶ teardown     pods, then volumes, then the finalizer
 //!  Observed ─▶ paused   ─▶ nothing
-//!              volumes  ─▶ adopt        of an earlier resource: which store they belong to
+//!              volumes  ─▶ adopt        identify the store of an earlier resource
 //!              no store ─▶ create       volumes and pods, then one bootstrap
-//!              a store  ─▶ running      mend pods ─▶ members and replicas ─▶ drains ─▶ who has left ─▶ roll
+//!              a store  ─▶ running      repair pods ─▶ members and replicas ─▶ drains ─▶ cleanup ─▶ rollout
 //! ```
 //!
-//! A plan has any number of [`Action`]s, by which nothing can be lost, and at most one [`Step`] that takes something away or
-//! changes the store, of one member unless the whole cluster is to go. Where the next step has to wait there is a [`Gate`] instead, with a sentence that says for what, and what
-//! to do. It is level-triggered: whatever was left half done, it goes on from what there is, and of a settled cluster it makes an
-//! empty plan.
+//! A plan has any number of safe [`Action`]s, and at most one [`Step`] that removes something or changes the store. If
+//! the next step must wait, the plan has a [`Gate`] with a message that gives the reason and the remedy. The planner is
+//! level-triggered: it continues from any half-finished state.
 //!
-//! It never reads the cluster, a clock or the store: it is given all of that.
+//! # Invariants
+//!
+//! - The planner never reads the cluster, a clock or the store.
+//! - A settled cluster has an empty plan.
+//! - A step deletes at most one pod or claim, unless the whole cluster is being deleted.
+//! - No volume is deleted while its member is in the map of a running store, or has a pod.
+//!
+//! # Why `annulus dev -f` does not use this planner
+//!
+//! Its members are local processes. They have no claims, nodes or pod readiness, which are most of the planner's input.
+//! It adds, drains and removes members with the same requests to the store.
 
 mod adopt;
 mod create;
@@ -41,98 +50,60 @@ pub use gate::{Gate, Passes};
 pub use quorum::{HEARD_MS, at_risk, is_heard, lasts};
 pub use rebalance::uneven;
 
-/// What is to be done.
+/// The changes of one round.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// By these nothing can be lost; all of them are done.
+    /// Safe changes. All of them are executed.
     pub actions: Vec<Action>,
-    /// The one step that takes something away or changes the store.
+    /// The one change that removes something or modifies the store.
     pub step: Option<Step>,
-    /// What the next step waits for.
+    /// Reason why the next step must wait.
     pub wait: Option<Wait>,
-    /// Why somebody who is to leave, or to be emptied, has to stay as it is; also where something else is done meanwhile.
+    /// Reason why a removal or a drain is blocked. Also set while another step runs.
     pub leave_held: Option<Wait>,
-    /// Whether members are being put in the place of others.
+    /// Lost members that are being replaced.
     pub replacing: Vec<String>,
-    /// How many pods may be evicted by others at once.
+    /// Number of pods that the disruption budget allows to be evicted.
     pub evictable: u32,
 }
 
-/// A change by which nothing can be lost.
+/// A change that cannot lose data or availability.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Make the claim of a volume of a new member.
+    /// Create the claim of a new member.
     CreateVolume {
-        /// The member.
         member: String,
-        /// Its number.
         ordinal: u64,
         /// The zone that it has to run in; `None`: any.
         zone: Option<String>,
     },
-    /// Make a pod for a volume.
+    /// Create a pod for a claim.
     CreatePod {
-        /// The member.
         member: String,
-        /// Its number.
         ordinal: u64,
         /// The zone that it has to run in; `None`: any.
         zone: Option<String>,
     },
-    /// Delete a pod that serves nothing: it has ended, or never was in the ring and is made of what is not wanted any more.
-    ClearPod {
-        /// The member.
-        member: String,
-        /// The pod.
-        uid: String,
-    },
+    /// Delete a pod that serves nothing: it has finished, is a stray, or is outdated and never joined.
+    ClearPod { member: String, uid: String },
     /// Request the size in the spec for a claim: more, or less than was requested by mistake.
-    ResizeVolume {
-        /// The member.
-        member: String,
-    },
-    /// Write on a claim which member of the store it belongs to, so that it is never again taken for one that holds nothing.
-    MarkVolume {
-        /// The member.
-        member: String,
-        /// Its identity in the store.
-        id: MemberId,
-    },
-    /// Write on a claim which store its pod has reported.
-    IdentifyVolume {
-        /// The member.
-        member: String,
-        /// The identity of the store.
-        store: ClusterId,
-    },
-    /// Mark the volume of a member that has left as one that is only kept.
-    RetireVolume {
-        /// The member.
-        member: String,
-    },
-    /// Label the volume of a deleted cluster as one that is kept.
-    RetainVolume {
-        /// The member.
-        member: String,
-    },
-    /// Put back on a claim what tells whose it is.
-    ReclaimVolume {
-        /// The member.
-        member: String,
-        /// Its number.
-        ordinal: u64,
-    },
-    /// Put back on a pod what tells whose it is.
-    ReclaimPod {
-        /// The member.
-        member: String,
-        /// Its number.
-        ordinal: u64,
-    },
+    ResizeVolume { member: String },
+    /// Record the member id on a claim, so that the claim is never mistaken for an empty one.
+    MarkVolume { member: String, id: MemberId },
+    /// Record on a claim the store that its pod has reported.
+    IdentifyVolume { member: String, store: ClusterId },
+    /// Mark the claim of a removed member as retained.
+    RetireVolume { member: String },
+    /// Label a claim of a deleted cluster as retained.
+    RetainVolume { member: String },
+    /// Restore the labels and annotations of a claim.
+    ReclaimVolume { member: String, ordinal: u64 },
+    /// Restore the labels, annotations and owner of a pod.
+    ReclaimPod { member: String, ordinal: u64 },
 }
 
 impl Action {
-    /// The member that it is about.
+    /// Returns the name of the affected member.
     pub fn member(&self) -> &str {
         match self {
             Self::CreateVolume { member, .. }
@@ -149,82 +120,56 @@ impl Action {
     }
 }
 
-/// A change that takes something away, or that the store has to agree to.
+/// A change that removes something or that the store must accept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Make the store.
-    Bootstrap {
-        /// Its members.
-        members: Vec<MemberSpec>,
-    },
-    /// State who the members are.
+    /// Create the store.
+    Bootstrap { members: Vec<MemberSpec> },
+    /// Replace the member list.
     SetMembers {
         /// Only if the map still has this epoch.
         epoch: u64,
-        /// All of them.
         members: Vec<MemberSpec>,
-        /// What that changes, in words.
+        /// Description of the change, for the status.
         change: String,
     },
     /// Change the number of replicas of each key.
     SetReplicationFactor {
         /// Only if the map still has this epoch.
         epoch: u64,
-        /// The number now.
         from: u32,
-        /// The new number.
         to: u32,
     },
-    /// Let everything move away from a member.
-    Drain {
-        /// The member.
-        member: String,
-    },
-    /// Let a drained member hold something again.
-    Undrain {
-        /// The member.
-        member: String,
-    },
-    /// Have a member hand over its leaders, and delete its pod; it comes back as it should be.
-    Roll {
-        /// The member.
-        member: String,
-        /// The pod.
-        uid: String,
-    },
-    /// Delete the pod of somebody who is no member.
+    /// Move all replicas away from a member.
+    Drain { member: String },
+    /// Allow a drained member to hold replicas again.
+    Undrain { member: String },
+    /// Transfer a member's leaderships and delete its pod. A later round recreates the pod from the new template.
+    Roll { member: String, uid: String },
+    /// Delete the pod of a non-member.
     DiscardPod {
-        /// Whose.
         member: String,
-        /// The pod.
         uid: String,
-        /// Whether its node can't be waited for.
+        /// Skip the grace period, because the node is down.
         at_once: bool,
     },
-    /// Delete the volume of somebody who is no member, and has no pod.
-    DiscardVolume {
-        /// Whose.
-        member: String,
-        /// The claim.
-        uid: String,
-    },
-    /// Delete all pods since the cluster is being deleted: nobody is to be served any more, so nobody waits for another.
+    /// Delete the claim of a non-member.
+    DiscardVolume { member: String, uid: String },
+    /// Delete all pods at the same time, because the cluster is being deleted.
     StopPods {
-        /// Those that are not told to end yet.
+        /// Pods that still need a delete request.
         pods: Vec<Stop>,
     },
-    /// Let the resource go.
+    /// Remove the finalizer.
     Finish,
 }
 
-/// A pod that is to end.
+/// A pod to delete during teardown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stop {
-    /// The member.
     pub member: String,
-    /// The pod.
     pub uid: String,
-    /// Whether its node can't be waited for.
+    /// Skip the grace period, because the node is down.
     pub at_once: bool,
 }
 
@@ -234,7 +179,7 @@ impl Step {
     pub(crate) const DRAIN: &str = "DrainMember";
     pub(crate) const UNDRAIN: &str = "UndrainMember";
 
-    /// A stable name, as the status has it.
+    /// Returns the stable name used in the status.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Bootstrap { .. } => "Bootstrap",
@@ -249,7 +194,7 @@ impl Step {
         }
     }
 
-    /// The member that it is about.
+    /// Returns the affected member, if the step concerns only one.
     pub fn member(&self) -> Option<&str> {
         match self {
             Self::Drain { member }
@@ -266,14 +211,12 @@ impl Step {
     }
 }
 
-/// Why a step has to wait.
+/// A closed gate with its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wait {
-    /// What it waits for.
     pub gate: Gate,
-    /// The member that it is about.
     pub member: Option<String>,
-    /// The same in words, with what to do.
+    /// Reason and remedy.
     pub message: String,
 }
 
@@ -282,10 +225,10 @@ impl Wait {
         Self { gate, member: member.map(str::to_owned), message: message.into() }
     }
 
-    /// What the store has refused: `what` was to happen to these members.
-    fn refused(refused: &Refused, members: &[&str], what: &str) -> Self {
+    /// Reports a change that the store rejected. `change` is a phrase such as "draining demo-a".
+    fn refused(refused: &Refused, members: &[&str], change: &str) -> Self {
         let gate = if refused.reason == "quorum-at-risk" { Gate::QuorumAtRisk } else { Gate::StoreRefuses };
-        let message = format!("{} {what}, and the store refuses it: {}", members.join(", "), refused.message);
+        let message = format!("the store rejected {change}: {}", refused.message);
         Self::new(gate, members.first().copied(), message)
     }
 }
@@ -301,7 +244,7 @@ impl Plan {
     }
 }
 
-/// What is to be done now.
+/// Computes the next changes for a cluster.
 pub fn plan(observed: &Observed) -> Plan {
     if observed.is_ending() {
         return teardown::plan(observed);
@@ -316,7 +259,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::waiting(Wait::new(Gate::Paused, None, message));
     }
     let mut plan = adopt::plan(observed).unwrap_or_else(|| match observed.store_view() {
-        Some(told) => running::plan(observed, told),
+        Some(view) => running::plan(observed, view),
         None => create::plan(observed),
     });
     let strays = observed.strays.iter();
@@ -328,62 +271,63 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// What is left to do after the store has refused the step of a plan: other steps do not wait for what can't be. `None`: it was not
-/// a step that there is anything besides.
+/// Plans again after the store rejected a step, so that other steps can proceed. Returns `None` if no other step can
+/// run in its place, or after too many rejections.
 pub fn without(observed: &mut Observed, refused: &Step, reason: &str, message: &str) -> Option<Plan> {
-    // The list of members is tried twice, with and without those that leave.
-    const MOST: usize = 5;
-    const WITH_OTHERS: [&str; 4] = [Step::SET_MEMBERS, Step::SET_REPLICATION_FACTOR, Step::DRAIN, Step::UNDRAIN];
+    // The member list is tried twice: with and without the removals.
+    const MAX_REJECTIONS: usize = 5;
+    const SKIPPABLE: [&str; 4] = [Step::SET_MEMBERS, Step::SET_REPLICATION_FACTOR, Step::DRAIN, Step::UNDRAIN];
     let step = refused.name();
-    if !WITH_OTHERS.contains(&step) || observed.refused.len() >= MOST {
+    if !SKIPPABLE.contains(&step) || observed.refused.len() >= MAX_REJECTIONS {
         return None;
     }
     observed.refused.push(Refused { step, reason: reason.to_owned(), message: message.to_owned() });
     Some(plan(observed))
 }
 
-/// A protected cluster that was deleted all the same runs on. Its objects are made again as ever: the garbage collector lets
-/// those of an owner be that waits for a finalizer. Only a deletion in the foreground has it delete them again and again; volumes
-/// have no owner, so that costs pods, and no data.
+/// Reports a protected cluster that was deleted anyway, for example because the admission policy is missing.
+///
+/// The operator keeps managing it, and the garbage collector ignores objects whose owner waits for a finalizer. Only a
+/// foreground deletion removes them repeatedly. That restarts pods but loses no data, because claims have no owner.
 fn protected() -> Wait {
     let message = "the StorageCluster was deleted, but spec.deletionProtection is true: the store keeps running. To delete it, set that to false";
     Wait::new(Gate::DeletionProtected, None, message)
 }
 
-/// What is known by its name alone gets back what tells whose it is: by that, Services and watches find it.
+/// Restores missing labels and annotations, which Services and watches need to find an object.
 fn marks(observed: &Observed) -> Vec<Action> {
     let mut marks = Vec::new();
-    for (name, there) in &observed.members {
-        let (member, ordinal) = (name.clone(), there.ordinal);
-        if there.volume.as_ref().is_some_and(|volume| volume.lacks_marks && !volume.is_deleting) {
+    for (name, actual) in &observed.members {
+        let (member, ordinal) = (name.clone(), actual.ordinal);
+        if actual.volume.as_ref().is_some_and(|volume| volume.lacks_marks && !volume.is_deleting) {
             marks.push(Action::ReclaimVolume { member: member.clone(), ordinal });
         }
-        if there.pod.as_ref().is_some_and(|pod| pod.lacks_marks && !pod.is_deleting) {
+        if actual.pod.as_ref().is_some_and(|pod| pod.lacks_marks && !pod.is_deleting) {
             marks.push(Action::ReclaimPod { member, ordinal });
         }
     }
     marks
 }
 
-/// What every member that is to have a pod needs: its volume, its pod, and the size that was asked for.
-fn upkeep(observed: &Observed, member: &str, is_fresh: bool, actions: &mut Vec<Action>) {
-    let Some(there) = observed.members.get(member) else { return };
-    let ordinal = there.ordinal;
-    if there.volume.is_none() && is_fresh {
+/// Adds the actions that give a member its claim, its pod and the desired volume size.
+fn ensure_objects(observed: &Observed, member: &str, is_fresh: bool, actions: &mut Vec<Action>) {
+    let Some(actual) = observed.members.get(member) else { return };
+    let ordinal = actual.ordinal;
+    if actual.volume.is_none() && is_fresh {
         actions.push(Action::CreateVolume { member: member.to_owned(), ordinal, zone: None });
     }
-    match &there.pod {
-        None if is_fresh || there.has_volume() => {
-            let zone = there.volume.as_ref().and_then(|volume| volume.zone.clone());
+    match &actual.pod {
+        None if is_fresh || actual.has_volume() => {
+            let zone = actual.volume.as_ref().and_then(|volume| volume.zone.clone());
             actions.push(Action::CreatePod { member: member.to_owned(), ordinal, zone });
         }
-        Some(pod) if !pod.is_deleting && (pod.has_ended || (is_fresh && is_outdated(observed, there))) => {
+        Some(pod) if !pod.is_deleting && (pod.has_ended || (is_fresh && is_outdated(observed, actual))) => {
             actions.push(Action::ClearPod { member: member.to_owned(), uid: pod.uid.clone() });
         }
         _ => {}
     }
     let wanted = annulus_crds::quantity::bytes(&observed.cluster.spec.storage.size).unwrap_or_default();
-    if there.volume.as_ref().is_some_and(|volume| is_resized(volume, wanted)) {
+    if actual.volume.as_ref().is_some_and(|volume| is_resized(volume, wanted)) {
         actions.push(Action::ResizeVolume { member: member.to_owned() });
     }
 }
@@ -395,32 +339,30 @@ fn is_resized(volume: &Volume, wanted: u64) -> bool {
     may_change && (volume.requested_bytes < wanted || is_lower)
 }
 
-/// Whether a pod is made of something else than what is wanted.
+/// Returns whether a pod was created from another template than the desired one.
 fn is_outdated(observed: &Observed, member: &Member) -> bool {
     member.pod.as_ref().is_some_and(|pod| pod.template != observed.cluster.template)
 }
 
-/// The highest number that a member was made with, as far as anything tells: the status, claims, pods, and the names of members of
-/// the map of which nothing else is left.
+/// Returns the highest ordinal found in the status, claims, pods and member names in the map.
 ///
-/// A member of which there is no trace in any of these had a number that is not known once the status is lost, and a new member
-/// may have its name. Nothing is left that it could be confused with then: the store tells members apart by their identities,
-/// and the volume would be a new one.
+/// If the status is lost, a new member may get the name of one that left no trace in any of these. That is harmless:
+/// the store identifies members by id, and the volume is new.
 pub fn last_ordinal(observed: &Observed) -> u64 {
     let cluster = &observed.cluster;
     let made = observed.members.values().map(|member| member.ordinal).max().unwrap_or_default();
     let last = made.max(cluster.last_ordinal);
     let in_map =
-        observed.store_view().into_iter().flat_map(|told| &told.plan.members).map(|member| member.name.as_str());
+        observed.store_view().into_iter().flat_map(|view| &view.plan.members).map(|member| member.name.as_str());
     let is_lost = |name: &&str| !observed.members.contains_key(*name) && !cluster.known.contains_key(*name);
     let lost: BTreeSet<&str> = in_map.filter(is_lost).collect();
     last_of_names(&cluster.name, &cluster.id.to_string(), last, &lost)
 }
 
 /// Creates members under new names, in this zone if there is one.
-fn make_new(observed: &Observed, count: usize, zone: Option<&str>, actions: &mut Vec<Action>) {
+fn create_members(observed: &Observed, count: usize, zone: Option<&str>, actions: &mut Vec<Action>) {
     let in_map = |name: &str| {
-        observed.store_view().is_some_and(|told| told.plan.members.iter().any(|member| member.name == name))
+        observed.store_view().is_some_and(|view| view.plan.members.iter().any(|member| member.name == name))
     };
     let is_known = |name: &str| observed.members.contains_key(name) || observed.cluster.known.contains_key(name);
     let is_taken = |name: &str| observed.taken.contains(name) || is_known(name) || in_map(name);
@@ -434,7 +376,7 @@ fn make_new(observed: &Observed, count: usize, zone: Option<&str>, actions: &mut
     }
 }
 
-/// Why a member that should be there does not answer.
+/// Explains why a member does not respond.
 fn why_silent(name: &str, member: Option<&Member>) -> Wait {
     let wait = |gate, message: String| Wait::new(gate, Some(name), message);
     let Some(member) = member else { return wait(Gate::PodNotReady, format!("{name} is being created")) };
@@ -442,8 +384,8 @@ fn why_silent(name: &str, member: Option<&Member>) -> Wait {
         return wait(Gate::VolumeNotBound, trouble.clone());
     }
     let Some(pod) = &member.pod else { return wait(Gate::PodNotReady, format!("{name} has no pod yet")) };
-    match hindrance(pod) {
-        Some(hindrance) => wait(Gate::PodNotReady, hindrance.to_owned()),
+    match pod_problem(pod) {
+        Some(pod_problem) => wait(Gate::PodNotReady, pod_problem.to_owned()),
         None if pod.ip.is_none() => {
             let look = format!("see `kubectl describe pod {name}`");
             wait(Gate::PodNotReady, format!("pod {name} has no address yet; {look}"))
@@ -455,8 +397,8 @@ fn why_silent(name: &str, member: Option<&Member>) -> Wait {
     }
 }
 
-/// A pod that is on its way out: it goes soon, or somebody keeps it.
-fn going(name: &str, pod: &Pod, otherwise: String) -> Wait {
+/// Reports a terminating pod, or the finalizer that blocks it.
+fn why_terminating(name: &str, pod: &Pod, otherwise: String) -> Wait {
     match &pod.trouble {
         Some(trouble) if trouble.kind == TroubleKind::HeldByOthers => {
             Wait::new(Gate::HeldByOthers, Some(name), trouble.text.clone())
@@ -465,12 +407,12 @@ fn going(name: &str, pod: &Pod, otherwise: String) -> Wait {
     }
 }
 
-/// What is wrong with a pod, or else what its start waits for.
-fn hindrance(pod: &Pod) -> Option<&str> {
+/// Returns a pod's problem, or else its startup stage.
+fn pod_problem(pod: &Pod) -> Option<&str> {
     pod.trouble.as_ref().map(|trouble| trouble.text.as_str()).or(pod.starting.as_deref())
 }
 
-/// The same of one that never was in the store.
+/// Like [`why_silent`], for a member that never joined.
 fn why_new_is_silent(observed: &Observed, name: &str) -> Wait {
     stranded::why(observed, name).unwrap_or_else(|| why_silent(name, observed.members.get(name)))
 }

@@ -1,4 +1,4 @@
-//! Zones that have too many members, and zones that have too few, for example after a node was drained and has returned.
+//! Evens out the number of members per zone, for example after a drained node has returned.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ pub struct Uneven {
     pub sparse: (String, usize),
 }
 
-/// Whether a move of one member would make the zones more even. Only zones with usable nodes can get a member.
+/// Returns two zones if moving one member between them would improve the balance. The target zone must have usable
+/// nodes.
 pub fn uneven(observed: &Observed, view: &StoreView) -> Option<Uneven> {
     let mut zones: BTreeMap<&str, usize> = observed.zones.iter().map(|zone| (zone.as_str(), 0)).collect();
     for member in staying(view).into_iter().filter(|member| !member.zone.is_empty()) {
@@ -31,13 +32,13 @@ pub fn uneven(observed: &Observed, view: &StoreView) -> Option<Uneven> {
     (*crowded.1 > sparse.1 + 1).then(|| Uneven { crowded: owned(crowded), sparse: owned(sparse) })
 }
 
-/// The member that a new one in the returned zone replaces, if the spec allows it and nothing else is in progress.
+/// Returns a member to replace and the zone for its successor, if the spec allows it and nothing else is in progress.
 pub(super) fn next<'a>(observed: &Observed, view: &'a StoreView) -> Option<(&'a PlannedMember, String)> {
     let cluster = &observed.cluster;
     let members = staying(view);
     let is_well = |member: &&PlannedMember| {
-        let there = observed.members.get(&member.name);
-        member.state == MemberState::Active && is_heard(member) && there.is_some_and(Member::is_ready)
+        let actual = observed.members.get(&member.name);
+        member.state == MemberState::Active && is_heard(member) && actual.is_some_and(Member::is_ready)
     };
     let is_quiet = view.plan.settled
         && cluster.drain.is_empty()
@@ -48,6 +49,6 @@ pub(super) fn next<'a>(observed: &Observed, view: &'a StoreView) -> Option<(&'a 
     let uneven = uneven(observed, view).filter(|_| cluster.spec.topology.rebalance && is_quiet)?;
     let in_zone = members.into_iter().filter(|member| member.zone == uneven.crowded.0);
     // The same member in each round, until it is replaced.
-    let victim = in_zone.max_by_key(|member| observed.members.get(&member.name).map_or(0, |there| there.ordinal))?;
+    let victim = in_zone.max_by_key(|member| observed.members.get(&member.name).map_or(0, |actual| actual.ordinal))?;
     Some((victim, uneven.sparse.0))
 }

@@ -1,48 +1,50 @@
-//! Members are made anew, one after the other, when what their pods are made of has changed.
+//! Rollouts: restarts members one at a time after the pod template has changed.
 
 use annulus_client::admin::PlannedMember;
 
 use super::membership::staying;
 use super::quorum::lost_without;
-use super::{Gate, Step, Wait, hindrance, is_heard, is_outdated};
+use super::{Gate, Step, Wait, is_heard, is_outdated, pod_problem};
 use crate::model::{Member, Observed, StoreView};
 
-/// The next member to roll, if any is to be: those that are not ready anyway first, then by number.
-pub(super) fn next<'a>(observed: &'a Observed, told: &'a StoreView) -> Option<(&'a PlannedMember, &'a Member)> {
-    let members = told.plan.members.iter().filter_map(|member| Some((member, observed.members.get(&member.name)?)));
-    let outdated = members.filter(|(_, there)| is_outdated(observed, there) && there.has_pod() && there.has_volume());
-    outdated.min_by_key(|(member, there)| (there.is_ready() && is_heard(member), member.leads > 0, there.ordinal))
+/// Returns the next outdated member: unhealthy ones first, then those that lead nothing, then by ordinal.
+pub(super) fn next<'a>(observed: &'a Observed, view: &'a StoreView) -> Option<(&'a PlannedMember, &'a Member)> {
+    let members = view.plan.members.iter().filter_map(|member| Some((member, observed.members.get(&member.name)?)));
+    let outdated =
+        members.filter(|(_, actual)| is_outdated(observed, actual) && actual.has_pod() && actual.has_volume());
+    outdated.min_by_key(|(member, actual)| (actual.is_ready() && is_heard(member), member.leads > 0, actual.ordinal))
 }
 
-/// Rolls the next one, or says what it waits for. While somebody is being replaced nobody who may vote is taken away: it may be
-/// what the new one is to be filled from.
-pub(super) fn step(observed: &Observed, told: &StoreView, is_replacing: bool) -> Result<Option<Step>, Wait> {
-    let Some((victim, there)) = next(observed, told) else { return Ok(None) };
-    let Some(pod) = &there.pod else { return Ok(None) };
-    let may_vote = there.is_ready() || is_heard(victim);
+/// Returns the step that restarts the next member, or the reason to wait. No voter restarts during a replacement,
+/// because the new member may be copying data from it.
+pub(super) fn step(observed: &Observed, view: &StoreView, is_replacing: bool) -> Result<Option<Step>, Wait> {
+    let Some((victim, actual)) = next(observed, view) else { return Ok(None) };
+    let Some(pod) = &actual.pod else { return Ok(None) };
+    let may_vote = actual.is_ready() || is_heard(victim);
     if is_replacing && may_vote {
         return Ok(None);
     }
-    let is_there =
+    let is_healthy =
         |member: &PlannedMember| is_heard(member) && observed.members.get(&member.name).is_some_and(Member::is_ready);
-    // One that does not serve is not waited for, or a pod that can never start would block the change that mends it. It may vote
-    // all the same, as long as its peers hear it.
-    if there.is_ready() {
-        if !told.plan.settled {
+    // A member that is not ready skips these checks. Otherwise a pod that cannot start would block the change that
+    // fixes it. It may still vote, so the quorum check below applies.
+    if actual.is_ready() {
+        if !view.plan.settled {
             let message =
-                format!("{} restarts when all moves have finished; {} are left", victim.name, told.plan.moves_left);
+                format!("{} restarts when all moves have finished; {} are left", victim.name, view.plan.moves_left);
             return Err(Wait::new(Gate::MovesUnderWay, Some(&victim.name), message));
         }
-        others_are_well(observed, told, victim)?;
-        none_is_made_wrong(observed, told)?;
+        check_others_healthy(observed, view, victim)?;
+        check_template_works(observed, view)?;
     }
-    if told.ring.epoch < told.plan.epoch {
-        let message = format!("no member has reported the assignments of epoch {} yet", told.plan.epoch);
+    if view.ring.epoch < view.plan.epoch {
+        let message = format!("no member has reported the assignments of epoch {} yet", view.plan.epoch);
         return Err(Wait::new(Gate::MovesUnderWay, Some(&victim.name), message));
     }
-    if let Some(partition) = lost_without(told, victim.id, is_there).filter(|_| may_vote) {
+    if let Some(partition) = lost_without(view, victim.id, is_healthy).filter(|_| may_vote) {
         let message = format!(
-            "partition {partition} would have no quorum without {}; its other members have to be ready first",
+            "partition {partition} would have no quorum while {} restarts; waiting until its other members are \
+             ready",
             victim.name
         );
         return Err(Wait::new(Gate::QuorumAtRisk, Some(&victim.name), message));
@@ -50,11 +52,11 @@ pub(super) fn step(observed: &Observed, told: &StoreView, is_replacing: bool) ->
     Ok(Some(Step::Roll { member: victim.name.clone(), uid: pod.uid.clone() }))
 }
 
-/// What a pod of one that is not in the store yet already shows need not be tried on one that serves.
-fn none_is_made_wrong(observed: &Observed, told: &StoreView) -> Result<(), Wait> {
-    let is_fresh = |name: &String| told.plan.members.iter().all(|member| member.name != *name);
+/// Stops the rollout if a new member already shows that the template is broken.
+fn check_template_works(observed: &Observed, view: &StoreView) -> Result<(), Wait> {
+    let is_fresh = |name: &String| view.plan.members.iter().all(|member| member.name != *name);
     let mut pods =
-        observed.members.iter().filter(|(name, _)| is_fresh(name)).filter_map(|(_, there)| there.pod.as_ref());
+        observed.members.iter().filter(|(name, _)| is_fresh(name)).filter_map(|(_, actual)| actual.pod.as_ref());
     let wrong = pods.find(|pod| pod.is_made_wrong() && pod.template == observed.cluster.template);
     match wrong.and_then(|pod| pod.trouble.as_ref()) {
         Some(trouble) => {
@@ -64,13 +66,13 @@ fn none_is_made_wrong(observed: &Observed, told: &StoreView) -> Result<(), Wait>
     }
 }
 
-/// Everybody else is there: ready by its own word, and heard and up to date by its peers'.
-fn others_are_well(observed: &Observed, told: &StoreView, victim: &PlannedMember) -> Result<(), Wait> {
-    for other in staying(told).into_iter().filter(|other| other.id != victim.id) {
-        let there = observed.members.get(&other.name);
-        if !there.is_some_and(Member::is_ready) {
-            let new = there.is_some_and(|there| !is_outdated(observed, there));
-            let why = there.and_then(|there| there.pod.as_ref()).and_then(hindrance).map(str::to_owned);
+/// Checks that all other members are ready and reachable, and have the current map.
+fn check_others_healthy(observed: &Observed, view: &StoreView, victim: &PlannedMember) -> Result<(), Wait> {
+    for other in staying(view).into_iter().filter(|other| other.id != victim.id) {
+        let actual = observed.members.get(&other.name);
+        if !actual.is_some_and(Member::is_ready) {
+            let new = actual.is_some_and(|actual| !is_outdated(observed, actual));
+            let why = actual.and_then(|actual| actual.pod.as_ref()).and_then(pod_problem).map(str::to_owned);
             let why = why.unwrap_or_else(|| format!("pod {} is not ready", other.name));
             let what = if new {
                 "no other member restarts until it is ready"
@@ -79,10 +81,11 @@ fn others_are_well(observed: &Observed, told: &StoreView, victim: &PlannedMember
             };
             return Err(Wait::new(Gate::MemberNotReady, Some(&other.name), format!("{why}; {what}")));
         }
-        if !is_heard(other) || other.epoch != Some(told.plan.epoch) {
+        if !is_heard(other) || other.epoch != Some(view.plan.epoch) {
             let message = format!(
-                "{} has no contact to the other members, or has an older map than epoch {}",
-                other.name, told.plan.epoch
+                "the rolling update waits for {}, which has no contact with the other members or a map older \
+                 than epoch {}",
+                other.name, view.plan.epoch
             );
             return Err(Wait::new(Gate::MemberBehind, Some(&other.name), message));
         }

@@ -1,20 +1,20 @@
-//! New members whose nodes went down, or did not start their pods, before they ever served. The store does not know them and replaces none
-//! of them, so the operator would wait forever.
+//! Replaces members that never joined because their node went down or did not start the pod.
+//!
+//! They are not in the map, so the normal replacement does not cover them, and the operator would wait forever.
 
 use super::{Gate, Wait};
 use crate::model::{Member, Observed};
 
-/// Whether one that never was a member is of no use any more: it is on a node that has been down for long enough, or its volume is
-/// gone or going. Another one is made then, under another name.
-pub(super) fn is_given_up(observed: &Observed, name: &str, member: &Member) -> bool {
+/// Returns whether a member that never joined must be abandoned, because it is stranded or its volume is lost. Its
+/// successor gets a new name.
+pub(super) fn is_abandoned(observed: &Observed, name: &str, member: &Member) -> bool {
     member.volume.as_ref().is_some_and(|volume| volume.is_deleting || volume.is_lost)
-        || is_stranded_for_good(observed, name, member)
+        || is_stranded_too_long(observed, name, member)
 }
 
-/// Whether its node has been down for long enough without a word from it. It holds nothing then, for certain: no status has ever
-/// known its identity, and this one has known its name all the while; its claim does not say that it was a member, and it has not
-/// said so itself.
-pub(super) fn is_stranded_for_good(observed: &Observed, name: &str, member: &Member) -> bool {
+/// Returns whether a member has been stranded for `spec.replacement.afterSeconds`. Such a member has no data: the
+/// status listed it all that time without an id, and its claim has no member id.
+pub(super) fn is_stranded_too_long(observed: &Observed, name: &str, member: &Member) -> bool {
     let replacement = &observed.cluster.spec.replacement;
     let Some(known) = observed.cluster.known.get(name) else { return false };
     let is_marked = member.volume.as_ref().is_some_and(|volume| volume.mark.is_some());
@@ -23,7 +23,7 @@ pub(super) fn is_stranded_for_good(observed: &Observed, name: &str, member: &Mem
     replacement.max_concurrent > 0 && is_over && known.id.is_none() && !is_marked && member.is_stranded()
 }
 
-/// Why a new member is waited for, if its node is down.
+/// Reports a new member whose node is down.
 pub(super) fn why(observed: &Observed, name: &str) -> Option<Wait> {
     let member = observed.members.get(name).filter(|member| member.is_stranded())?;
     let pod = member.pod.as_ref().filter(|pod| pod.node_is_down)?;
@@ -31,11 +31,11 @@ pub(super) fn why(observed: &Observed, name: &str) -> Option<Wait> {
     let replacement = &observed.cluster.spec.replacement;
     let otherwise = if replacement.max_concurrent > 0 {
         format!(
-            "after {} s (spec.replacement.afterSeconds), the operator creates another one",
+            "after {} s (spec.replacement.afterSeconds), the operator creates another member",
             replacement.after_seconds
         )
     } else {
-        "the operator creates no other one, because spec.replacement.maxConcurrent is 0".to_owned()
+        "the operator does not replace it, because spec.replacement.maxConcurrent is 0".to_owned()
     };
     let message = format!(
         "pod {name} is on node {node}, which is down, and has never been a member: bring the node back, or delete the pod and the claim \

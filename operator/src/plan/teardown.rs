@@ -1,8 +1,8 @@
-//! The resource is being deleted: pods end, volumes go or stay by policy, then it may go.
+//! Plans the deletion of a cluster: stops the pods, deletes or retains the claims, then removes the finalizer.
 
 use annulus_crds::storage_cluster::WhenDeleted;
 
-use super::{Action, Plan, Step, Stop, going};
+use super::{Action, Plan, Step, Stop, why_terminating};
 use crate::model::{Observed, Volume};
 
 pub(super) fn plan(observed: &Observed) -> Plan {
@@ -20,7 +20,7 @@ pub(super) fn plan(observed: &Observed) -> Plan {
         return Plan { step: Some(Step::StopPods { pods }), ..Plan::default() };
     }
     if let Some((name, pod)) = stopping {
-        return Plan::waiting(going(name, pod, format!("pod {name} is stopping")));
+        return Plan::waiting(why_terminating(name, pod, format!("pod {name} is stopping")));
     }
     if observed.cluster.spec.volume_retention.when_deleted == WhenDeleted::Delete {
         for (name, member) in &observed.members {

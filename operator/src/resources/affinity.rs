@@ -1,26 +1,22 @@
-//! The affinity that a user gives. The schema takes any object, so it is read here.
+//! Validates `podTemplate.affinity`, for which the schema accepts any object.
 
 use k8s_openapi::api::core::v1::Affinity;
 use serde_json::Value;
 
-/// Why an object is not an affinity.
+/// An invalid affinity.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A field holds another type than it should.
-    #[error("podTemplate.affinity is not an affinity as a pod has it: {reason}")]
-    Malformed {
-        /// What was found, and what was expected.
-        reason: String,
-    },
-    /// It has a field that an affinity has not.
-    #[error("podTemplate.affinity{path} is not known; see `kubectl explain pod.spec.affinity` for what is")]
+    /// A field has the wrong type.
+    #[error("podTemplate.affinity is not a valid pod affinity: {reason}")]
+    Malformed { reason: String },
+    #[error("podTemplate.affinity{path} is not known; `kubectl explain pod.spec.affinity` lists the valid fields")]
     Unknown {
-        /// Where it stands, beginning with a dot.
+        /// Path of the field, starting with a dot.
         path: String,
     },
 }
 
-/// Reads an affinity, and refuses what would otherwise be lost without a word: a misspelt rule is no rule.
+/// Parses an affinity. Rejects unknown fields, because a misspelt rule would be silently ignored.
 pub fn parse(value: &Value) -> Result<Affinity, Error> {
     let malformed = |error: serde_json::Error| Error::Malformed { reason: error.to_string() };
     let affinity: Affinity = serde_json::from_value(value.clone()).map_err(malformed)?;
@@ -31,7 +27,7 @@ pub fn parse(value: &Value) -> Result<Affinity, Error> {
     }
 }
 
-/// Where `given` says something that `kept` does not. A null says nothing.
+/// Returns the path of the first non-null field of `given` that `kept` lacks.
 fn lost(given: &Value, kept: &Value) -> Option<String> {
     match (given, kept) {
         (Value::Null, _) => None,
@@ -54,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_affinity_is_read_whole() {
+    fn valid_affinity_is_parsed() {
         let given = json!({
             "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [
                 { "matchExpressions": [{ "key": "disk", "operator": "In", "values": ["fast"] }], "matchFields": null }
@@ -70,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_affinity_is_refused_with_its_place() {
+    fn invalid_affinity_is_rejected_with_its_path() {
         let misspelt = json!({ "podAntiAfinity": {} });
         assert!(
             parse(&misspelt).unwrap_err().to_string().starts_with("podTemplate.affinity.podAntiAfinity is not known")

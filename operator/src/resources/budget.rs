@@ -1,17 +1,16 @@
-//! How many members others may take down at once.
+//! The PodDisruptionBudget of a cluster.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::Facts;
 
-/// Lets `allowed` of `members` be evicted at once, such as by the drain of a node. `members` are all whose pods there are.
+/// Builds a budget that allows `allowed` evictions among `members` existing pods.
 ///
-/// It says how many must stay, and not how many may go. The latter is counted from the number of replicas in the spec, so while a
-/// cluster shrinks from 5 to 3, "none may go" would let two go that still hold data.
+/// Uses `minAvailable`, because `maxUnavailable` is relative to `spec.replicas`. While a cluster shrinks from 5 to 3,
+/// `maxUnavailable: 0` would allow evicting two members that still hold data.
 ///
-/// A pod that is not ready counts as gone, and is evicted only while enough others are ready: its replicas may be votes that
-/// a quorum needs.
+/// A pod that is not ready can be evicted only while enough others are ready, because a quorum may need its votes.
 pub fn budget(facts: &Facts, members: u32, allowed: u32) -> PodDisruptionBudget {
     let stay = i32::try_from(members.saturating_sub(allowed)).unwrap_or(i32::MAX);
     PodDisruptionBudget {

@@ -1,8 +1,8 @@
-//! The Kubernetes objects of a cluster, made of what its spec says: values from values. Nothing here asks a server, reads a
-//! clock or fails; what could be wrong in a spec is refused before (see [`affinity::parse`]).
+//! Builds the Kubernetes objects of a cluster from its spec. The builders are pure and cannot fail, because the spec is
+//! validated first (see [`affinity::parse`]).
 //!
 //! ```text
-//!             ┌─ for each member ─▶ Pod, PersistentVolumeClaim      both named as the member is
+//!             ┌─ for each member ─▶ Pod, PersistentVolumeClaim      both have the member's name
 //!  Facts ─────┤
 //!             └─ once ────────────▶ Service {cluster}               clients; members that are ready
 //!                                   Service {cluster}-members       the members' own addresses, ready or not
@@ -10,8 +10,8 @@
 //!                                   NetworkPolicy {cluster}
 //! ```
 //!
-//! All of them are applied on the server's side, so what is not said here is left as it is there. An owner reference is on all
-//! but volumes, which the operator itself deletes when they may go.
+//! Shared objects use server-side apply, so fields that are not set here stay unchanged. All objects except claims have
+//! an owner reference.
 
 pub mod affinity;
 pub mod budget;
@@ -37,14 +37,14 @@ use network_policy::Network;
 
 pub use name::{last_of_names, member_name, new_members, was_made};
 
-/// The port that clients reach a member at.
+/// Port for clients.
 pub const CLIENT_PORT: i32 = 7070;
-/// The port that the operator reaches a member at.
+/// Port for the operator and for probes.
 pub const ADMIN_PORT: i32 = 7071;
-/// The port that other members reach a member at.
+/// Port for other members.
 pub const PEER_PORT: i32 = 7072;
 
-/// Who applies what. Each concern has a manager of its own, so that applying one never takes away what another has said.
+/// Field managers. Each concern has its own, so that one apply never removes the fields of another.
 pub mod field_managers {
     /// Pods and volumes.
     pub const MEMBERS: &str = "annulus-operator/members";
@@ -58,23 +58,20 @@ pub mod field_managers {
     pub const FINALIZER: &str = "annulus-operator/finalizer";
 }
 
-/// The component that pods and volumes are of, and that selectors ask for.
+/// Value of the component label on pods and claims.
 const MEMBER_COMPONENT: &str = "member";
 
-/// What a cluster's objects are made of.
+/// Inputs from which the objects of a cluster are built.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Facts {
-    /// The namespace of the cluster.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// Its identity in Kubernetes.
+    /// UID of the StorageCluster.
     pub uid: String,
     /// Identity of the store.
     pub store: ClusterId,
-    /// What is asked for.
     pub spec: StorageClusterSpec,
-    /// The image that members run, also where the spec leaves it out.
+    /// The resolved image, also if the spec does not set one.
     pub image: String,
     /// The value of [`annotations::RESTARTED_AT`].
     pub restarted_at: Option<String>,
@@ -84,23 +81,23 @@ pub struct Facts {
     pub network: Network,
 }
 
-/// A member, by its name and its number.
+/// Name, ordinal and zone of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberName {
     /// The name of the member, its pod and its volume.
     pub name: String,
-    /// Which of the cluster's members it is, counted from 1.
+    /// Sequence number within the cluster, starting at 1.
     pub ordinal: u64,
     /// The zone that it has to run in; `None`: any.
     pub zone: Option<String>,
 }
 
-/// The labels that the pods and volumes of a cluster's members have, and no others.
+/// Returns the labels that select exactly the pods and claims of a cluster's members.
 fn selector(cluster: &str) -> BTreeMap<String, String> {
     owned([(labels::NAME, labels::APP), (labels::INSTANCE, cluster), (labels::COMPONENT, MEMBER_COMPONENT)])
 }
 
-/// The same as text, for lists and for the scale subresource.
+/// Returns the member selector as text, for list requests and the scale subresource.
 pub fn selector_text(cluster: &str) -> String {
     let pairs: Vec<String> = selector(cluster).iter().map(|(key, value)| format!("{key}={value}")).collect();
     pairs.join(",")
@@ -118,7 +115,7 @@ pub fn member_labels(cluster: &str, member: &str) -> BTreeMap<String, String> {
     all
 }
 
-/// Where a member of a cluster is reached at one of its ports: a name, so that it stays when its pod comes back elsewhere.
+/// Returns a member's DNS name and port. The address stays the same when the pod moves.
 pub fn member_address(cluster: &str, namespace: &str, member: &str, port: i32) -> String {
     format!("{member}.{cluster}-members.{namespace}.svc:{port}")
 }
@@ -129,7 +126,7 @@ impl Facts {
         format!("{}-members", self.name)
     }
 
-    /// Where a member is reached at one of its ports, by its name, as long as it lives.
+    /// Returns the stable address of a member's port.
     pub fn address(&self, member: &str, port: i32) -> String {
         member_address(&self.name, &self.namespace, member, port)
     }
@@ -144,12 +141,12 @@ impl Facts {
         member_labels(&self.name, member)
     }
 
-    /// The labels that the pods and volumes of this cluster's members have, and no others.
+    /// Returns the labels that select exactly the pods and claims of this cluster's members.
     pub fn selector(&self) -> BTreeMap<String, String> {
         selector(&self.name)
     }
 
-    /// The reference that has Kubernetes delete an object after its cluster.
+    /// Returns the owner reference that makes Kubernetes delete an object with its cluster.
     pub fn owner(&self) -> OwnerReference {
         OwnerReference {
             api_version: StorageCluster::api_version(&()).into_owned(),
@@ -165,7 +162,7 @@ impl Facts {
         LabelSelector { match_labels: Some(self.selector()), match_expressions: None }
     }
 
-    /// The metadata of an object that the whole cluster has one of.
+    /// Returns the metadata of a shared object.
     fn metadata(&self, name: String) -> ObjectMeta {
         ObjectMeta {
             name: Some(name),
@@ -192,7 +189,7 @@ fn owned<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
     pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// A list as Kubernetes has it: left out rather than empty.
+/// Converts an empty list to `None`, as Kubernetes omits empty lists.
 fn unless_empty<T>(list: Vec<T>) -> Option<Vec<T>> {
     if list.is_empty() { None } else { Some(list) }
 }

@@ -1,4 +1,12 @@
-//! The names of members.
+//! Names of members.
+//!
+//! # Why names are deterministic
+//!
+//! A name is a hash of the store's id and an ordinal, which is stored before it is used. A round that runs twice or
+//! with stale data therefore creates no duplicates, and a volume of another store is never mistaken for ours.
+//!
+//! The name also identifies a pod or claim that has lost its labels, annotations or owner, so the operator can restore
+//! them. Otherwise such a claim would count as lost data, and such a pod would outlive its cluster.
 
 use std::collections::BTreeSet;
 
@@ -6,30 +14,31 @@ use sha2::{Digest, Sha256};
 
 use super::MemberName;
 
-/// Without vowels, so that no words come of it, and without digits that look like letters.
+/// Has no vowels, to avoid forming words, and no digits that look like letters.
 const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
-/// How many letters tell the members of a cluster apart.
+/// Length of the name suffix.
 const LETTERS: usize = 5;
 
-/// The name of a cluster's member: always the same for the same number, so that a step that is taken twice makes nothing twice.
+/// Returns the name of the member with this ordinal.
 ///
-/// There are 27^5 (14 million) endings, so two numbers may have one name; [`new_members`] passes over a number whose name is taken.
-/// The UID is in it: the volume of an earlier cluster of the same name is told by a name that its number does not make.
+/// There are 27^5 (14 million) suffixes, so two ordinals can collide. [`new_members`] skips an ordinal whose name is
+/// taken.
 pub fn member_name(cluster: &str, uid: &str, ordinal: u64) -> String {
     let digest = Sha256::digest(format!("{uid}/{ordinal}"));
     let mut rest = digest[..8].iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
     let mut name = format!("{cluster}-");
     for _ in 0..LETTERS {
-        let letter = usize::try_from(rest % ALPHABET.len() as u64).expect("it is below the alphabet's length");
+        let letter = usize::try_from(rest % ALPHABET.len() as u64).expect("the index is below the alphabet's length");
         name.push(char::from(ALPHABET[letter]));
         rest /= ALPHABET.len() as u64;
     }
     name
 }
 
-/// The members to make after the one numbered `last`, without end: those whose names are not taken.
+/// Returns an endless sequence of new members after ordinal `last`.
 ///
-/// Taken is a name that a pod, a volume or a member of the map has, whoever made it. A number that is passed over is used up.
+/// Skips names for which `taken` is true: those of any pod, claim or member of the map. A skipped ordinal is never
+/// used.
 pub fn new_members(
     cluster: &str,
     uid: &str,
@@ -40,11 +49,11 @@ pub fn new_members(
     (last + 1..).map(named).filter(move |member| !taken(&member.name))
 }
 
-/// How many numbers are tried when a name is all that is known of a member: more than a cluster has members.
+/// Number of ordinals that are tried to find the one for a name. Larger than any cluster.
 const TRIED: u64 = 2000;
 
-/// The highest number that any of these names was made of, or `last` if that is higher or none is found. A name does not tell its
-/// number, so numbers are tried.
+/// Returns the highest ordinal of any of `names`, but at least `last`. Names are hashes, so this searches by brute
+/// force.
 pub fn last_of_names(cluster: &str, uid: &str, last: u64, names: &BTreeSet<&str>) -> u64 {
     if names.is_empty() {
         return last;
@@ -53,8 +62,7 @@ pub fn last_of_names(cluster: &str, uid: &str, last: u64, names: &BTreeSet<&str>
     tried.rev().find(|ordinal| names.contains(member_name(cluster, uid, *ordinal).as_str())).unwrap_or(last)
 }
 
-/// Whether a member was ever made under a name, if `last` is the number of the newest one. Of a cluster that has had more members
-/// than are tried, any name might be of one of the first.
+/// Returns whether `name` belongs to an ordinal up to `last`. Always true if there are too many ordinals to try.
 pub fn was_made(cluster: &str, uid: &str, last: u64, name: &str) -> bool {
     let first = last.saturating_sub(TRIED);
     first > 0 || (1..=last).any(|ordinal| member_name(cluster, uid, ordinal) == name)
@@ -68,13 +76,13 @@ mod tests {
     use crate::resources::tests::{UID, full};
 
     #[test]
-    fn a_name_is_the_same_in_every_release() {
+    fn names_are_stable_across_releases() {
         let names: Vec<String> = (1..=3).map(|ordinal| member_name("demo", UID, ordinal)).collect();
         assert_eq!(names, ["demo-gwskl", "demo-xtr5c", "demo-r8ngz"]);
     }
 
     #[test]
-    fn names_are_labels_of_dns_for_the_longest_cluster() {
+    fn names_are_dns_labels_for_the_longest_cluster_name() {
         let cluster = "c".repeat(40);
         for ordinal in 1..=200 {
             let name = member_name(&cluster, UID, ordinal);
@@ -85,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_whose_name_is_taken_is_passed_over() {
+    fn taken_names_are_skipped() {
         let facts = full();
         let next = |taken: &dyn Fn(&str) -> bool| new_members(&facts.name, &facts.uid, 0, taken).next().unwrap();
         let first = next(&|_| false);
@@ -94,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_number_is_found_again_by_names_alone() {
+    fn last_ordinal_is_recovered_from_names() {
         let names: Vec<String> = [3, 9, 4].iter().map(|ordinal| member_name("demo", UID, *ordinal)).collect();
         let names = names.iter().map(String::as_str).chain(["demo-other"]).collect();
         assert_eq!(last_of_names("demo", UID, 2, &names), 9);
@@ -106,7 +114,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(20))]
 
-        /// Now and then one of the thousand is passed over; that is what the walk is for.
+        /// Occasionally two names collide, and an ordinal is skipped.
         #[test]
         fn a_thousand_members_have_a_thousand_names(uid in "[0-9a-f]{8}-[0-9a-f]{12}") {
             let (mut names, mut last) = (BTreeSet::new(), 0);

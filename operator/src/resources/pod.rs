@@ -1,4 +1,15 @@
-//! The pods of members.
+//! Builds the pods of members.
+//!
+//! # Why settings are environment variables
+//!
+//! They are part of the template digest, so a change restarts members one at a time, subject to the gates. A ConfigMap
+//! would change for all members at once, and take effect whenever one happens to restart.
+//!
+//! # Why the pod is not given its zone
+//!
+//! The zone is unknown until the pod is scheduled, and the member has no permission to read its node. The operator
+//! sends the zone in the member list instead. A member without a configured zone accepts it, while a member with
+//! another zone rejects it. `PodTopologyLabelsAdmission` (beta in Kubernetes 1.35) could make this unnecessary.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +27,7 @@ use super::{ADMIN_PORT, CLIENT_PORT, Facts, MemberName, PEER_PORT, template, unl
 
 /// The name of the container that the member runs in.
 pub const CONTAINER: &str = "node";
-/// Where a member's volume is.
+/// Mount path of a member's volume.
 pub const DATA: &str = "/var/lib/annulus";
 /// Name and path of the volume with the certificate.
 const TLS_VOLUME: &str = "tls";
@@ -24,25 +35,25 @@ const TLS_PATH: &str = "/etc/annulus/tls";
 /// The user and the group that a member runs as.
 pub const USER: i64 = 65532;
 
-/// How long a member has to hand its leaders over and to let open requests end: both take seconds.
+/// Time for a member to transfer its leaderships and finish open requests. Both usually take seconds.
 const GRACE_SECONDS: i64 = 60;
-/// For how long a member that is to stop serves on as if nothing were, while proxies take it out of the client Service. It hands its
-/// leaders over itself, when it is told to stop.
+/// Time for which a terminating member keeps serving while proxies remove it from the client Service. It transfers its
+/// leaderships afterwards, on SIGTERM.
 const STOP_DELAY_SECONDS: i64 = 2;
-/// For how long a member may read its disk before it answers: a start that is cut short begins anew.
+/// Maximum time for reading the disk at startup. It is long, because an interrupted startup begins again.
 const START_SECONDS: i32 = 3600;
-/// Labels and annotations that begin with this are ours.
+/// Prefix of the labels and annotations that are reserved for the operator.
 const RESERVED_DOMAIN: &str = "annulus.dev/";
 
-/// The pod of a member.
+/// Builds the pod of a member.
 pub fn pod(facts: &Facts, member: &MemberName) -> Pod {
     let template = &facts.spec.pod_template;
     let mut metadata = facts.member_metadata(member);
     metadata.owner_references = Some(vec![facts.owner()]);
-    metadata.labels = Some(under_ours(&template.labels, facts.member_labels(&member.name)));
+    metadata.labels = Some(merge_with_ours(&template.labels, facts.member_labels(&member.name)));
     let mut ours = metadata.annotations.unwrap_or_default();
     ours.insert(annotations::TEMPLATE.to_owned(), template::digest(facts));
-    metadata.annotations = Some(under_ours(&template.annotations, ours));
+    metadata.annotations = Some(merge_with_ours(&template.annotations, ours));
     let secrets = template.image_pull_secrets.iter().map(|name| LocalObjectReference { name: name.clone() });
     Pod {
         metadata,
@@ -68,13 +79,13 @@ pub fn pod(facts: &Facts, member: &MemberName) -> Pod {
     }
 }
 
-/// Whether a variable of the environment is the operator's to set.
+/// Returns whether only the operator may set this environment variable.
 pub(super) fn is_reserved_variable(name: &str) -> bool {
     name.starts_with("ANNULUS_")
 }
 
-/// What the user gives, with ours over it, so that no selector and no step is led astray.
-fn under_ours(given: &BTreeMap<String, String>, ours: BTreeMap<String, String>) -> BTreeMap<String, String> {
+/// Merges the user's labels or annotations with ours. Ours win, because selectors and the planner depend on them.
+fn merge_with_ours(given: &BTreeMap<String, String>, ours: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let given = given.iter().filter(|(key, _)| !key.starts_with(RESERVED_DOMAIN));
     let mut all: BTreeMap<String, String> = given.map(|(key, value)| (key.clone(), value.clone())).collect();
     all.extend(ours);
@@ -97,9 +108,9 @@ fn container(facts: &Facts, member: &MemberName) -> Container {
         ports: Some(vec![port("client", CLIENT_PORT), port("admin", ADMIN_PORT), port("peer", PEER_PORT)]),
         resources: facts.spec.resources.clone(),
         volume_mounts: Some(mounts(facts)),
-        // A start that is under way takes connections and answers none, so an attempt lasts as long as its timeout.
+        // A starting member accepts connections but does not respond, so each attempt lasts until its timeout.
         startup_probe: Some(probe("/healthz", 2, 2, START_SECONDS / 2)),
-        // Restarting a member that is only slow makes it slower: a minute without an answer.
+        // Allow a minute without a response, because a restart makes a slow member slower.
         liveness_probe: Some(probe("/healthz", 10, 5, 6)),
         readiness_probe: Some(probe("/readyz", 2, 2, 2)),
         lifecycle: Some(Lifecycle {
@@ -110,16 +121,15 @@ fn container(facts: &Facts, member: &MemberName) -> Container {
             ..Lifecycle::default()
         }),
         security_context: Some(container_security()),
-        // Why a member does not start stands in the pod's status, too.
+        // Show the reason for a failed start in the pod's status.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
     }
 }
 
-/// What the member is told about itself, its settings, and what else the user gives.
+/// Returns the member's identity, its settings and the user's variables.
 ///
-/// It listens on all addresses; where the kernel knows no IPv6, those of IPv4. Its zone it is told of later, through the store: which
-/// node it runs on is not known yet.
+/// The member listens on all addresses, and falls back to IPv4 if the kernel has no IPv6.
 fn environment(facts: &Facts, member: &MemberName) -> Vec<EnvVar> {
     let listen = |port: i32| format!("[::]:{port}");
     let reached = |port: i32| facts.address(&member.name, port);
@@ -160,7 +170,8 @@ fn security_variables(facts: &Facts) -> impl Iterator<Item = (&'static str, Stri
     tls.chain(facts.spec.security.audit.then(|| ("ANNULUS_AUDIT_LOG", "-".to_owned())))
 }
 
-/// The user's variables without ours. Of two with one name the last counts, as it does in a pod; applying both would be refused.
+/// Returns the user's variables without reserved ones. Keeps only the last of duplicates, as a pod does, because an
+/// apply would reject them.
 fn users_variables(given: &[EnvVar]) -> impl Iterator<Item = EnvVar> {
     let last =
         |(index, variable): &(usize, &EnvVar)| given[index + 1..].iter().all(|later| later.name != variable.name);
@@ -206,7 +217,7 @@ fn volume(member: &MemberName) -> Volume {
     }
 }
 
-/// Asks at the port for the operator, which clients can't fill with connections.
+/// Builds a probe for the admin port, whose connections clients cannot exhaust.
 fn probe(path: &str, period_seconds: i32, timeout_seconds: i32, failure_threshold: i32) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
@@ -227,7 +238,7 @@ fn pod_security() -> PodSecurityContext {
         run_as_user: Some(USER),
         run_as_group: Some(USER),
         fs_group: Some(USER),
-        // Going through all files of a large volume at every start would take minutes.
+        // Changing the owner of all files at every start would take minutes on a large volume.
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
         ..PodSecurityContext::default()

@@ -1,4 +1,4 @@
-//! Where a member's pod may run, and for how long it stays where it is.
+//! Topology spread, affinity and tolerations of member pods.
 
 use annulus_crds::storage_cluster::Spread;
 use k8s_openapi::api::core::v1::{
@@ -8,9 +8,8 @@ use k8s_openapi::api::core::v1::{
 
 use super::{Facts, affinity};
 
-/// The label of a node that is its own name.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// Taints of a node that Kubernetes hears nothing good of.
+/// Taints of a node that is not ready or unreachable.
 const NODE_LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 /// Spreads members evenly over zones, and over nodes.
@@ -28,17 +27,17 @@ pub(super) fn topology_spread(facts: &Facts) -> Vec<TopologySpreadConstraint> {
         ..TopologySpreadConstraint::default()
     };
     let zone_key = &facts.spec.topology.zone_key;
-    // A zone that has only nodes that a member may not run on must not hold up the members of all others.
+    // Ignore zones whose nodes are all tainted, or they would block scheduling in the other zones.
     let mut constraints = vec![over(zone_key, Some("Honor"))];
-    // Two constraints over one key are refused.
+    // The API server rejects two constraints with the same key.
     if zone_key != HOSTNAME {
         constraints.push(over(HOSTNAME, None));
     }
     constraints
 }
 
-/// The user's affinity, and besides that members keep apart from each other: an even spread alone lets two share a node as soon as
-/// every node has one. One that can't be read counts as none; such a spec is refused before it comes here.
+/// Returns the user's affinity plus an anti-affinity between members. An even spread alone would let two members share
+/// a node once every node has one. An invalid affinity is ignored here; `validate` reports it.
 pub(super) fn merged_affinity(facts: &Facts, zone: Option<&str>) -> Affinity {
     let given = facts.spec.pod_template.affinity.as_ref();
     let mut merged = given.and_then(|value| affinity::parse(value).ok()).unwrap_or_default();
@@ -77,14 +76,14 @@ fn keep_in_zone(affinity: &mut Affinity, key: &str, zone: &str) {
     }
 }
 
-/// The user's tolerations, and that a pod stays on a node that Kubernetes has lost sight of.
+/// Returns the user's tolerations, plus unlimited ones for nodes that are not ready or unreachable.
 ///
-/// Left out, Kubernetes would delete the pod after five minutes. That moves nothing: a dead node never confirms it, and a pod
-/// that isn't gone is in the way of another of its name. It would only end a member that has been serving all along, as soon as the
-/// node is heard of again. Whether a member is gone its peers know better, and it is the operator that replaces it. A node
-/// that is deleted, or marked as out of service, lets go of its pods nonetheless, so that a volume can be attached elsewhere.
+/// By default, Kubernetes deletes such a pod after five minutes. That does not help: a dead node never confirms the
+/// deletion, and the terminating pod blocks its name. It only stops a working member when the node reconnects. The
+/// peers detect lost members more reliably, and the operator replaces them. Pods are still removed from a node that is
+/// deleted or marked out of service, so that their volumes can be attached elsewhere.
 ///
-/// Who wants it otherwise gives a toleration of the same key with seconds: the shortest counts.
+/// A user overrides this with a toleration that has the same key and `tolerationSeconds`.
 pub(super) fn tolerations(facts: &Facts) -> Vec<Toleration> {
     let given = &facts.spec.pod_template.tolerations;
     let missing =

@@ -1,11 +1,11 @@
-//! The two Services: where clients find the store, and where each member is found.
+//! Builds the Service for clients and the headless Service for members.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{ADMIN_PORT, CLIENT_PORT, Facts, PEER_PORT};
 
-/// The Service for clients: one address, behind it the members that are ready.
+/// Builds the Service that gives clients one address for all ready members.
 pub fn client(facts: &Facts) -> Service {
     Service {
         metadata: facts.metadata(facts.name.clone()),
@@ -19,9 +19,9 @@ pub fn client(facts: &Facts) -> Service {
     }
 }
 
-/// The Service that makes a name for each member.
+/// Builds the headless Service that gives each member a DNS name.
 ///
-/// It names members that are not ready, too: a member is ready only after others have reached it.
+/// It includes members that are not ready, because a member becomes ready only after its peers have reached it.
 pub fn members(facts: &Facts) -> Service {
     Service {
         metadata: facts.metadata(facts.members_service()),
@@ -41,7 +41,7 @@ fn port(name: &str, number: i32) -> ServicePort {
     ServicePort {
         name: Some(name.to_owned()),
         port: number,
-        // The protocol is part of a port's key when it is applied: left out, two ports of one number are not told apart.
+        // Server-side apply identifies a port by its number and protocol.
         protocol: Some("TCP".to_owned()),
         target_port: Some(IntOrString::String(name.to_owned())),
         ..ServicePort::default()

@@ -1,4 +1,9 @@
-//! The digest that tells whether a pod is what its cluster's spec asks for.
+//! The template digest, which shows whether a pod matches the current spec.
+//!
+//! # Invariants
+//!
+//! No pod restarts because the operator has another version. The digest covers the spec, not the generated pod. Changes
+//! in how a newer operator builds pods apply when a pod is recreated for another reason.
 
 use annulus_crds::StorageClusterSpec;
 use serde_json::{Map, Value, json};
@@ -7,32 +12,30 @@ use sha2::{Digest, Sha256};
 use super::Facts;
 use super::pod::is_reserved_variable;
 
-/// A digest of all that the user says about a pod. A pod with another one is rolled.
+/// Returns the digest of all user settings that affect a pod. A pod with another digest is restarted.
 ///
-/// It is not a digest of the pod: a newer operator makes pods differently, and must not restart anything for that; its way
-/// applies to a pod when the pod is made anew for another reason. So that it lasts, a field that says what it would say if it
-/// were left out does not count, and neither does the order of fields.
+/// To stay stable across releases, the digest ignores the order of fields and fields with their default value.
 pub fn digest(facts: &Facts) -> String {
-    let mut said = said(facts);
-    said.sort_all_objects();
-    let digest = Sha256::digest(said.to_string());
+    let mut inputs = inputs(facts);
+    inputs.sort_all_objects();
+    let digest = Sha256::digest(inputs.to_string());
     digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn said(facts: &Facts) -> Value {
-    let (spec, left_out) = (fields(&facts.spec), fields(&without_anything()));
-    let mut said = Map::new();
+fn inputs(facts: &Facts) -> Value {
+    let (spec, defaults_of_spec) = (fields(&facts.spec), fields(&default_spec()));
+    let mut inputs = Map::new();
     for (field, value) in &spec {
-        let value = unless_default(value, left_out.get(field));
-        said.extend(value.map(|value| (field.to_owned(), value)));
+        let value = unless_default(value, defaults_of_spec.get(field));
+        inputs.extend(value.map(|value| (field.to_owned(), value)));
     }
-    said.insert("image".to_owned(), json!(facts.image));
-    said.extend(facts.restarted_at.iter().map(|text| ("restartedAt".to_owned(), json!(text))));
-    Value::Object(said)
+    inputs.insert("image".to_owned(), json!(facts.image));
+    inputs.extend(facts.restarted_at.iter().map(|text| ("restartedAt".to_owned(), json!(text))));
+    Value::Object(inputs)
 }
 
-/// The fields of a spec that a pod is made of, without variables that never reach one. What is not among them changes nothing in a
-/// pod. The image is told apart. A new field of the spec has to be put on one of the two sides here.
+/// Returns the spec fields that affect a pod, without reserved variables and the image. The destructuring forces a
+/// decision for each new field.
 fn fields(spec: &StorageClusterSpec) -> Map<String, Value> {
     let mut spec = spec.clone();
     spec.pod_template.env.retain(|variable| !is_reserved_variable(&variable.name));
@@ -61,18 +64,18 @@ fn fields(spec: &StorageClusterSpec) -> Map<String, Value> {
         "imagePullPolicy": image_pull_policy, "resources": resources, "topology": topology,
         "podTemplate": pod_template, "settings": settings, "audit": security.audit,
     });
-    let Value::Object(mut fields) = fields else { unreachable!("it was written as an object") };
-    // What a spec leaves out is absent there, too.
+    let Value::Object(mut fields) = fields else { unreachable!("the literal is an object") };
+    // Omit fields that the spec omits.
     fields.retain(|_, value| !value.is_null());
     fields
 }
 
-fn without_anything() -> StorageClusterSpec {
+fn default_spec() -> StorageClusterSpec {
     serde_json::from_value(json!({})).expect("every field of a spec has a default")
 }
 
-/// What of a value is not as it is when it is left out. Only objects that stand in the default are looked into: inside of
-/// Kubernetes' own types, to be empty and to be absent are two things.
+/// Returns the parts of a value that differ from the default. Recurses only into objects of the default, because empty
+/// and absent differ inside Kubernetes types.
 fn unless_default(value: &Value, default: Option<&Value>) -> Option<Value> {
     match (value, default) {
         (value, Some(default)) if value == default => None,
@@ -101,16 +104,16 @@ mod tests {
         digest(&facts)
     }
 
-    /// A change of these rolls every member of every cluster there is, when the operator is upgraded.
+    /// If these digests change, an operator upgrade restarts every member of every cluster.
     #[test]
-    fn the_digest_of_a_spec_is_the_same_in_every_release() {
+    fn digest_is_stable_across_releases() {
         assert_eq!(digest(&default()), "a6208ecebda9b935");
         assert_eq!(digest(&full()), "9ad791dcba559f6a");
-        assert_eq!(said(&default()), json!({ "image": "registry.example/annulus:1.0.0" }));
+        assert_eq!(inputs(&default()), json!({ "image": "registry.example/annulus:1.0.0" }));
     }
 
     #[test]
-    fn what_needs_no_restart_does_not_change_it() {
+    fn digest_ignores_fields_that_need_no_restart() {
         let before = digest(&full());
         let changes: [fn(&mut Facts); 17] = [
             |facts| facts.security = None,
@@ -134,10 +137,10 @@ mod tests {
             |facts| facts.spec.deletion_protection = true,
             |facts| facts.spec.paused = true,
             |facts| facts.spec.topology.rebalance = true,
-            // The image that counts is the one that was resolved.
+            // Only the resolved image counts.
             |facts| facts.spec.image = None,
             |facts| {
-                let value = Some("somebody else".to_owned());
+                let value = Some("another name".to_owned());
                 facts.spec.pod_template.env.push(EnvVar { name: "ANNULUS_NAME".to_owned(), value, value_from: None });
             },
         ];
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pod_is_made_of_changes_it() {
+    fn digest_covers_fields_that_affect_pods() {
         let changes: [fn(&mut Facts); 16] = [
             |_| {},
             |facts| facts.spec.security.audit = true,
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_that_is_written_out_does_not_change_it() {
+    fn digest_ignores_explicit_defaults() {
         let mut facts = default();
         facts.spec.resources = Some(ResourceRequirements::default());
         facts.spec.pod_template.affinity = Some(json!({}));
@@ -180,7 +183,7 @@ mod tests {
 
     /// As if a later release had added `newer`, to an object that has been changed and to one that has not.
     #[test]
-    fn a_field_that_a_later_release_adds_does_not_change_it() {
+    fn digest_ignores_defaults_of_future_fields() {
         let later = json!({ "zoneKey": "zone", "spread": "Preferred", "newer": { "deep": 1 } });
         let same = json!({ "zoneKey": "rack", "spread": "Preferred", "newer": { "deep": 1 } });
         assert_eq!(unless_default(&later, Some(&later)), None);

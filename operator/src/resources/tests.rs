@@ -1,4 +1,4 @@
-//! What the objects look like, whole, and what must hold of them.
+//! Golden files and properties of the generated objects.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use super::*;
 
 pub(crate) const UID: &str = "6a0b1c2d-3e4f-4a5b-8c6d-7e8f9a0b1c2d";
 
-/// A cluster that leaves everything to us.
+/// A cluster with an empty spec.
 pub(crate) fn default() -> Facts {
     Facts {
         namespace: "stores".to_owned(),
@@ -30,7 +30,7 @@ pub(crate) fn default() -> Facts {
     }
 }
 
-/// A cluster that says everything that can be said.
+/// A cluster that sets every field.
 pub(crate) fn full() -> Facts {
     let spec: StorageClusterSpec = serde_yaml::from_str(include_str!("golden/full-spec.yaml")).unwrap();
     let image = spec.image.clone().unwrap();
@@ -66,44 +66,45 @@ fn objects(facts: &Facts) -> Vec<Value> {
     objects
 }
 
-/// Compares with what is written down, or writes it down when `ANNULUS_REWRITE` is set.
+/// Compares the objects with a golden file, or rewrites the file if `ANNULUS_REWRITE` is set.
 fn golden(file: &str, facts: &Facts) {
     let documents: Vec<String> = objects(facts).iter().map(|object| serde_yaml::to_string(object).unwrap()).collect();
-    let made = documents.join("---\n");
+    let actual = documents.join("---\n");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/resources/golden").join(file);
     if std::env::var_os("ANNULUS_REWRITE").is_some() {
-        std::fs::write(&path, &made).unwrap();
+        std::fs::write(&path, &actual).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
-        made == written,
-        "{file} is not what is made now; `ANNULUS_REWRITE=1 cargo test -p annulus-operator` writes it, `git diff` shows it\n{made}"
+        actual == written,
+        "{file} is out of date; run `ANNULUS_REWRITE=1 cargo test -p annulus-operator` and review `git \
+         diff`\n{actual}"
     );
 }
 
 #[test]
-fn a_cluster_that_says_nothing_gets_these_objects() {
+fn default_spec_matches_the_golden_file() {
     golden("default.yaml", &default());
 }
 
 #[test]
-fn a_cluster_that_says_everything_gets_these_objects() {
+fn full_spec_matches_the_golden_file() {
     golden("full.yaml", &full());
 }
 
 #[test]
-fn nothing_empty_is_said() {
-    // To select everything is said with an empty selector.
+fn objects_have_no_empty_fields() {
+    // An empty selector selects everything.
     let may_be_empty = ["podSelector", "namespaceSelector"];
-    fn look(path: &str, value: &Value, may_be_empty: &[&str]) {
+    fn check(path: &str, value: &Value, may_be_empty: &[&str]) {
         let empty = match value {
             Value::Null => true,
             Value::Object(fields) => {
-                fields.iter().for_each(|(key, value)| look(&format!("{path}.{key}"), value, may_be_empty));
+                fields.iter().for_each(|(key, value)| check(&format!("{path}.{key}"), value, may_be_empty));
                 fields.is_empty()
             }
             Value::Array(list) => {
-                list.iter().for_each(|value| look(path, value, may_be_empty));
+                list.iter().for_each(|value| check(path, value, may_be_empty));
                 list.is_empty()
             }
             Value::String(text) => text.is_empty(),
@@ -113,7 +114,7 @@ fn nothing_empty_is_said() {
     }
     for facts in [default(), full()] {
         for object in objects(&facts) {
-            look(object["kind"].as_str().unwrap(), &object, &may_be_empty);
+            check(object["kind"].as_str().unwrap(), &object, &may_be_empty);
         }
     }
 }
@@ -138,7 +139,7 @@ fn all_objects_belong_to_their_cluster() {
 }
 
 #[test]
-fn what_is_ours_on_a_pod_can_not_be_overridden() {
+fn reserved_pod_fields_cannot_be_overridden() {
     let mut facts = default();
     let template = &mut facts.spec.pod_template;
     for key in [labels::NAME, labels::INSTANCE, labels::MANAGED_BY, labels::COMPONENT, labels::MEMBER, "team"] {
@@ -209,7 +210,7 @@ fn a_pod_passes_restricted_pod_security() {
 }
 
 #[test]
-fn every_variable_that_is_set_is_one_that_a_member_knows() {
+fn members_know_every_variable_that_is_set() {
     let known = include_str!("../../../node/server/src/config.rs");
     let (_, _, container) = parts(second_pod(&full()));
     let ours = container.env.unwrap().into_iter().filter(|variable| variable.name.starts_with("ANNULUS_"));
@@ -221,7 +222,7 @@ fn every_variable_that_is_set_is_one_that_a_member_knows() {
 }
 
 #[test]
-fn members_that_must_not_share_a_node_are_kept_apart_and_others_as_far_as_it_goes() {
+fn spread_selects_required_or_preferred_anti_affinity() {
     let mut facts = default();
     let rules = |facts: &Facts| {
         let (_, spec, _) = parts(second_pod(facts));
@@ -237,13 +238,13 @@ fn members_that_must_not_share_a_node_are_kept_apart_and_others_as_far_as_it_goe
     assert_eq!(rules(&facts), (vec!["DoNotSchedule".to_owned(); 2], 1, 0));
     facts.spec.topology.zone_key = "kubernetes.io/hostname".to_owned();
     assert_eq!(rules(&facts), (vec!["DoNotSchedule".to_owned()], 1, 0));
-    // Refused before it comes here; even so, members stay apart.
+    // `validate` rejects this affinity. The anti-affinity must apply regardless.
     facts.spec.pod_template.affinity = Some(json!({ "podAntiAffinity": 1 }));
     assert_eq!(rules(&facts).1, 1);
 }
 
 #[test]
-fn a_pod_stays_on_a_lost_node_unless_the_user_says_for_how_long() {
+fn pods_tolerate_lost_nodes_unless_overridden() {
     let tolerated = |facts: &Facts| -> Vec<(Option<String>, Option<i64>)> {
         let tolerations = parts(second_pod(facts)).1.tolerations.unwrap();
         tolerations.into_iter().map(|toleration| (toleration.key, toleration.toleration_seconds)).collect()
@@ -261,7 +262,7 @@ fn a_pod_stays_on_a_lost_node_unless_the_user_says_for_how_long() {
 }
 
 #[test]
-fn a_budget_says_how_many_members_stay() {
+fn budget_sets_min_available() {
     let stay = |members, allowed| {
         let budget = json!(budget::budget(&default(), members, allowed));
         budget["spec"]["minAvailable"].as_i64().unwrap()
@@ -270,13 +271,13 @@ fn a_budget_says_how_many_members_stay() {
 }
 
 #[test]
-fn no_policy_is_made_unless_it_is_asked_for() {
+fn network_policy_is_created_only_on_request() {
     assert_eq!(network_policy::network_policy(&Facts { network: Network::default(), ..default() }), None);
     assert!(network_policy::network_policy(&full()).is_some());
 }
 
 #[test]
-fn managers_of_fields_are_apart() {
+fn field_managers_are_distinct() {
     use field_managers::{ACCESS, FINALIZER, MEMBERS, STATUS};
     let all = std::collections::BTreeSet::from([ACCESS, FINALIZER, MEMBERS, STATUS]);
     assert!(all.len() == 4 && all.iter().all(|name| name.len() <= 128));

@@ -1,4 +1,9 @@
-//! The volumes of members.
+//! Builds the claims of members.
+//!
+//! # Why claims have no owner
+//!
+//! The garbage collector would delete an owned claim with its StorageCluster, even if a user removed the finalizer or
+//! changed the policy to `Retain` later. Instead, the operator deletes a claim after checking that this is safe.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +13,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::{Facts, MemberName};
 
-/// The claim of a member's volume. Nobody owns it: a volume goes because the operator has seen that it may, and never because some
-/// other object went.
+/// Builds the PersistentVolumeClaim of a member.
 pub fn volume(facts: &Facts, member: &MemberName) -> PersistentVolumeClaim {
     let storage = &facts.spec.storage;
     let mut metadata = facts.member_metadata(member);

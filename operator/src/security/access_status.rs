@@ -9,7 +9,7 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use super::hindrance::Hindrance;
+use super::blocker::Blocker;
 use super::objects::CONCURRENCY;
 use super::rules::Verdict;
 use crate::reconcile::chain;
@@ -36,13 +36,14 @@ impl Finding {
             );
         }
         let message = format!(
-            "the operator serves no StorageCluster {cluster} in namespace {namespace}: create it, or correct spec.cluster"
+            "the operator finds no StorageCluster {cluster} in namespace {namespace}: create it, or correct \
+             spec.cluster"
         );
         Self::new("Pending", "ClusterNotFound", &message)
     }
 
     /// `stored` is the store's policy, and `delay` the reason why it may be outdated. `None`: the last status still applies.
-    pub(super) fn of(verdict: &Verdict, stored: Option<&Policy>, delay: Option<&Hindrance>) -> Option<Self> {
+    pub(super) fn of(verdict: &Verdict, stored: Option<&Policy>, delay: Option<&Blocker>) -> Option<Self> {
         let rule = match &verdict.rule {
             Ok(rule) => rule,
             Err(rejection) => return Some(Self::new("Rejected", rejection.reason, &rejection.message)),
@@ -121,7 +122,7 @@ async fn write(client: &Client, access: &StorageAccess, status: StorageAccessSta
         Ok(_) => {}
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => {}
         Err(error) => {
-            tracing::warn!(namespace, name, error = chain(&error), "the status of a StorageAccess can't be written")
+            tracing::warn!(namespace, name, error = chain(&error), "could not write the status of a StorageAccess")
         }
     }
 }

@@ -6,7 +6,7 @@ use annulus_tls::issue::{self, Authority, Validity};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-use super::hindrance::{Hindrance, Reason};
+use super::blocker::{Blocker, Reason};
 use super::objects::{Objects, annotation, failed, pair};
 use super::request::Request;
 use super::rotation::is_due;
@@ -25,7 +25,7 @@ pub(super) async fn load(
     request: &Request,
     is_rotating: bool,
     now_s: i64,
-) -> Result<Authority, Hindrance> {
+) -> Result<Authority, Blocker> {
     let (name, uid) = (secret_name(objects), objects.resource.uid().unwrap_or_default());
     let requested = annotation(objects.resource, annotations::ROTATE_CA);
     let validity = Validity::starting(now_s, request.ca_lifetime_s);
@@ -51,7 +51,7 @@ pub(super) async fn load(
 }
 
 /// The cache can still have a deleted StorageCluster. A CA that is created for it would never be deleted.
-async fn check_cluster(objects: &Objects<'_>) -> Result<(), Hindrance> {
+async fn check_cluster(objects: &Objects<'_>) -> Result<(), Blocker> {
     match objects.api::<StorageCluster>(objects.namespace).get_opt(objects.name).await {
         Ok(Some(now)) if now.uid() == objects.resource.uid() && is_managed(&now) => Ok(()),
         Ok(_) => Err(Reason::NotMade.because("the StorageCluster is being deleted")),
@@ -59,7 +59,7 @@ async fn check_cluster(objects: &Objects<'_>) -> Result<(), Hindrance> {
     }
 }
 
-impl From<issue::Error> for Hindrance {
+impl From<issue::Error> for Blocker {
     fn from(error: issue::Error) -> Self {
         Reason::CertificateInvalid.because(format!("{error}; check spec.tls"))
     }

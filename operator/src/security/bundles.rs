@@ -7,12 +7,12 @@ use futures_util::stream::{self, StreamExt};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
 
-use super::hindrance::Hindrance;
+use super::blocker::Blocker;
 use super::objects::{CONCURRENCY, Objects, failed};
 use crate::caches::Cache;
 
 /// Writes the bundle to all namespaces, and deletes it from those that are no longer listed. A failure affects only its namespace.
-pub(super) async fn publish(objects: &Objects<'_>, cache: &Cache<ConfigMap>, bundle: &str) -> Vec<Hindrance> {
+pub(super) async fn publish(objects: &Objects<'_>, cache: &Cache<ConfigMap>, bundle: &str) -> Vec<Blocker> {
     let publish_in = async |namespace: String| {
         let name = ca_config_map(objects.name, objects.namespace, &namespace);
         if !objects.resource.spec.admits_namespace(objects.namespace, &namespace) {

@@ -13,7 +13,7 @@ use kube::CustomResource;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::hindrance::{Hindrance, Reason};
+use super::blocker::{Blocker, Reason};
 use super::objects::{Objects, pair, text};
 use super::request::Request;
 
@@ -31,11 +31,7 @@ pub(super) struct Issued {
 }
 
 /// Requests the certificates of the members and the operator, and returns them in this order.
-pub(super) async fn load(
-    objects: &Objects<'_>,
-    issuer: &IssuerRef,
-    request: &Request,
-) -> Result<[Issued; 2], Hindrance> {
+pub(super) async fn load(objects: &Objects<'_>, issuer: &IssuerRef, request: &Request) -> Result<[Issued; 2], Blocker> {
     let spec = |names: &[String], usages: &[&str]| {
         let (addresses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
         let (kind, group) =
@@ -53,7 +49,7 @@ pub(super) async fn load(
     Ok([member?, operator?])
 }
 
-async fn certificate(objects: &Objects<'_>, role: &str, mut fields: Value) -> Result<Issued, Hindrance> {
+async fn certificate(objects: &Objects<'_>, role: &str, mut fields: Value) -> Result<Issued, Blocker> {
     let (namespace, name) = (objects.namespace, format!("{}-tls-{role}", objects.name));
     let metadata = objects.metadata(namespace, &name);
     // Read first, because cert-manager would overwrite a foreign Secret.

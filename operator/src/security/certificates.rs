@@ -1,4 +1,5 @@
-//! Keeps the Secret that members mount, by the steps that `rotation` decides. It also provides the operator's own credentials.
+//! Maintains the Secret that members mount, following the steps of `rotation`. Also provides the operator's own
+//! credentials.
 //!
 //! The step of a rotation follows from the Secret alone, so another operator can continue after any write.
 
@@ -13,8 +14,8 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::authority;
+use super::blocker::{Blocker, Reason};
 use super::cert_manager::{self, Issued};
-use super::hindrance::{Hindrance, Reason};
 use super::objects::{Objects, annotation, digest, pair, text};
 use super::request::Request;
 use super::rotation::{self, Situation, Step};
@@ -51,7 +52,7 @@ enum Source {
 
 impl Certificates {
     /// Reads the Secrets, and creates those that are missing. After an error, the last known certificates stay in use.
-    pub(super) async fn load(&mut self, objects: &Objects<'_>, request: &Request, now_s: i64) -> Result<(), Hindrance> {
+    pub(super) async fn load(&mut self, objects: &Objects<'_>, request: &Request, now_s: i64) -> Result<(), Blocker> {
         self.source = None;
         self.secret = objects.read(objects.namespace, &member_secret(objects.name)).await?;
         let found = self.secret.as_ref().and_then(Installed::read);
@@ -86,7 +87,7 @@ impl Certificates {
         is_confirmed: bool,
         published_for_s: i64,
         now_s: i64,
-    ) -> Result<Option<Step>, Hindrance> {
+    ) -> Result<Option<Step>, Blocker> {
         let (Some(source), Some(installed)) = (&self.source, &self.installed) else { return Ok(None) };
         let is_due = matches!(source, Source::Operator(_)) && rotation::is_due(&installed.certificate, now_s);
         let step = rotation::next(Situation {
@@ -109,7 +110,7 @@ impl Certificates {
         Ok(step)
     }
 
-    async fn write(&mut self, objects: &Objects<'_>, wanted: Installed) -> Result<(), Hindrance> {
+    async fn write(&mut self, objects: &Objects<'_>, wanted: Installed) -> Result<(), Blocker> {
         let content = wanted.digest();
         let annotations =
             [(SIGNER, &*wanted.signer), (REQUEST, &*wanted.request), (annotations::CERTIFICATES, &*content)];
@@ -158,7 +159,7 @@ impl Source {
         }
     }
 
-    fn issue(&self, bundle: &str, request: &Request, now_s: i64) -> Result<Installed, Hindrance> {
+    fn issue(&self, bundle: &str, request: &Request, now_s: i64) -> Result<Installed, Blocker> {
         let Request { member_name, names, lifetime_s, .. } = request;
         let pair = match self {
             Self::Operator(authority) => {

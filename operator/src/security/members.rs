@@ -13,8 +13,8 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
+use super::blocker::{Blocker, Reason, listed};
 use super::certificates::Installed;
-use super::hindrance::{Hindrance, Reason, listed};
 use super::objects::{Objects, annotation};
 use crate::caches::Cache;
 use crate::observe::address;
@@ -42,7 +42,7 @@ struct Report {
 }
 
 impl Members {
-    /// Takes the pods from the cache. Returns whether one is new.
+    /// Reloads the pods from the cache. Returns whether any is new.
     pub(super) fn update(&mut self, objects: &Objects<'_>, pods: &Cache<Pod>) -> bool {
         let is_member = |pod: &Arc<Pod>| {
             pod.metadata.namespace.as_deref() == Some(objects.namespace)
@@ -101,8 +101,8 @@ impl Members {
         self.names(|member| member.is_unconfirmed(installed))
     }
 
-    /// Why the store can't have a policy.
-    pub(super) fn old_images(&self) -> Option<Hindrance> {
+    /// Reports members whose image does not support a policy.
+    pub(super) fn old_images(&self) -> Option<Blocker> {
         let names = self.names(Member::is_old);
         let message = format!(
             "the image of {} has no TLS and no access rules: set spec.image to a newer release",
@@ -111,8 +111,8 @@ impl Members {
         (!names.is_empty()).then(|| Reason::ImageTooOld.because(message))
     }
 
-    /// Why the store can't use TLS.
-    pub(super) fn missing_mounts(&self, objects: &Objects<'_>) -> Option<Hindrance> {
+    /// Reports pods that do not mount the certificate, and so block TLS.
+    pub(super) fn missing_mounts(&self, objects: &Objects<'_>) -> Option<Blocker> {
         let names = self.names(|member| !pod::mounts_certificate(&member.pod));
         let message = format!(
             "the pods {} were created without a certificate. To restart them one after the other, run `kubectl annotate --overwrite \
@@ -126,7 +126,7 @@ impl Members {
     }
 
     /// The first problem that a member has with its certificate.
-    pub(super) fn problem(&self) -> Option<Hindrance> {
+    pub(super) fn problem(&self) -> Option<Blocker> {
         let message = self
             .0
             .iter()
@@ -146,7 +146,7 @@ impl Members {
                 let patch =
                     json!({"metadata": {"uid": member.pod.uid(), "annotations": {annotations::CERTIFICATES: digest}}});
                 if let Err(error) = pods.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
-                    tracing::debug!(name, %error, "the pod gets its certificate with the kubelet's next update");
+                    tracing::debug!(name, %error, "could not annotate the pod; it gets its certificate with the kubelet's next sync");
                 }
             }
         }

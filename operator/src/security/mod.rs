@@ -8,16 +8,23 @@
 //!  rules, tokens, discovery, settings ─▶ policy ─▶ the store ─▶ report, access_status
 //! ```
 //!
-//! These rounds have their own queue, so a revocation never waits for a rolling update or a lost member. They never create or delete
-//! a pod. Input that can't be read never removes a rule, a token or a key from the store.
+//! These rounds have their own queue, so a revocation never waits for a rolling update or a lost member. They never
+//! create or delete a pod.
+//!
+//! # Invariants
+//!
+//! - The operator lists and watches no Secret except the webhook's.
+//! - No CA key leaves the operator's namespace.
+//! - Input that cannot be read never removes a rule, a token or a public key from the store.
+//! - No request without TLS goes to a store with `tls.members: Required`.
 
 mod access_status;
 mod authority;
+pub mod blocker;
 mod bundles;
 mod cert_manager;
 mod certificates;
 pub mod discovery;
-pub mod hindrance;
 mod members;
 mod objects;
 mod policy;
@@ -29,6 +36,9 @@ mod rules;
 pub mod settings;
 mod state;
 mod tokens;
+
+#[doc(hidden)]
+pub use self::blocker as hindrance;
 
 pub use round::{is_managed, reconcile, remove};
 pub use state::State;

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::hindrance::{Hindrance, Reason};
+use super::blocker::{Blocker, Reason};
 use crate::apply::is_within;
 use crate::caches::Cache;
 use crate::reconcile::chain;
@@ -101,7 +101,7 @@ impl<'a> Objects<'a> {
     }
 
     /// Reads an object of this store. Another object of that name is an error.
-    pub(super) async fn read<K: Object>(&self, namespace: &str, name: &str) -> Result<Option<K>, Hindrance> {
+    pub(super) async fn read<K: Object>(&self, namespace: &str, name: &str) -> Result<Option<K>, Blocker> {
         match self.api::<K>(namespace).get_opt(name).await.map_err(|error| failed::<K>("read", namespace, name, &error))? {
             Some(object) if !self.owns(&object) => Err(Reason::NameTaken.because(format!(
                 "{} {name} in namespace {namespace} does not belong to this store, so the operator does not change it: rename or delete it",
@@ -112,7 +112,7 @@ impl<'a> Objects<'a> {
     }
 
     /// Creates `wanted`, or merges it into `found`, the result of [`Self::read`].
-    pub(super) async fn write<K: Object>(&self, found: Option<&K>, wanted: &K) -> Result<K, Hindrance> {
+    pub(super) async fn write<K: Object>(&self, found: Option<&K>, wanted: &K) -> Result<K, Blocker> {
         let (namespace, name) = (wanted.namespace().unwrap_or_default(), wanted.name_any());
         let (api, field_manager) = (self.api::<K>(&namespace), Some(field_managers::SECURITY.to_owned()));
         let mut patch = json!(wanted);
@@ -128,7 +128,7 @@ impl<'a> Objects<'a> {
     }
 
     /// Writes an object, unless the cache already has it.
-    pub(super) async fn ensure<K: Object>(&self, cache: &Cache<K>, wanted: K) -> Result<(), Hindrance> {
+    pub(super) async fn ensure<K: Object>(&self, cache: &Cache<K>, wanted: K) -> Result<(), Blocker> {
         if cache.get(&ObjectRef::from_obj(&wanted)).is_some_and(|cached| is_within(&json!(wanted), &json!(*cached))) {
             return Ok(());
         }
@@ -149,7 +149,7 @@ impl<'a> Objects<'a> {
 }
 
 /// Explains a failed request.
-pub(super) fn failed<K: Object>(verb: &str, namespace: &str, name: &str, error: &kube::Error) -> Hindrance {
+pub(super) fn failed<K: Object>(verb: &str, namespace: &str, name: &str, error: &kube::Error) -> Blocker {
     let message = format!("{} {name} in namespace {namespace} can't be {verb}: {}", K::kind(&()), chain(error).trim());
     match error {
         kube::Error::Api(status) if status.code == 403 && status.message.contains(" cannot ") => {

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use annulus_access::{Can, Grant, Policy, Rule, Subject, VersionedPolicy};
 use annulus_crds::security::{admin_service_account, audience, audience_of_id};
 
+use super::blocker::{Blocker, Reason};
 use super::discovery::Signer;
-use super::hindrance::{Hindrance, Reason};
 use super::objects::Objects;
 use super::rules::{self, Verdict};
 use super::settings::Settings;
 use super::tokens::Tokens;
 use crate::stores::{self, NodeAddress, Stores};
 
-/// It has no slash, so it differs from the rules of all StorageAccess resources.
+/// The name has no slash, so it cannot collide with the rule of a StorageAccess.
 const ADMIN_RULE: &str = "kubectl-annulus";
 
 /// The parts of a policy. For a part that is `None`, the store keeps what it has.
@@ -104,7 +104,7 @@ impl Parts<'_> {
     }
 }
 
-impl From<stores::Error> for Hindrance {
+impl From<stores::Error> for Blocker {
     fn from(error: stores::Error) -> Self {
         const TEMPORARY: [&str; 4] = ["tls-step-waits", "update-unfinished", "policy-changed", "change-in-progress"];
         match error {

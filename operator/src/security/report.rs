@@ -9,7 +9,7 @@ use kube::api::{Patch, PatchParams};
 use kube::runtime::events::{EventType, Recorder};
 use serde_json::{Value, json};
 
-use super::hindrance::{Hindrance, Reason, listed};
+use super::blocker::{Blocker, Reason, listed};
 use super::objects::Objects;
 use super::settings::Settings;
 use super::state::Memory;
@@ -25,29 +25,28 @@ pub(super) fn status(
     objects: &Objects<'_>,
     memory: &Memory,
     (version, settings): (u64, Settings),
-    mut hindrances: Vec<Hindrance>,
+    mut blockers: Vec<Blocker>,
 ) -> (SecurityStatus, Option<Reason>) {
     let (spec, members_behind) = (&objects.resource.spec, memory.members.behind(version));
     let wanted = Settings::wanted(spec);
-    if hindrances.is_empty() {
-        hindrances.extend(difference(wanted, settings, spec.paused));
+    if blockers.is_empty() {
+        blockers.extend(difference(wanted, settings, spec.paused));
     }
     if !members_behind.is_empty() {
         let message = format!("version {version} of the policy is not confirmed by {}", listed(&members_behind));
-        hindrances.push(Reason::MembersBehind.because(message));
+        blockers.push(Reason::MembersBehind.because(message));
     }
-    hindrances.sort_by_key(|hindrance| hindrance.reason);
-    let reason = hindrances.first().map(|hindrance| hindrance.reason);
-    let exists = hindrances.iter().all(|hindrance| hindrance.reason != Reason::NotMade);
-    let mut messages: Vec<String> =
-        hindrances.into_iter().take(MAX_MESSAGES).map(|hindrance| hindrance.message).collect();
+    blockers.sort_by_key(|blocker| blocker.reason);
+    let reason = blockers.first().map(|blocker| blocker.reason);
+    let exists = blockers.iter().all(|blocker| blocker.reason != Reason::NotMade);
+    let mut messages: Vec<String> = blockers.into_iter().take(MAX_MESSAGES).map(|blocker| blocker.message).collect();
     if exists && (wanted.clients, settings.clients) == (Clients::Authenticated, Clients::Open) {
         messages.insert(0, "the store is still Open, so every client can read and change all keys".to_owned());
     }
     let (installed, rotation) = (memory.certificates.installed.as_ref(), memory.certificates.rotation());
     let unconfirmed = installed.map(|installed| memory.members.unconfirmed(installed)).unwrap_or_default();
     if rotation.is_some() && !unconfirmed.is_empty() {
-        messages.push(format!("the rotation of the CA waits for {}", listed(&unconfirmed)));
+        messages.push(format!("the CA rotation is waiting for {}", listed(&unconfirmed)));
     }
     let in_use = memory.members.reports(None).filter_map(|report| report.expires_at);
     let time = |time_s| Timestamp::from_second(time_s).ok().map(|time| time.to_string());
@@ -68,18 +67,21 @@ pub(super) fn status(
     (status, reason)
 }
 
-fn difference(wanted: Settings, current: Settings, is_paused: bool) -> Option<Hindrance> {
+fn difference(wanted: Settings, current: Settings, is_paused: bool) -> Option<Blocker> {
     if wanted == current {
         None
     } else if is_paused {
-        Some(Reason::Paused.because("the settings change when spec.paused is false"))
+        Some(Reason::Paused.because("spec.paused is true; the new settings apply when it is false"))
     } else if current.members == MemberTlsStep::Required && wanted.members < current.members {
         Some(
             Reason::InvalidSpec
-                .because("the store has reached Required, which can't be reverted: remove spec.tls.members"),
+                .because("tls.members is already Required, which can't be reverted: remove spec.tls.members"),
         )
     } else {
-        Some(Reason::StepWaits.because(format!("the settings change step by step; tls.members is {}", current.members)))
+        Some(Reason::StepWaits.because(format!(
+            "the new settings are being applied step by step; tls.members is now {}",
+            current.members
+        )))
     }
 }
 

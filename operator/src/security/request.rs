@@ -1,8 +1,8 @@
-//! The names and lifetimes of the certificates that a spec asks for. Pure.
+//! Derives the names and lifetimes of certificates from the spec. Pure.
 
 use annulus_crds::security::{Tls, member_name};
 
-use super::hindrance::{Hindrance, Reason};
+use super::blocker::{Blocker, Reason};
 
 const DAY_S: i64 = 86_400;
 const MAX_LIFETIME_S: i64 = 3650 * DAY_S;
@@ -18,14 +18,14 @@ pub(super) struct Request {
 
 impl Request {
     /// A lifetime outside its range is replaced by the nearest valid one, and reported.
-    pub(super) fn new(cluster: &str, namespace: &str, tls: &Tls, hindrances: &mut Vec<Hindrance>) -> Self {
+    pub(super) fn new(cluster: &str, namespace: &str, tls: &Tls, blockers: &mut Vec<Blocker>) -> Self {
         let mut lifetime = |field: &str, text: Option<&str>, min_s: i64, default_s: i64| {
             let given_s = text.map_or(Some(default_s), seconds);
             let used_s = given_s.unwrap_or(default_s).clamp(min_s, MAX_LIFETIME_S);
             if given_s != Some(used_s) {
                 let (min, used) = (min_s / 60, used_s / 60);
                 let message = format!("spec.tls.{field} must be from {min}m to 3650d; the operator uses {used}m");
-                hindrances.push(Reason::InvalidSpec.because(message));
+                blockers.push(Reason::InvalidSpec.because(message));
             }
             used_s
         };
@@ -62,10 +62,10 @@ mod tests {
         for (text, lifetime_s, reports) in
             [("2h", 7200, 0), ("0m", 600, 1), ("soon", 90 * DAY_S, 1), ("9999999d", MAX_LIFETIME_S / 3, 1)]
         {
-            let (tls, mut hindrances) =
+            let (tls, mut blockers) =
                 (Tls { certificate_lifetime: Some(text.to_owned()), ..Tls::default() }, Vec::new());
-            let request = Request::new("demo", "stores", &tls, &mut hindrances);
-            assert_eq!((request.lifetime_s, hindrances.len()), (lifetime_s, reports), "{text}");
+            let request = Request::new("demo", "stores", &tls, &mut blockers);
+            assert_eq!((request.lifetime_s, blockers.len()), (lifetime_s, reports), "{text}");
         }
     }
 }

@@ -12,8 +12,8 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Client, Resource, ResourceExt};
 
 use super::access_status::{self, Finding};
+use super::blocker::{Blocker, Reason};
 use super::discovery::Signer;
-use super::hindrance::{Hindrance, Reason};
 use super::objects::{Objects, annotation};
 use super::policy::Parts;
 use super::request::Request;
@@ -31,7 +31,7 @@ use crate::stores::{self, NodeAddress, Stores};
 
 /// Time until the next round while the store is expected to change.
 const SOON: Duration = Duration::from_millis(700);
-/// The same after the status has not changed for [`STALLED_AFTER_S`].
+/// Replaces [`SOON`] once the status has not changed for [`STALLED_AFTER_S`].
 const STALLED: Duration = Duration::from_secs(3);
 const STALLED_AFTER_S: u64 = 10;
 /// Time until the next round while the user has to act.
@@ -41,14 +41,15 @@ const QUIET: Duration = Duration::from_secs(30);
 const READ_INTERVAL_S: u64 = 60;
 const RETRY_INTERVAL_S: u64 = 5;
 
-/// Whether the operator keeps certificates for this store. The finalizer guarantees that [`remove`] runs at its end.
+/// Returns whether the operator manages certificates for this store. The finalizer guarantees that [`remove`] runs on
+/// deletion.
 pub fn is_managed(resource: &StorageCluster) -> bool {
     let keeps_running =
         resource.metadata.deletion_timestamp.is_none() || resource.spec.paused || resource.spec.deletion_protection;
     keeps_running && resource.finalizers().iter().any(|it| it == FINALIZER)
 }
 
-/// One round for the store with this name, which need not exist.
+/// Runs one security round. The store does not have to exist.
 pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     let ((namespace, name), now) = (key, (context.defaults.clock)());
     let Some(resource) = context.caches.clusters.get(&ObjectRef::new(name).within(namespace)) else {
@@ -63,15 +64,15 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     if !is_managed(&resource) {
         return Outcome::Again(QUIET);
     }
-    let mut hindrances = Vec::new();
+    let mut blockers = Vec::new();
     let mut round = Round {
         context,
         objects: Objects::new(&context.client, &resource, &context.defaults.operator_namespace),
         store_id: resource.status.as_ref().and_then(|status| status.cluster_id.as_deref()),
-        request: Request::new(name, namespace, &resource.spec.tls, &mut hindrances),
+        request: Request::new(name, namespace, &resource.spec.tls, &mut blockers),
         wanted: Settings::wanted(&resource.spec),
         memory: context.security.replace(&resource, Memory::default()),
-        hindrances,
+        blockers,
         now_s: now.as_second(),
     };
     let again = round.run().await;
@@ -79,7 +80,8 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     Outcome::Again(again)
 }
 
-/// Deletes the objects of a store in other namespaces, which Kubernetes does not collect. A missing permission blocks no deletion.
+/// Deletes the objects of a store in other namespaces, which Kubernetes does not collect. A missing permission is only
+/// logged.
 pub async fn remove(
     client: &Client,
     caches: &Caches,
@@ -120,14 +122,14 @@ struct Round<'a> {
     request: Request,
     wanted: Settings,
     memory: Memory,
-    hindrances: Vec<Hindrance>,
+    blockers: Vec<Blocker>,
     now_s: i64,
 }
 
 impl Round<'_> {
     async fn run(&mut self) -> Duration {
         let context = self.context;
-        // A rotation must not take a pod that is missing in the cache for one that does not exist.
+        // Wait for the complete pod cache, or a rotation could overlook a member.
         let knows_pods = context.caches.pods.is_complete();
         self.read_secrets().await;
         if !knows_pods {
@@ -143,7 +145,7 @@ impl Round<'_> {
             verdicts.iter().flatten().filter_map(|it| Some((&*it.access, Finding::of(it, policy, delay.as_ref())?)));
         access_status::publish(&context.client, findings.collect(), (context.defaults.clock)()).await;
         // An older release is enough for a spec without TLS.
-        self.hindrances
+        self.blockers
             .extend(delay.filter(|it| it.reason != Reason::ImageTooOld || self.wanted.members != MemberTlsStep::Off));
         let again = self.publish_status(stored.as_ref()).await;
         match if is_replacing { SOON } else { again } {
@@ -159,16 +161,16 @@ impl Round<'_> {
         let inputs =
             (objects.resource.metadata.generation, annotation(objects.resource, annotations::ROTATE_CA).to_owned());
         let is_current = memory.last_read.as_ref().is_some_and(|last| {
-            let interval_s = if last.hindrances.is_empty() { READ_INTERVAL_S } else { RETRY_INTERVAL_S };
+            let interval_s = if last.blockers.is_empty() { READ_INTERVAL_S } else { RETRY_INTERVAL_S };
             last.inputs == inputs && last.at_s.abs_diff(*now_s) < interval_s
         });
         if has_new_pod || !is_current {
-            let mut hindrances = Vec::from_iter(memory.certificates.load(objects, &self.request, *now_s).await.err());
-            memory.tokens = Tokens::read(objects, &mut hindrances).await;
-            memory.last_read = Some(SecretsRead { at_s: *now_s, inputs, hindrances });
+            let mut blockers = Vec::from_iter(memory.certificates.load(objects, &self.request, *now_s).await.err());
+            memory.tokens = Tokens::read(objects, &mut blockers).await;
+            memory.last_read = Some(SecretsRead { at_s: *now_s, inputs, blockers });
             self.share_connector();
         }
-        self.hindrances.extend(self.memory.last_read.iter().flat_map(|last| last.hindrances.clone()));
+        self.blockers.extend(self.memory.last_read.iter().flat_map(|last| last.blockers.clone()));
     }
 
     fn share_connector(&self) {
@@ -186,7 +188,7 @@ impl Round<'_> {
             return Some(rules::check_all(&resource.spec, namespace, accesses(caches, name, namespace)));
         }
         let cause = caches.access_troubles.messages().pop();
-        self.hindrances.push(match cause {
+        self.blockers.push(match cause {
             Some(cause) => {
                 Reason::RulesUnknown.because(format!("the store keeps its last access rules, because {cause}"))
             }
@@ -201,7 +203,7 @@ impl Round<'_> {
             && self.wanted.members == MemberTlsStep::Required
         {
             let message = format!("the store keeps its last keys for ServiceAccount tokens, if it has any: {cause}");
-            self.hindrances.push(Reason::KeysUnknown.because(message));
+            self.blockers.push(Reason::KeysUnknown.because(message));
         }
         signer.ok()
     }
@@ -211,11 +213,11 @@ impl Round<'_> {
         let metadata = self.objects.metadata(self.objects.namespace, &admin_service_account(self.objects.name));
         let account =
             ServiceAccount { metadata, automount_service_account_token: Some(false), ..ServiceAccount::default() };
-        let Err(hindrance) = self.objects.ensure(&self.context.caches.service_accounts, account).await else {
+        let Err(blocker) = self.objects.ensure(&self.context.caches.service_accounts, account).await else {
             return Some(true);
         };
-        let is_foreign = hindrance.reason == Reason::NameTaken;
-        self.hindrances.push(hindrance);
+        let is_foreign = blocker.reason == Reason::NameTaken;
+        self.blockers.push(blocker);
         is_foreign.then_some(false)
     }
 
@@ -225,10 +227,10 @@ impl Round<'_> {
         stores: &dyn Stores,
         at: &[NodeAddress],
         verdicts: Option<&[Verdict]>,
-    ) -> (Option<VersionedPolicy>, Option<Hindrance>) {
+    ) -> (Option<VersionedPolicy>, Option<Blocker>) {
         let (has_admin, signer) = (self.ensure_admin().await, self.signer());
         let Some(store_id) = self.store_id else {
-            self.hindrances.extend(self.memory.members.old_images().filter(|_| self.wanted.restrict_clients()));
+            self.blockers.extend(self.memory.members.old_images().filter(|_| self.wanted.restrict_clients()));
             return (None, Some(Reason::NotMade.because("the store is not available yet")));
         };
         // A pod that has not joined can run an older image. It must not block the rules of a store that has a policy.
@@ -240,7 +242,7 @@ impl Round<'_> {
         // With an older CRD, the user could not stop the steps, and `kubectl annulus` would not see them.
         let supports_tls = missing_mounts.is_none() && self.memory.pruned.is_none();
         let restart_helps = self.wanted.members != MemberTlsStep::Off && self.memory.certificates.installed.is_some();
-        self.hindrances.extend(missing_mounts.filter(|_| restart_helps));
+        self.blockers.extend(missing_mounts.filter(|_| restart_helps));
         if at.is_empty() {
             return (None, Some(stores::Error::Unreachable("no member responds".to_owned()).into()));
         }
@@ -251,10 +253,10 @@ impl Round<'_> {
         let (objects, tokens) = (&self.objects, &self.memory.tokens);
         let parts = Parts { objects, store_id, verdicts, signer: signer.as_ref(), tokens, has_admin, supports_tls };
         let written = parts.write(stores, at, self.context.fence, &mut current).await;
-        (Some(current), written.err().map(Hindrance::from))
+        (Some(current), written.err().map(Blocker::from))
     }
 
-    /// Returns whether members or clients are receiving other certificates.
+    /// Returns whether new certificates are being distributed to members or clients.
     async fn sync_certificates(&mut self) -> bool {
         self.advance_certificates().await;
         let Self { objects, memory, .. } = self;
@@ -265,7 +267,7 @@ impl Round<'_> {
         if is_published && memory.published.as_ref().is_none_or(|(bundle, _)| *bundle != installed.bundle) {
             memory.published = Some((installed.bundle.clone(), self.now_s));
         }
-        self.hindrances.extend(failures.into_iter().chain(memory.members.problem()));
+        self.blockers.extend(failures.into_iter().chain(memory.members.problem()));
         memory.members.request_reload(objects, installed).await;
         memory.certificates.rotation().is_some() || !memory.members.unconfirmed(installed).is_empty()
     }
@@ -279,14 +281,17 @@ impl Round<'_> {
         let (reason, note) =
             match memory.certificates.advance(objects, &self.request, is_confirmed, published_for_s, *now_s).await {
                 Ok(None) => return,
-                Ok(Some(Step::AddCa)) => {
-                    ("CARotationStarted", "the CA bundle has a new CA; copies outside Kubernetes have to be updated")
+                Ok(Some(Step::AddCa)) => (
+                    "CARotationStarted",
+                    "added a new CA to the CA bundle; update all copies of the bundle outside Kubernetes",
+                ),
+                Ok(Some(Step::Issue)) => {
+                    ("CertificateIssued", "issued a new certificate; members load it without a restart")
                 }
-                Ok(Some(Step::Issue)) => ("CertificateIssued", "the members get a new certificate, without a restart"),
                 Ok(Some(Step::DropOldCas)) => ("CARotationFinished", "the old CA is no longer trusted"),
-                Err(hindrance) => {
+                Err(blocker) => {
                     memory.last_read = None;
-                    return self.hindrances.push(hindrance);
+                    return self.blockers.push(blocker);
                 }
             };
         self.share_connector();
@@ -310,9 +315,8 @@ impl Round<'_> {
         if stored.is_some() && settings.members == MemberTlsStep::Required {
             context.security.update_credentials(objects.resource, |credentials| credentials.requires_tls = true);
         }
-        let is_changing = self.hindrances.iter().any(|hindrance| hindrance.reason.is_temporary());
-        let (status, reason) =
-            report::status(objects, memory, (version, settings), std::mem::take(&mut self.hindrances));
+        let is_changing = self.blockers.iter().any(|blocker| blocker.reason.is_temporary());
+        let (status, reason) = report::status(objects, memory, (version, settings), std::mem::take(&mut self.blockers));
         let is_changing = is_changing || !status.members_behind.is_empty() || reason.is_some_and(Reason::is_temporary);
         if settings::recorded(objects.resource).is_some_and(|before| *before != status) {
             memory.changed_s = self.now_s;
@@ -322,7 +326,7 @@ impl Round<'_> {
                 namespace = objects.namespace,
                 cluster = objects.name,
                 error = chain(&error),
-                "the status can't be written"
+                "could not write the status"
             );
             return WAITING;
         }

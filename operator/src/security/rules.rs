@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn no_subject_is_of_an_unlisted_namespace() {
+    fn subjects_of_unlisted_namespaces_are_rejected() {
         let subjects = [
             json!({"serviceAccount": "app", "namespace": "b"}),
             json!({"serviceAccount": "app", "namespace": "d"}),

@@ -1,4 +1,5 @@
-//! The three settings that decide which connections a store accepts, and the way from those in effect to those of the spec. Pure.
+//! The three settings that decide which connections a store accepts, and the steps from the current to the desired
+//! values. Pure.
 
 use annulus_access::{ClientTls, Clients, MemberSecurity, MemberTlsStep, Policy, Tls};
 use annulus_crds::security::SecurityStatus;

@@ -1,4 +1,4 @@
-//! What the security rounds keep in memory. All of it can be read again, so a restart of the operator loses nothing.
+//! In-memory state of the security rounds. All of it can be read again, so a restart of the operator loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,9 +7,9 @@ use annulus_crds::StorageCluster;
 use annulus_crds::security::{SecurityStatus, TlsMembers};
 use kube::ResourceExt;
 
+use super::blocker::Blocker;
 use super::certificates::Certificates;
 use super::discovery::Signer;
-use super::hindrance::Hindrance;
 use super::members::Members;
 use super::settings;
 use super::tokens::Tokens;
@@ -34,7 +34,7 @@ struct Entry {
     memory: Memory,
 }
 
-/// What one round of a store passes to the next.
+/// State that one round of a store passes to the next.
 #[derive(Default)]
 pub(super) struct Memory {
     pub(super) certificates: Certificates,
@@ -54,7 +54,7 @@ pub(super) struct SecretsRead {
     pub(super) at_s: i64,
     /// The generation of the spec, and the annotation that requests a new CA.
     pub(super) inputs: (Option<i64>, String),
-    pub(super) hindrances: Vec<Hindrance>,
+    pub(super) blockers: Vec<Blocker>,
 }
 
 impl State {

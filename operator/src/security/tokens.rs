@@ -7,7 +7,7 @@ use annulus_crds::security::{PREVIOUS_TOKEN_KEY, TOKEN_KEY, TokenSecret};
 use futures_util::stream::{self, StreamExt};
 use k8s_openapi::api::core::v1::Secret;
 
-use super::hindrance::{Hindrance, Reason};
+use super::blocker::{Blocker, Reason};
 use super::objects::{CONCURRENCY, Objects, failed};
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
-    pub(super) async fn read(objects: &Objects<'_>, hindrances: &mut Vec<Hindrance>) -> Self {
+    pub(super) async fn read(objects: &Objects<'_>, blockers: &mut Vec<Blocker>) -> Self {
         let (api, entries) = (objects.api::<Secret>(objects.namespace), &objects.resource.spec.security.tokens);
         let reads: Vec<_> = entries.iter().map(|entry| api.get_opt(&entry.secret_name)).collect();
         let secrets: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).collect().await;
@@ -28,14 +28,14 @@ impl Tokens {
                 Ok(Some(secret)) => {
                     let errors = [TOKEN_KEY, PREVIOUS_TOKEN_KEY].map(|key| tokens.add(user, &secret, key).err());
                     let explain = |error| Reason::TokenInvalid.because(format!("Secret {secret_name} of user {user}: {error}"));
-                    hindrances.extend(errors.into_iter().flatten().map(explain));
+                    blockers.extend(errors.into_iter().flatten().map(explain));
                 }
-                Ok(None) => hindrances.push(Reason::SecretMissing.because(format!(
+                Ok(None) => blockers.push(Reason::SecretMissing.because(format!(
                     "Secret {secret_name} does not exist, so it gives user {user} no token: create it, or remove it from spec.security.tokens"
                 ))),
                 Err(error) => {
                     tokens.unknown.insert(user.clone());
-                    hindrances.push(failed::<Secret>("read", objects.namespace, secret_name, &error));
+                    blockers.push(failed::<Secret>("read", objects.namespace, secret_name, &error));
                 }
             }
         }

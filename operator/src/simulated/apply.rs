@@ -1,4 +1,4 @@
-//! Who owns which field: what server-side apply is made of.
+//! Field ownership for server-side apply.
 //!
 //! A field is named by its path, whose parts are written as in `metadata.managedFields`: `f:name` is a field, `k:{…}` the
 //! item of a list that has these keys, `v:…` the item of a set. Lists without keys, and selectors, are owned as a whole.
@@ -11,17 +11,14 @@ use serde_json::{Map, Value, json};
 
 use super::resources::Kind;
 
-/// The path of a field.
 pub(super) type Path = Vec<String>;
-/// Fields.
 pub(super) type Fields = BTreeSet<Path>;
 
-/// How a manager came to own fields.
+/// The kind of write by which a manager acquired fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// It applied them.
     Apply,
-    /// It wrote them otherwise.
+    /// Any write other than an apply.
     Update,
 }
 
@@ -47,7 +44,7 @@ impl Owner {
             for part in path {
                 at = at
                     .as_object_mut()
-                    .expect("made of objects only")
+                    .expect("the tree contains only objects")
                     .entry(part.as_str())
                     .or_insert_with(|| Value::Object(Map::new()));
             }
@@ -64,19 +61,20 @@ impl Owner {
     }
 }
 
-/// What stands in `metadata.managedFields`.
+/// Returns the value of `metadata.managedFields`.
 pub(super) fn managed_fields(kind: Kind, owners: &[Owner]) -> Value {
     owners.iter().filter(|owner| !owner.fields.is_empty()).map(|owner| owner.entry(kind)).collect()
 }
 
-/// How a list is merged.
+/// Merge strategy of a list.
 enum List {
     Atomic,
     Set,
     Keyed(&'static [&'static str]),
 }
 
-/// Metadata is alike everywhere; lists of a custom resource's own have no keys, for its schema names none.
+/// Returns the merge strategy of a list. Lists of our custom resources are atomic, because their schemas define no
+/// keys.
 fn list(kind: Kind, field: &str, in_metadata: bool) -> List {
     match field {
         "ownerReferences" if in_metadata => List::Keyed(&["uid"]),
@@ -111,7 +109,7 @@ fn is_atomic_map(field: &str) -> bool {
     ATOMIC.contains(&field)
 }
 
-/// An atomic map of a custom resource would need a schema that says so, and ours has none.
+/// Our custom resources declare no atomic maps.
 fn is_atomic(kind: Kind, field: &str) -> bool {
     !kind.resource().custom && is_atomic_map(field)
 }
@@ -139,8 +137,8 @@ fn is_member(item: &Value, text: &str) -> bool {
     serde_json::from_str::<Value>(text).is_ok_and(|named| named == *item)
 }
 
-/// What the server itself keeps, and nobody owns.
-fn is_servers(path: &[String]) -> bool {
+/// Returns whether the server manages this field. Such fields have no owner.
+fn is_server_managed(path: &[String]) -> bool {
     const METADATA: [&str; 10] = [
         "f:name",
         "f:namespace",
@@ -168,7 +166,7 @@ pub(super) fn fields(kind: Kind, object: &Value) -> Fields {
 }
 
 fn collect(kind: Kind, value: &Value, path: &mut Path, fields: &mut Fields) {
-    if is_servers(path) {
+    if is_server_managed(path) {
         return;
     }
     let field = path.last().and_then(|part| part.strip_prefix("f:")).unwrap_or_default();
@@ -200,7 +198,7 @@ fn collect(kind: Kind, value: &Value, path: &mut Path, fields: &mut Fields) {
                 fields.insert(path.clone());
             }
         }
-        // The object itself is nobody's.
+        // The root has no owner.
         _ if path.is_empty() => {}
         _ => {
             fields.insert(path.clone());
@@ -229,7 +227,7 @@ fn list_at(kind: Kind, path: &[String], depth: usize) -> List {
     list(kind, field, path[0] == "f:metadata")
 }
 
-/// Takes fields away, and what holds nothing after that.
+/// Removes a field, and any parents that become empty.
 pub(super) fn remove(kind: Kind, object: &mut Value, path: &[String], depth: usize) {
     let Some(part) = path.get(depth) else { return };
     let last = depth + 1 == path.len();
@@ -260,7 +258,7 @@ pub(super) fn remove(kind: Kind, object: &mut Value, path: &[String], depth: usi
     }
 }
 
-/// Lays `applied` over `live`. With `null_removes` it is a strategic merge patch, without `$` directives.
+/// Merges `applied` into `live`. With `null_removes`, this is a strategic merge patch without `$` directives.
 pub(super) fn merge(kind: Kind, live: &mut Value, applied: &Value, null_removes: bool) {
     merge_at(kind, live, applied, "", false, null_removes);
 }
@@ -307,7 +305,7 @@ fn merge_at(kind: Kind, live: &mut Value, applied: &Value, field: &str, in_metad
     }
 }
 
-/// Gives `manager` the fields that a write changed, and takes those that are gone from everybody.
+/// Assigns the changed fields to `manager`, and removes deleted fields from all owners.
 pub(super) fn updated(
     kind: Kind,
     owners: &mut Vec<Owner>,
@@ -347,7 +345,7 @@ pub(super) fn updated(
     owners.retain(|owner| !owner.fields.is_empty());
 }
 
-/// What an apply makes of the live object: the object and its owners after it, or the conflicts in words.
+/// Computes an apply. Returns the new object and its owners, or the conflict messages.
 pub(super) fn applied(
     kind: Kind,
     live: &Value,

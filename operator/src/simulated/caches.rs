@@ -1,4 +1,4 @@
-//! What the operator's watches would have seen, without watches: for tests that play the watches themselves.
+//! Builds the operator's caches without running watches.
 
 use annulus_crds::{inject, labels};
 use k8s_openapi::api::core::v1::Pod;
@@ -15,7 +15,7 @@ use crate::inject::sidecars;
 use crate::watches::Troubles;
 
 impl Cluster {
-    /// What the operator's watches of a namespace would have seen by now.
+    /// Returns up-to-date caches for a namespace.
     pub fn caches(&self, namespace: &str) -> Caches {
         let namespace = Some(namespace);
         let pods = self.list::<Pod>(namespace);

@@ -1,107 +1,60 @@
-//! What the server refuses, as it says it.
+//! Errors with the same codes and messages as the real API server.
 
 use serde_json::{Value, json};
 
 use super::resources::{Key, Kind};
 
-/// Why a request was not done.
+/// Error response of the simulated server.
 #[derive(thiserror::Error, Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// There is no such resource, as with a custom resource whose definition is missing. The real server answers this in plain
-    /// text, and so does this one.
+    /// Unknown resource, for example because its CRD is missing. The response is plain text, as from the real server.
     #[error("404 page not found")]
     NoSuchPath,
-    /// There is no such object.
     #[error("{resource} \"{name}\" not found")]
-    NotFound {
-        /// The resource.
-        resource: String,
-        /// The object's name.
-        name: String,
-    },
-    /// There is one already.
+    NotFound { resource: String, name: String },
     #[error("{resource} \"{name}\" already exists")]
-    AlreadyExists {
-        /// The resource.
-        resource: String,
-        /// The object's name.
-        name: String,
-    },
-    /// The object is not what the writer took it for.
+    AlreadyExists { resource: String, name: String },
+    /// A precondition on the UID or the resource version failed.
     #[error("Operation cannot be fulfilled on {resource} \"{name}\": {why}")]
-    Conflict {
-        /// The resource.
-        resource: String,
-        /// The object's name.
-        name: String,
-        /// What differs.
-        why: String,
-    },
+    Conflict { resource: String, name: String, why: String },
     /// Another manager owns fields that were applied.
     #[error("Apply failed with {} conflict{}: {}", .0.len(), if .0.len() == 1 { "" } else { "s" }, .0.join(", "))]
     ApplyConflict(
-        /// Each conflict in words.
+        /// One message per conflict.
         Vec<String>,
     ),
-    /// The object could not work, or a field may not be changed.
+    /// Validation failed, or an immutable field was changed.
     #[error("{kind} \"{name}\" is invalid: {why}")]
-    Invalid {
-        /// The kind.
-        kind: &'static str,
-        /// The object's name.
-        name: String,
-        /// What is wrong.
-        why: String,
-    },
-    /// It is not allowed.
+    Invalid { kind: &'static str, name: String, why: String },
     #[error("{resource} \"{name}\" is forbidden: {why}")]
-    Forbidden {
-        /// The resource.
-        resource: String,
-        /// The object's name.
-        name: String,
-        /// Why.
-        why: String,
-    },
-    /// The request makes no sense.
+    Forbidden { resource: String, name: String, why: String },
     #[error("{0}")]
-    BadRequest(
-        /// Why.
-        String,
-    ),
-    /// A patch of a kind that the resource does not take.
+    BadRequest(String),
+    /// The resource does not support this patch type.
     #[error("the body of the request was in an unknown format - accepted media types include: {0}")]
     UnsupportedMediaType(
-        /// What it takes.
+        /// The supported media types.
         &'static str,
     ),
-    /// There is no such verb there.
     #[error("the server does not allow this method on the requested resource")]
     MethodNotAllowed,
-    /// The history does not reach back so far.
+    /// The requested version is no longer in the history.
     #[error("too old resource version: {asked} ({oldest})")]
-    Expired {
-        /// What was asked for.
-        asked: u64,
-        /// The oldest version that there is.
-        oldest: u64,
-    },
-    /// Nothing is that new yet.
+    Expired { asked: u64, oldest: u64 },
+    /// The requested version does not exist yet.
     #[error("Too large resource version: {asked}, current: {current}")]
     TooLarge {
-        /// What was asked for.
         asked: u64,
         /// The newest version.
         current: u64,
     },
-    /// A fault that a test asked for.
+    /// A fault that a test injected.
     #[error("{message}")]
     Injected {
         /// The HTTP status.
         code: u16,
         /// The machine-readable reason.
         reason: &'static str,
-        /// What is said.
         message: String,
     },
 }
@@ -167,7 +120,7 @@ impl Error {
         }
     }
 
-    /// The `Status` object that stands in the answer.
+    /// Returns the `Status` object for the response body.
     pub(super) fn status(&self) -> Value {
         json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",

@@ -1,14 +1,14 @@
-//! What goes wrong on purpose.
+//! Fault injection for requests to the simulated server.
 
 use std::collections::BTreeMap;
 
 use super::request::{Call, Verb};
 use super::resources::Kind;
 
-/// What a rule does to a request.
+/// Effect of a rule on a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It is refused with this HTTP status, and nothing is done.
+    /// The request is rejected with this status and has no effect.
     Refuse {
         /// The HTTP status.
         code: u16,
@@ -19,35 +19,34 @@ pub enum Fault {
     Missing,
     /// The connection closes before the request arrives.
     LoseRequest,
-    /// The request is done, and the connection closes before the answer is sent.
+    /// The request takes effect, but the connection closes before the response.
     LoseAnswer,
-    /// A read is served as things were this many writes ago. The real server does that only for reads that say they take any
-    /// version (`resourceVersion=0`); `even_latest` does it to all.
+    /// A read returns an older state. The real server does this only for `resourceVersion=0`.
     Stale {
-        /// How many writes are missing.
+        /// Number of recent writes that the read misses.
         writes: u64,
-        /// Whether reads of the latest version are served so, too.
+        /// Whether reads of the latest version are stale too.
         even_latest: bool,
     },
 }
 
 impl Fault {
-    /// An error of the server's.
+    /// Rejects the request with 500.
     pub fn internal_error() -> Self {
         Self::Refuse { code: 500, reason: "InternalError" }
     }
 
-    /// A conflict that is none of this writer's doing.
+    /// Rejects the request with 409.
     pub fn conflict() -> Self {
         Self::Refuse { code: 409, reason: "Conflict" }
     }
 
-    /// A right that is missing.
+    /// Rejects the request with 403, as for a missing permission.
     pub fn forbidden() -> Self {
         Self::Refuse { code: 403, reason: "Forbidden" }
     }
 
-    /// Its name in counts.
+    /// Returns the name under which this fault is counted.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Refuse { .. } => "refuse",
@@ -59,7 +58,7 @@ impl Fault {
     }
 }
 
-/// A fault, and the requests that it happens to.
+/// A fault and the requests that it affects.
 #[derive(Clone, Debug)]
 pub struct Rule {
     fault: Fault,
@@ -73,60 +72,60 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// A fault of every request, until it is lifted.
+    /// Creates a rule that affects every request until it is lifted.
     pub fn new(fault: Fault) -> Self {
         Self { fault, verbs: Vec::new(), kind: None, subresource: None, name: None, skipped: 0, times: None, one_in: 1 }
     }
 
-    /// Only of requests with these verbs.
+    /// Restricts the rule to these verbs.
     #[must_use]
     pub fn verbs(mut self, verbs: &[Verb]) -> Self {
         self.verbs = verbs.to_vec();
         self
     }
 
-    /// Only of writes.
+    /// Restricts the rule to writes.
     #[must_use]
     pub fn writes(self) -> Self {
         self.verbs(&[Verb::Create, Verb::Update, Verb::Patch, Verb::Delete, Verb::DeleteCollection])
     }
 
-    /// Only of requests for this resource.
+    /// Restricts the rule to one resource.
     #[must_use]
     pub fn of<K: kube::Resource<DynamicType = ()>>(mut self) -> Self {
         self.kind = Some(Kind::of::<K>());
         self
     }
 
-    /// Only of requests for this subresource.
+    /// Restricts the rule to one subresource.
     #[must_use]
     pub fn subresource(mut self, name: &str) -> Self {
         self.subresource = Some(name.to_owned());
         self
     }
 
-    /// Only of requests for objects of this name.
+    /// Restricts the rule to objects with this name.
     #[must_use]
     pub fn name(mut self, name: &str) -> Self {
         self.name = Some(name.to_owned());
         self
     }
 
-    /// Not of the first so many.
+    /// Skips the first `requests` matching requests.
     #[must_use]
     pub fn after(mut self, requests: u64) -> Self {
         self.skipped = requests;
         self
     }
 
-    /// Only so many times.
+    /// Removes the rule after `times` faults.
     #[must_use]
     pub fn times(mut self, times: u64) -> Self {
         self.times = Some(times);
         self
     }
 
-    /// Of one request in so many, by the seed.
+    /// Affects each request with probability 1/`requests`, determined by the seed.
     #[must_use]
     pub fn one_in(mut self, requests: u64) -> Self {
         self.one_in = requests.max(1);
@@ -148,11 +147,11 @@ impl Rule {
     }
 }
 
-/// A rule that was given, to lift it again.
+/// Handle for lifting an injected rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleId(u64);
 
-/// The rules that hold, and how often each fault happened.
+/// Active rules, and a count for each fault.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     rules: BTreeMap<RuleId, Rule>,
@@ -184,7 +183,7 @@ impl Faults {
         self.counts.get(name).copied().unwrap_or(0)
     }
 
-    /// The fault of the oldest rule that matches. `random` gives the seed's next number.
+    /// Returns the fault of the oldest matching rule.
     pub(super) fn strike(&mut self, call: &Call, mut random: impl FnMut() -> u64) -> Option<Fault> {
         let struck = self.rules.iter_mut().find_map(|(id, rule)| {
             if !rule.matches(call) || rule.times == Some(0) {

@@ -1,4 +1,4 @@
-//! The rest of the cluster, a transition at a time: nodes run pods, volumes are made, deletions finish, garbage goes.
+//! Simulates kubelets, the volume provisioner and the garbage collector, one transition per step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,22 +15,21 @@ use super::{Cluster, Server};
 const KUBELET: Writer<'static> = Writer { manager: "kubelet", part: Part::All };
 const CONTROLLER: Writer<'static> = Writer { manager: "kube-controller-manager", part: Part::All };
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-/// More steps than anything takes to come to rest.
+/// Upper bound for the steps until the cluster stops changing.
 const STEPS_TO_SETTLE: usize = 1000;
 
-/// How a node does.
+/// Health of a simulated node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeState {
-    /// Well.
     #[default]
     Running,
-    /// Its pods run, and the API server hears nothing of it.
+    /// Pods keep running, but the node is disconnected from the API server.
     Cut,
-    /// Its pods do not run, and the API server hears nothing of it.
+    /// Pods are stopped, and the node is disconnected from the API server.
     Dead,
 }
 
-/// A volume that was made for a claim.
+/// A provisioned volume.
 #[derive(Clone, Debug)]
 pub(super) struct Volume {
     claim_uid: String,
@@ -38,26 +37,26 @@ pub(super) struct Volume {
     pub(super) node: String,
     pub(super) zone: String,
     pub(super) by_zone: bool,
-    /// How often it lost what was on it.
+    /// Number of times that its data was erased.
     emptied: u64,
 }
 
-/// Says of a pod, by its name, whether it is ready.
+/// Returns whether the pod with this name is ready.
 type ReadyCheck = Box<dyn FnMut(&str) -> bool + Send>;
 
-/// What is not in the API: the nodes' and volumes' own state.
+/// State of nodes and volumes that the API does not show.
 #[derive(Default)]
 pub(super) struct Machines {
     ready: Option<ReadyCheck>,
     nodes: BTreeMap<String, NodeState>,
     /// Images that can't be pulled.
     missing_images: BTreeSet<String>,
-    /// Pods that no node takes, with the reason.
+    /// Unschedulable pods, with the reason.
     pub(super) refused: BTreeMap<String, String>,
-    /// Pods that do not end.
+    /// Pods that never finish terminating.
     stuck: BTreeSet<String>,
     volumes: BTreeMap<(String, String), Volume>,
-    volumes_made: u64,
+    volume_count: u64,
     addresses: u64,
 }
 
@@ -68,49 +67,49 @@ impl Machines {
 }
 
 impl Cluster {
-    /// Moves all that is not the operator on by one transition each, and says how many changes that made.
+    /// Advances each simulated component by one transition. Returns the number of changes.
     pub fn step(&self) -> u64 {
         let running = self.lock().running();
-        // The test's check runs without the lock: it may look at the cluster.
+        // Release the lock, because the test's callback may access the cluster.
         let check = self.lock().machines.ready.take();
-        let answers: BTreeMap<String, bool> = match check {
+        let readiness: BTreeMap<String, bool> = match check {
             Some(mut check) => {
-                let answers = running.into_iter().map(|name| (name.clone(), check(&name))).collect();
+                let readiness = running.into_iter().map(|name| (name.clone(), check(&name))).collect();
                 self.lock().machines.ready.get_or_insert(check);
-                answers
+                readiness
             }
             None => running.into_iter().map(|name| (name, true)).collect(),
         };
         let mut server = self.lock();
         let before = server.store.version();
-        server.tend_nodes();
-        server.run_pods(&answers);
+        server.sync_nodes();
+        server.run_pods(&readiness);
         server.schedule();
-        server.tend_claims();
+        server.sync_claims();
         server.collect_garbage();
         server.store.version() - before
     }
 
-    /// Steps until nothing changes any more.
+    /// Steps until nothing changes.
     ///
     /// # Panics
     ///
-    /// If it never comes to rest.
+    /// If the cluster keeps changing.
     pub fn settle(&self) {
         for _ in 0..STEPS_TO_SETTLE {
             if self.step() == 0 {
                 return;
             }
         }
-        panic!("the simulated cluster did not come to rest in {STEPS_TO_SETTLE} steps");
+        panic!("the simulated cluster did not settle in {STEPS_TO_SETTLE} steps");
     }
 
-    /// Says from now on which running pods are ready, by their names. Without it, all are.
+    /// Sets the readiness check, which receives a pod name. By default, all running pods are ready.
     pub fn set_ready(&self, check: impl FnMut(&str) -> bool + Send + 'static) {
         self.lock().machines.ready = Some(Box::new(check));
     }
 
-    /// Has a node do well, be cut off, or be dead.
+    /// Sets the health of a node.
     pub fn set_node(&self, name: &str, state: NodeState) {
         self.lock().machines.nodes.insert(name.to_owned(), state);
     }
@@ -120,23 +119,23 @@ impl Cluster {
         self.set_node(name, NodeState::Dead);
     }
 
-    /// Cuts a node off: its pods run, and the API server hears nothing of them.
+    /// Disconnects a node from the API server. Its pods keep running.
     pub fn cut_node(&self, name: &str) {
         self.set_node(name, NodeState::Cut);
     }
 
-    /// Has a node be well again.
+    /// Makes a node healthy again.
     pub fn restore_node(&self, name: &str) {
         self.set_node(name, NodeState::Running);
     }
 
-    /// Lets no new pod on a node, or lets them again.
+    /// Cordons or uncordons a node.
     pub fn cordon(&self, name: &str, cordoned: bool) -> Result<(), Error> {
         let patch = json!({"spec": {"unschedulable": if cordoned { json!(true) } else { Value::Null }}});
         self.patch::<k8s_openapi::api::core::v1::Node>("", name, &patch).map(|_| ())
     }
 
-    /// Has no node take a pod, for a reason in the scheduler's words, such as `Insufficient memory`. `None`: they take it again.
+    /// Makes a pod unschedulable with a reason such as `Insufficient memory`. `None` undoes this.
     pub fn refuse_pod(&self, pod: &str, reason: Option<&str>) {
         let mut server = self.lock();
         match reason {
@@ -145,17 +144,17 @@ impl Cluster {
         };
     }
 
-    /// Has an image be there to pull, or not.
-    pub fn set_image(&self, image: &str, is_there: bool) {
+    /// Sets whether an image can be pulled.
+    pub fn set_image(&self, image: &str, is_available: bool) {
         let mut server = self.lock();
-        if is_there {
+        if is_available {
             server.machines.missing_images.remove(image);
         } else {
             server.machines.missing_images.insert(image.to_owned());
         }
     }
 
-    /// Has a pod not end when it is deleted, or end again.
+    /// Sets whether a deleted pod is stuck in termination.
     pub fn hold_pod(&self, pod: &str, held: bool) {
         let mut server = self.lock();
         if held {
@@ -165,7 +164,7 @@ impl Cluster {
         }
     }
 
-    /// Has a pod's first container die and start again; until the next step it is not ready.
+    /// Restarts a pod's first container. The pod is not ready until the next step.
     pub fn crash_pod(&self, namespace: &str, pod: &str) -> Result<(), Error> {
         let key = Key::new(Kind::pods(), namespace, pod);
         let mut server = self.lock();
@@ -180,7 +179,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a pod's processes run: what a member of that name would answer at all.
+    /// Returns whether a pod's processes are running, regardless of readiness.
     pub fn is_running(&self, namespace: &str, pod: &str) -> bool {
         let server = self.lock();
         server.store.get(&Key::new(Kind::pods(), namespace, pod)).is_some_and(|pod| {
@@ -188,7 +187,7 @@ impl Cluster {
         })
     }
 
-    /// Takes the volume of a claim away. The claim stays, and says so.
+    /// Destroys the volume of a claim, whose phase becomes `Lost`.
     pub fn lose_volume(&self, namespace: &str, claim: &str) -> Result<(), Error> {
         let key = Key::new(Kind::claims(), namespace, claim);
         let mut server = self.lock();
@@ -198,7 +197,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Takes away what is on a volume, and leaves the volume: [`Cluster::volume`] is another one then, and the API shows nothing.
+    /// Erases the data on a volume. Only [`Cluster::volume`] shows the change, not the API.
     pub fn empty_volume(&self, namespace: &str, claim: &str) {
         let mut server = self.lock();
         if let Some(volume) = server.machines.volumes.get_mut(&(namespace.to_owned(), claim.to_owned())) {
@@ -206,7 +205,7 @@ impl Cluster {
         }
     }
 
-    /// Which data a claim stands for: two answers are alike as long as nothing was lost.
+    /// Returns an id of the data on a claim's volume. The id changes when the data is lost.
     pub fn volume(&self, namespace: &str, claim: &str) -> Option<String> {
         let server = self.lock();
         server.volume_of(namespace, claim).map(|volume| format!("{}+{}", volume.name, volume.emptied))
@@ -214,12 +213,12 @@ impl Cluster {
 }
 
 impl Server {
-    /// A change that the cluster itself makes. If the object is gone, there is nothing to change.
+    /// Patches an object on behalf of a simulated component. Ignores a missing object.
     pub(super) fn write_own(&mut self, key: &Key, patch: &Value, writer: Writer<'_>) {
         let _ = self.store.update(key, Patch::Merge(patch), writer);
     }
 
-    /// Names of the pods that run on nodes that can say so.
+    /// Returns the names of running pods on healthy nodes.
     fn running(&self) -> Vec<String> {
         self.store
             .list(Kind::pods(), None)
@@ -230,7 +229,7 @@ impl Server {
             .collect()
     }
 
-    /// Sets a condition; its time moves only if its status does.
+    /// Sets a condition. Its transition time changes only with its status.
     pub(super) fn set_condition(&self, status: &mut Value, mut condition: Value) {
         if !status["conditions"].is_array() {
             status["conditions"] = json!([]);
@@ -247,14 +246,14 @@ impl Server {
         }
     }
 
-    /// A node that is not heard of is marked, and its pods are not ready any more.
-    fn tend_nodes(&mut self) {
+    /// Taints unreachable nodes and marks their pods as not ready.
+    fn sync_nodes(&mut self) {
         for (key, node) in self.store.list(Kind::nodes(), None) {
-            let is_well = self.machines.node(&key.name) == NodeState::Running;
+            let is_healthy = self.machines.node(&key.name) == NodeState::Running;
             let others = items(&node["spec"]["taints"]).filter(|taint| taint["key"] != UNREACHABLE).cloned();
             let mut taints: Vec<Value> = others.collect();
             let mut status = node["status"].clone();
-            if is_well {
+            if is_healthy {
                 self.set_condition(&mut status, json!({"type": "Ready", "status": "True", "reason": "KubeletReady"}));
             } else {
                 taints.push(json!({"key": UNREACHABLE, "effect": "NoSchedule"}));
@@ -277,14 +276,14 @@ impl Server {
         }
     }
 
-    fn run_pods(&mut self, answers: &BTreeMap<String, bool>) {
+    fn run_pods(&mut self, readiness: &BTreeMap<String, bool>) {
         for (key, pod) in self.store.list(Kind::pods(), None) {
             let node = node_of(&pod).to_owned();
             if node.is_empty() {
                 continue;
             }
             if self.store.get(&Key::new(Kind::nodes(), "", &node)).is_none() {
-                // What was on a node that is no more is collected without it.
+                // Pods of a deleted node are garbage-collected.
                 self.end_pod(&key);
                 continue;
             }
@@ -300,7 +299,7 @@ impl Server {
             if ["Failed", "Succeeded"].iter().any(|phase| pod["status"]["phase"] == *phase) {
                 continue;
             }
-            let ready = answers.get(&key.name).copied().unwrap_or(false);
+            let ready = readiness.get(&key.name).copied().unwrap_or(false);
             let status = self.pod_status(&pod, ready);
             self.write_own(&key, &json!({"status": status}), KUBELET);
         }
@@ -311,7 +310,7 @@ impl Server {
         let _ = self.store.delete(key, &Deletion { grace_seconds: Some(0), ..Deletion::default() });
     }
 
-    /// What the node says of a pod that it has.
+    /// Returns the status that the kubelet reports for a pod.
     fn pod_status(&mut self, pod: &Value, ready: bool) -> Value {
         let mut status = pod["status"].clone();
         let was_running = status["phase"] == "Running";
@@ -345,30 +344,30 @@ impl Server {
 
     fn container_status(&self, status: &Value, container: &Value, ready: bool, was_running: bool) -> Value {
         let (name, image) = (&container["name"], &container["image"]);
-        let mut said =
+        let mut reported =
             items(&status["containerStatuses"]).find(|old| old["name"] == *name).cloned().unwrap_or(json!({}));
         let is_missing = image.as_str().is_some_and(|image| self.machines.missing_images.contains(image));
-        let same_image = said["image"] == *image;
-        said["name"] = name.clone();
-        said["restartCount"] = json!(said["restartCount"].as_i64().unwrap_or(0));
-        // What runs already needs no image, unless it is to run another one.
-        let runs = !is_missing || (same_image && said["state"]["running"].is_object());
+        let same_image = reported["image"] == *image;
+        reported["name"] = name.clone();
+        reported["restartCount"] = json!(reported["restartCount"].as_i64().unwrap_or(0));
+        // A running container needs no pull unless its image changed.
+        let runs = !is_missing || (same_image && reported["state"]["running"].is_object());
         if runs {
-            if said["state"]["running"].is_null() || !same_image {
-                said["state"] = json!({"running": {"startedAt": self.store.now()}});
+            if reported["state"]["running"].is_null() || !same_image {
+                reported["state"] = json!({"running": {"startedAt": self.store.now()}});
             }
             let image = image.as_str().unwrap_or_default();
-            said["imageID"] = json!(format!("{image}@sha256:simulated"));
+            reported["imageID"] = json!(format!("{image}@sha256:simulated"));
         } else {
             let image = image.as_str().unwrap_or_default();
             let message = format!("Back-off pulling image \"{image}\": ErrImagePull: {image}: not found");
-            said["state"] = json!({"waiting": {"reason": "ImagePullBackOff", "message": message}});
-            said["imageID"] = json!("");
+            reported["state"] = json!({"waiting": {"reason": "ImagePullBackOff", "message": message}});
+            reported["imageID"] = json!("");
         }
-        said["image"] = image.clone();
-        said["started"] = json!(runs);
-        said["ready"] = json!(runs && was_running && ready);
-        said
+        reported["image"] = image.clone();
+        reported["started"] = json!(runs);
+        reported["ready"] = json!(runs && was_running && ready);
+        reported
     }
 
     pub(super) fn volume_of(&self, namespace: &str, claim: &str) -> Option<&Volume> {
@@ -377,7 +376,7 @@ impl Server {
         (volume.claim_uid == text(object, "uid")).then_some(volume)
     }
 
-    /// Makes the volumes that a pod needs, on the node that it goes to.
+    /// Provisions a pod's volumes on its node.
     pub(super) fn bind_claims(&mut self, pod_key: &Key, pod: &Value, node: &Value) {
         for name in claims_of(pod) {
             let key = Key::new(Kind::claims(), &pod_key.namespace, name);
@@ -388,10 +387,10 @@ impl Server {
             let class = claim["spec"]["storageClassName"].as_str().unwrap_or_default();
             let class = self.store.get(&Key::new(Kind::classes(), "", class));
             let by_zone = class.is_some_and(|class| class["parameters"]["scope"] == "zone");
-            self.machines.volumes_made += 1;
+            self.machines.volume_count += 1;
             let volume = Volume {
                 claim_uid: text(&claim, "uid").to_owned(),
-                name: format!("pvc-{}", self.machines.volumes_made),
+                name: format!("pvc-{}", self.machines.volume_count),
                 node: text(node, "name").to_owned(),
                 zone: label(node, "topology.kubernetes.io/zone").unwrap_or_default().to_owned(),
                 by_zone,
@@ -412,8 +411,8 @@ impl Server {
         }
     }
 
-    /// Grows volumes, and lets claims go that no pod uses.
-    fn tend_claims(&mut self) {
+    /// Expands volumes, and finishes the deletion of unused claims.
+    fn sync_claims(&mut self) {
         let used: BTreeSet<(String, String)> = self
             .store
             .list(Kind::pods(), None)
@@ -440,7 +439,7 @@ impl Server {
         self.machines.volumes.retain(|_, volume| uids.contains(volume.claim_uid.as_str()));
     }
 
-    /// Deletes what has owners of which none is left.
+    /// Deletes objects whose owners are all gone.
     fn collect_garbage(&mut self) {
         let alive: BTreeSet<&str> = self.store.all().map(|(_, object)| text(object, "uid")).collect();
         let owners = |object: &Value| object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
@@ -453,7 +452,7 @@ impl Server {
             .map(|(key, _)| key.clone())
             .collect();
         for key in garbage {
-            // Each is still there: nothing was deleted since they were found.
+            // Cannot fail, because the object was just listed.
             let _ = self.store.delete(&key, &Deletion::default());
         }
     }

@@ -1,9 +1,9 @@
-//! A Kubernetes API server in memory, and the rest of a cluster around it, for tests.
+//! An in-memory Kubernetes API server and cluster for tests.
 //!
-//! The operator's own code runs against it through a real `kube::Client`: the server takes HTTP requests and keeps what makes
-//! an API server hard to write for — resource versions, conflicts, server-side apply with its owners of fields, finalizers,
-//! watches that end, fields that may not change. Around it, [`Cluster::step`] plays scheduler, volume provisioner, kubelet and
-//! garbage collector, one transition at a time. Faults are given as [`Rule`]s.
+//! The operator runs against it through a real `kube::Client`. The server implements the behaviour that controllers
+//! often get wrong: resource versions, conflicts, server-side apply with field ownership, finalizers, interrupted
+//! watches and immutable fields. [`Cluster::step`] simulates the scheduler, volume provisioner, kubelet and garbage
+//! collector. [`Rule`]s inject faults.
 //!
 //! ```text
 //!   kube::Client ── service ── request ──▶ faults ──▶ verbs ── rules, apply ──▶ store ──▶ watch ──▶ kube::Client
@@ -12,8 +12,8 @@
 //!                      step ─── kubelet, scheduler ─────┘
 //! ```
 //!
-//! It never reads a clock and has no randomness but its seed's: the same calls give the same objects, byte by byte. It knows no
-//! schemas: it neither prunes unknown fields nor checks what a custom resource's schema would.
+//! The simulation is deterministic: it never reads a clock, and all randomness derives from the seed. It has no
+//! schemas, so it neither prunes unknown fields nor validates custom resources.
 
 mod apply;
 mod caches;
@@ -51,12 +51,11 @@ use faults::Faults;
 use kubelet::Machines;
 use store::Store;
 
-/// A write that a client asked for and the server did.
+/// A successful write request of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// Which session asked, counted from 0.
+    /// Number of the session, starting at 0.
     pub session: usize,
-    /// What it asked.
     pub verb: Verb,
     /// The resource, such as `pods` or `storageclusters.annulus.dev`.
     pub resource: String,
@@ -64,7 +63,6 @@ pub struct Write {
     pub subresource: String,
     /// The namespace; empty: none.
     pub namespace: String,
-    /// The object's name.
     pub name: String,
     /// Whether anything changed.
     pub changed: bool,
@@ -81,25 +79,25 @@ impl fmt::Display for Write {
     }
 }
 
-/// What the server knows of one client.
+/// Server-side state of one client.
 struct SessionState {
     is_cut: bool,
-    /// How many more of its changes are done before it is cut.
+    /// Number of changes until the session is cut.
     changes_left: Option<u64>,
     changes: u64,
     cut: signal::Sender<bool>,
 }
 
-/// All that there is.
+/// The complete simulated state.
 struct Server {
     store: Store,
     faults: Faults,
     sessions: Vec<SessionState>,
     writes: Vec<Write>,
-    /// How many requests there were, by verb and resource.
+    /// Request counts by verb and resource.
     requests: BTreeMap<String, u64>,
     delay: WatchDelay,
-    /// How often all watches were ended, and how the last time.
+    /// Number of calls to `end_watches`. `watch_end` is the mode of the last one.
     watch_ends: u64,
     watch_end: WatchEnd,
     bookmarks: u64,
@@ -108,7 +106,7 @@ struct Server {
     signing_keys: Vec<String>,
 }
 
-/// No call of ours panics halfway through a change, so a poisoned lock holds sound data; the test that panicked fails anyway.
+/// Ignores poisoning. No change panics halfway, and the test that panicked fails anyway.
 fn lock(server: &Mutex<Server>) -> MutexGuard<'_, Server> {
     server.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -120,7 +118,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster without nodes. All that is random in it follows from the seed.
+    /// Creates a cluster without nodes. The seed determines all random choices.
     pub fn new(seed: u64) -> Self {
         let server = Server {
             store: Store::new(seed),
@@ -153,7 +151,7 @@ impl Cluster {
         lock(&self.server)
     }
 
-    /// A new client, as a new process of the operator has one.
+    /// Opens a session, which represents one operator process.
     pub fn session(&self) -> Session {
         let mut server = self.lock();
         let (cut, _) = signal::channel(false);
@@ -161,7 +159,7 @@ impl Cluster {
         Session { server: Arc::clone(&self.server), number: server.sessions.len() - 1 }
     }
 
-    /// A client of a session of its own. It has to be called in a tokio runtime, as all that makes a `kube::Client`.
+    /// Returns a client with a new session. Must be called in a Tokio runtime.
     pub fn client(&self) -> kube::Client {
         self.session().client()
     }
@@ -171,23 +169,23 @@ impl Cluster {
         self.lock().signing_keys = ids.iter().map(|id| (*id).to_owned()).collect();
     }
 
-    /// Has a fault happen.
+    /// Activates a fault rule.
     pub fn inject(&self, rule: Rule) -> RuleId {
         self.lock().faults.inject(rule)
     }
 
-    /// Has a fault not happen any more.
+    /// Removes a fault rule.
     pub fn lift(&self, id: RuleId) {
         self.lock().faults.lift(id);
     }
 
-    /// Has no fault happen any more. Watches are told of changes at once.
+    /// Removes all fault rules and the watch delay.
     pub fn lift_all(&self) {
         self.lock().faults.lift_all();
         self.delay_watches(WatchDelay::None);
     }
 
-    /// How often a fault happened, by [`Fault::name`]; also `end-watches`, `expire` and `cut`.
+    /// Returns how often a fault occurred. `name` is a [`Fault::name`], `end-watches`, `expire` or `cut`.
     pub fn faults_counted(&self, name: &str) -> u64 {
         self.lock().faults.counted(name)
     }
@@ -201,7 +199,7 @@ impl Cluster {
         server.store.wake();
     }
 
-    /// Forgets all changes until now: whoever has not seen them gets a 410, and has to list again.
+    /// Compacts the history. Watchers that are behind get a 410 and must list again.
     pub fn forget_history(&self) {
         let mut server = self.lock();
         server.store.forget();
@@ -209,20 +207,20 @@ impl Cluster {
         server.store.wake();
     }
 
-    /// How late watchers are told of changes from now on.
+    /// Sets the delay of watch events.
     pub fn delay_watches(&self, delay: WatchDelay) {
         let mut server = self.lock();
         server.delay = delay;
         server.store.wake();
     }
 
-    /// Tells watchers of no further change until the delay is another one.
+    /// Withholds all further watch events until the delay is changed.
     pub fn hold_watches(&self) {
         let version = self.version();
         self.delay_watches(WatchDelay::HeldAt(version));
     }
 
-    /// Sends a bookmark to all watches that take them.
+    /// Sends a bookmark to all watches that allow bookmarks.
     pub fn send_bookmarks(&self) {
         let mut server = self.lock();
         server.bookmarks += 1;
@@ -234,34 +232,34 @@ impl Cluster {
         self.lock().store.version()
     }
 
-    /// The time, in seconds since 1970.
+    /// Returns the simulated Unix time.
     pub fn now_seconds(&self) -> i64 {
         self.lock().store.now_seconds()
     }
 
-    /// Moves the time on.
+    /// Advances the simulated time.
     pub fn advance(&self, seconds: i64) {
         let mut server = self.lock();
         let now = server.store.now_seconds() + seconds;
         server.store.set_now(now);
     }
 
-    /// All writes of clients that the server did, oldest first. What tests and the simulated nodes write is not among them.
+    /// Returns all successful client writes, oldest first. Excludes direct writes by tests and simulated components.
     pub fn writes(&self) -> Vec<Write> {
         self.lock().writes.clone()
     }
 
-    /// The same, and forgets them.
+    /// Returns and clears the recorded writes.
     pub fn take_writes(&self) -> Vec<Write> {
         std::mem::take(&mut self.lock().writes)
     }
 
-    /// How many requests of clients there were since this was asked last, by verb and resource: `List pods: 3`.
+    /// Returns and resets the request counts by verb and resource, such as `List pods: 3`.
     pub fn take_requests(&self) -> BTreeMap<String, u64> {
         std::mem::take(&mut self.lock().requests)
     }
 
-    /// How many writes there were of each resource: `pods: 3`.
+    /// Returns the write counts by resource, such as `pods: 3`.
     pub fn write_counts(&self) -> BTreeMap<String, usize> {
         let mut counts = BTreeMap::new();
         for write in &self.lock().writes {
@@ -271,7 +269,7 @@ impl Cluster {
     }
 }
 
-/// One client's connection. It can be cut, as when its process dies, while others go on.
+/// One client's connection. Cutting it simulates a crash of that client.
 #[derive(Clone)]
 pub struct Session {
     server: Arc<Mutex<Server>>,
@@ -279,12 +277,12 @@ pub struct Session {
 }
 
 impl Session {
-    /// A client whose requests are this session's. It has to be called in a tokio runtime.
+    /// Returns a client for this session. Must be called in a Tokio runtime.
     pub fn client(&self) -> kube::Client {
         kube::Client::new(service::ApiService::new(self.clone()), "default")
     }
 
-    /// Its number, as it stands in [`Write::session`].
+    /// Returns the number used in [`Write::session`].
     pub fn number(&self) -> usize {
         self.number
     }
@@ -294,7 +292,7 @@ impl Session {
         lock(&self.server).cut(self.number);
     }
 
-    /// Cuts the session right after its next so many changes. The last one is done and answered.
+    /// Cuts the session after `changes` more changes. The last one still gets its response.
     pub fn cut_after(&self, changes: u64) {
         let mut server = lock(&self.server);
         if changes == 0 {
@@ -304,17 +302,17 @@ impl Session {
         }
     }
 
-    /// How many changes it has made.
+    /// Returns the number of writes of this session that changed an object.
     pub fn changes(&self) -> u64 {
         lock(&self.server).sessions[self.number].changes
     }
 
-    /// Whether it is cut.
+    /// Returns whether the session was cut.
     pub fn is_cut(&self) -> bool {
         lock(&self.server).sessions[self.number].is_cut
     }
 
-    /// Comes back when the session is cut.
+    /// Waits until the session is cut.
     pub async fn until_cut(&self) {
         let mut cut = lock(&self.server).sessions[self.number].cut.subscribe();
         // The sender lives as long as the server, which we hold.
@@ -333,7 +331,7 @@ impl Server {
         }
     }
 
-    /// Notes a write that was done, and cuts the session if that was its last one.
+    /// Records a write, and cuts the session if it has reached its limit.
     fn wrote(&mut self, write: Write) {
         let number = write.session;
         let changed = write.changed;

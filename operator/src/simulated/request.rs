@@ -1,4 +1,4 @@
-//! From an HTTP request to what it asks for.
+//! Parses HTTP requests to the simulated server.
 
 use http::{Method, request::Parts};
 use percent_encoding::percent_decode_str;
@@ -7,41 +7,35 @@ use serde_json::Value;
 use super::error::Error;
 use super::resources::{Key, Kind};
 
-/// What can be asked of a resource, by its name in access rules.
+/// Request verbs, named as in RBAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verb {
-    /// Read one object.
     Get,
-    /// Read those of a resource.
     List,
-    /// Be told of changes.
     Watch,
-    /// Make an object.
     Create,
     /// Replace an object.
     Update,
     /// Change an object, or apply one.
     Patch,
-    /// Delete an object.
     Delete,
-    /// Delete those of a resource.
     DeleteCollection,
 }
 
 impl Verb {
-    /// Whether it changes something.
+    /// Returns whether the verb modifies objects.
     pub fn is_write(self) -> bool {
         !matches!(self, Self::Get | Self::List | Self::Watch)
     }
 }
 
-/// Which objects of a resource are meant.
+/// Namespace, field selector and label selector of a request.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Selection {
     pub(super) namespace: Option<String>,
     name: Option<String>,
     labels: Vec<Requirement>,
-    /// Phases of pods that are not meant.
+    /// Excluded pod phases.
     without_phases: Vec<String>,
 }
 
@@ -139,7 +133,6 @@ impl Selection {
     }
 }
 
-/// How a patch is to be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PatchType {
     Apply,
@@ -148,13 +141,13 @@ pub(super) enum PatchType {
     Strategic,
 }
 
-/// What a request asks for.
+/// A parsed request.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) verb: Verb,
     pub(super) kind: Kind,
     pub(super) namespace: Option<String>,
-    /// Empty: it is about the resource, not about one object.
+    /// Empty for a request on the collection.
     pub(super) name: String,
     pub(super) subresource: Option<String>,
     pub(super) selection: Selection,
@@ -245,7 +238,6 @@ fn patch_type(kind: Kind, content_type: &str) -> Result<PatchType, Error> {
     }
 }
 
-/// The query of a request.
 #[derive(Debug, Default)]
 pub(super) struct Query(Vec<(String, String)>);
 
@@ -259,7 +251,7 @@ impl Query {
         Self(text.split('&').filter(|part| !part.is_empty()).map(pair).collect())
     }
 
-    /// What is said for `name`; empty: nothing.
+    /// Returns the value of a parameter, or an empty string.
     pub(super) fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(found, _)| found == name).map_or("", |(_, value)| value)
     }

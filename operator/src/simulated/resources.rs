@@ -1,19 +1,17 @@
-//! The resources that the simulated server has, and what is particular about each.
+//! The resource types of the simulated server.
 
-/// A resource of the server.
+/// Properties of a resource type.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Resource {
     /// The API group; empty: the core one.
     pub group: &'static str,
-    /// The version.
     pub version: &'static str,
     /// The name in paths.
     pub plural: &'static str,
     /// The name in objects.
     pub kind: &'static str,
-    /// Whether its objects are in namespaces.
     pub namespaced: bool,
-    /// Whether it has the subresource `status`: then writes of the object leave its status as it is.
+    /// Whether it has a `status` subresource. Writes to the main object then ignore the status.
     pub has_status: bool,
     /// Whether changes of the spec are counted in `metadata.generation`.
     pub has_generation: bool,
@@ -90,25 +88,25 @@ impl Kind {
     ///
     /// # Panics
     ///
-    /// If the server does not have it, which is a mistake of the test.
+    /// If the simulated server does not support the type.
     pub fn of<K: kube::Resource<DynamicType = ()>>() -> Self {
         let (group, version, plural) = (K::group(&()), K::version(&()), K::plural(&()));
         Self::find(&group, &version, &plural)
             .unwrap_or_else(|| panic!("the simulated server has no {plural}.{version}.{group}"))
     }
 
-    /// What it is.
+    /// Returns the properties of this resource.
     pub fn resource(self) -> &'static Resource {
         &RESOURCES[self.0]
     }
 
-    /// As it stands in objects.
+    /// Returns the value of `apiVersion`.
     pub fn api_version(self) -> String {
         let Resource { group, version, .. } = self.resource();
         if group.is_empty() { (*version).to_owned() } else { format!("{group}/{version}") }
     }
 
-    /// As it stands in messages: `pods`, `storageclusters.annulus.dev`.
+    /// Returns the name used in messages, such as `pods` or `storageclusters.annulus.dev`.
     pub fn full_name(self) -> String {
         let Resource { group, plural, .. } = self.resource();
         if group.is_empty() { (*plural).to_owned() } else { format!("{plural}.{group}") }
@@ -139,19 +137,17 @@ impl Kind {
     }
 }
 
-/// Where an object is.
+/// Unique address of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// The resource.
     pub kind: Kind,
-    /// The namespace; empty: it is in none.
+    /// Empty for cluster-scoped objects.
     pub namespace: String,
-    /// The name.
     pub name: String,
 }
 
 impl Key {
-    /// The key of an object.
+    /// Creates a key. `namespace` is empty for cluster-scoped objects.
     pub fn new(kind: Kind, namespace: &str, name: &str) -> Self {
         Self { kind, namespace: namespace.to_owned(), name: name.to_owned() }
     }

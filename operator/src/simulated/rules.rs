@@ -1,4 +1,4 @@
-//! What the server knows of particular resources: defaults, what is checked, and what may not change.
+//! Defaults, validation and immutable fields of specific resources.
 
 use annulus_crds::quantity;
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use super::verbs::text;
 pub(super) const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// Longest note of an event.
 const MAX_NOTE_BYTES: usize = 1024;
-/// How long a pod may take to end, if it does not say.
+/// Default termination grace period.
 const GRACE_SECONDS: i64 = 30;
 
 pub(super) fn check_name(key: &Key) -> Result<(), Error> {
@@ -58,8 +58,7 @@ fn items<'a>(object: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut
     object.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-/// Fills in what the writer left out. It is a part of what the real server fills in: enough that an object read back is not the
-/// one that was written.
+/// Fills in a subset of the real server's defaults, enough to make a stored object differ from the written one.
 pub(super) fn default(key: &Key, object: &mut Value) {
     let Some(spec) = object.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     if key.kind == Kind::pods() {
@@ -107,7 +106,7 @@ pub(super) fn default(key: &Key, object: &mut Value) {
     }
 }
 
-/// What the server does to a new object.
+/// Sets the defaults, status and finalizers of a new object.
 pub(super) fn admit(key: &Key, object: &mut Value, version: u64) {
     default(key, object);
     if key.kind == Kind::pods() {
@@ -130,7 +129,7 @@ pub(super) fn admit(key: &Key, object: &mut Value, version: u64) {
     }
 }
 
-/// Refuses what may not change.
+/// Rejects changes of immutable fields and invalid combinations.
 pub(super) fn check_change(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<(), Error> {
     let finalizers = |object: &Value| object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
     if !old["metadata"]["deletionTimestamp"].is_null() {
@@ -176,7 +175,7 @@ fn fixed_of_pod(spec: &Value) -> Value {
     spec
 }
 
-/// How large a claim asks to be.
+/// Returns the requested size of a claim.
 pub(super) fn claim_bytes(claim: &Value) -> u64 {
     claim["spec"]["resources"]["requests"]["storage"].as_str().and_then(quantity::bytes).unwrap_or(0)
 }
@@ -220,7 +219,7 @@ fn check_claim(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<()
     Ok(())
 }
 
-/// How long a deleted pod may still run: not at all if no node has it.
+/// Returns the grace period of a deleted pod. It is 0 if the pod is unscheduled or finished.
 pub(super) fn pod_grace(pod: &Value, asked_seconds: Option<i64>) -> i64 {
     let has_node = pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
     let has_ended = ["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == *phase);
@@ -230,7 +229,6 @@ pub(super) fn pod_grace(pod: &Value, asked_seconds: Option<i64>) -> i64 {
     asked_seconds.or_else(|| pod["spec"]["terminationGracePeriodSeconds"].as_i64()).unwrap_or(GRACE_SECONDS)
 }
 
-/// The labels of an object.
 pub(super) fn label<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
     object["metadata"]["labels"][name].as_str()
 }

@@ -1,4 +1,4 @@
-//! Which node a pod goes to, and in what words the real scheduler says that there is none.
+//! Simulates the scheduler, with the real scheduler's messages for unschedulable pods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use super::verbs::{Part, Writer, text};
 const SCHEDULER: Writer<'static> = Writer { manager: "kube-scheduler", part: Part::All };
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// What the scheduler knows when it looks at a pod.
-struct Scene {
+/// Nodes and scheduled pods at the time of a decision.
+struct Snapshot {
     nodes: Vec<Arc<Value>>,
     /// Pods that have a node, with its name.
     placed: Vec<(Arc<Value>, String)>,
 }
 
 impl Server {
-    /// Gives each pod that has no node one, or says why there is none.
+    /// Assigns each unscheduled pod to a node, or marks it as unschedulable.
     pub(super) fn schedule(&mut self) {
         for (key, pod) in self.store.list(Kind::pods(), None) {
             if !node_of(&pod).is_empty() || is_deleting(&pod) {
                 continue;
             }
-            let scene = self.scene();
+            let snapshot = self.snapshot();
             let chosen = match self.machines.refused.get(&key.name) {
-                Some(reason) => Err(unavailable(&BTreeMap::from([(reason.clone(), scene.nodes.len())]), &scene)),
-                None => self.check_claims(&key, &pod, &scene).and_then(|()| self.choose(&key, &pod, &scene)),
+                Some(reason) => Err(unavailable(&BTreeMap::from([(reason.clone(), snapshot.nodes.len())]), &snapshot)),
+                None => self.check_claims(&key, &pod, &snapshot).and_then(|()| self.choose(&key, &pod, &snapshot)),
             };
             let (condition, node) = match chosen {
                 Ok(node) => (json!({"type": "PodScheduled", "status": "True"}), Some(node)),
@@ -51,7 +51,7 @@ impl Server {
         }
     }
 
-    fn scene(&self) -> Scene {
+    fn snapshot(&self) -> Snapshot {
         let nodes = self.store.list(Kind::nodes(), None).into_iter().map(|(_, node)| node).collect();
         let placed = self
             .store
@@ -60,17 +60,17 @@ impl Server {
             .map(|(_, pod)| (Arc::clone(&pod), node_of(&pod).to_owned()))
             .filter(|(_, node)| !node.is_empty())
             .collect();
-        Scene { nodes, placed }
+        Snapshot { nodes, placed }
     }
 
-    fn check_claims(&self, key: &Key, pod: &Value, scene: &Scene) -> Result<(), String> {
-        let all = format!("0/{} nodes are available", scene.nodes.len());
+    fn check_claims(&self, key: &Key, pod: &Value, snapshot: &Snapshot) -> Result<(), String> {
+        let all = format!("0/{} nodes are available", snapshot.nodes.len());
         for name in claims_of(pod) {
             let Some(claim) = self.store.get(&Key::new(Kind::claims(), &key.namespace, name)) else {
                 return Err(format!(
                     "{all}: persistentvolumeclaim \"{name}\" not found. preemption: {all}: {} Preemption is not helpful \
                      for scheduling.",
-                    scene.nodes.len()
+                    snapshot.nodes.len()
                 ));
             };
             if is_deleting(claim) {
@@ -88,18 +88,18 @@ impl Server {
                 return Err(format!(
                     "{all}: pod has unbound immediate PersistentVolumeClaims. preemption: {all}: {} Preemption is not \
                      helpful for scheduling.",
-                    scene.nodes.len()
+                    snapshot.nodes.len()
                 ));
             }
         }
         Ok(())
     }
 
-    fn choose(&self, key: &Key, pod: &Value, scene: &Scene) -> Result<Arc<Value>, String> {
+    fn choose(&self, key: &Key, pod: &Value, snapshot: &Snapshot) -> Result<Arc<Value>, String> {
         let mut reasons = BTreeMap::new();
         let mut fitting = Vec::new();
-        for node in &scene.nodes {
-            match self.obstacle(key, pod, node, scene) {
+        for node in &snapshot.nodes {
+            match self.obstacle(key, pod, node, snapshot) {
                 Some(reason) => *reasons.entry(reason).or_insert(0) += 1,
                 None => fitting.push(node),
             }
@@ -107,8 +107,8 @@ impl Server {
         let like =
             |other: &Value| text(other, "namespace") == key.namespace && label(other, INSTANCE) == label(pod, INSTANCE);
         let crowd = |node: &Value| {
-            let on = |name: &str| scene.nodes.iter().find(|node| text(node, "name") == name);
-            let alike = || scene.placed.iter().filter(|(other, _)| like(other));
+            let on = |name: &str| snapshot.nodes.iter().find(|node| text(node, "name") == name);
+            let alike = || snapshot.placed.iter().filter(|(other, _)| like(other));
             let in_zone =
                 alike().filter(|(_, at)| on(at).is_some_and(|at| label(at, ZONE) == label(node, ZONE))).count();
             let on_node = alike().filter(|(_, at)| *at == text(node, "name")).count();
@@ -116,12 +116,12 @@ impl Server {
         };
         match fitting.into_iter().min_by_key(|node| crowd(node)) {
             Some(node) => Ok(Arc::clone(node)),
-            None => Err(unavailable(&reasons, scene)),
+            None => Err(unavailable(&reasons, snapshot)),
         }
     }
 
-    /// Why a pod can't go to a node: the first reason, in the scheduler's order.
-    fn obstacle(&self, key: &Key, pod: &Value, node: &Value, scene: &Scene) -> Option<String> {
+    /// Returns the first reason, in the real scheduler's order, why a pod does not fit a node.
+    fn obstacle(&self, key: &Key, pod: &Value, node: &Value, snapshot: &Snapshot) -> Option<String> {
         if node["spec"]["unschedulable"] == true {
             return Some("node(s) were unschedulable".to_owned());
         }
@@ -133,7 +133,7 @@ impl Server {
             return Some("node(s) didn't match Pod's node affinity/selector".to_owned());
         }
         let room = node["status"]["allocatable"]["pods"].as_str().and_then(|pods| pods.parse().ok()).unwrap_or(110);
-        if scene.placed.iter().filter(|(_, at)| *at == text(node, "name")).count() >= room {
+        if snapshot.placed.iter().filter(|(_, at)| *at == text(node, "name")).count() >= room {
             return Some("Too many pods".to_owned());
         }
         let elsewhere = |claim: &&str| {
@@ -144,19 +144,19 @@ impl Server {
         if claims_of(pod).iter().any(elsewhere) {
             return Some("node(s) had volume node affinity conflict".to_owned());
         }
-        if !keeps_even(pod, node, scene) {
+        if !keeps_even(pod, node, snapshot) {
             return Some("node(s) didn't match pod topology spread constraints".to_owned());
         }
-        if !keeps_apart(pod, node, scene) {
+        if !keeps_apart(pod, node, snapshot) {
             return Some("node(s) didn't match pod anti-affinity rules".to_owned());
         }
         None
     }
 }
 
-/// The scheduler's words: `0/3 nodes are available: 1 Too many pods, 2 node(s) were unschedulable. preemption: …`.
-fn unavailable(reasons: &BTreeMap<String, usize>, scene: &Scene) -> String {
-    let all = scene.nodes.len();
+/// Formats `0/3 nodes are available: 1 Too many pods, 2 node(s) were unschedulable. preemption: …`.
+fn unavailable(reasons: &BTreeMap<String, usize>, snapshot: &Snapshot) -> String {
+    let all = snapshot.nodes.len();
     if all == 0 {
         return "no nodes available to schedule pods".to_owned();
     }
@@ -209,7 +209,7 @@ fn has_labels(object: &Value, wanted: &Value) -> bool {
     wanted.as_object().into_iter().flatten().all(|(name, value)| object["metadata"]["labels"].get(name) == Some(value))
 }
 
-/// Whether `value` is as an expression of a selector wants it.
+/// Returns whether an object's labels match a selector expression.
 fn meets(object: &Value, expression: &Value) -> bool {
     let value = label(object, expression["key"].as_str().unwrap_or_default());
     let listed = || value.is_some_and(|value| items(&expression["values"]).any(|wanted| wanted == value));
@@ -234,18 +234,18 @@ fn selects(pod: &Value, node: &Value) -> bool {
     has_labels(node, &pod["spec"]["nodeSelector"]) && (terms.peek().is_none() || terms.any(fits))
 }
 
-/// Pods in the namespace of `pod` that a selector chooses, by the domain that they are in.
-fn domains<'a>(pod: &Value, rule: &Value, scene: &'a Scene) -> BTreeMap<&'a str, i64> {
+/// Counts the matching pods in the namespace of `pod` by topology domain.
+fn domains<'a>(pod: &Value, rule: &Value, snapshot: &'a Snapshot) -> BTreeMap<&'a str, i64> {
     let topology = rule["topologyKey"].as_str().unwrap_or_default();
-    let mut counts: BTreeMap<&str, i64> = scene
+    let mut counts: BTreeMap<&str, i64> = snapshot
         .nodes
         .iter()
         .filter(|node| selects(pod, node))
         .filter_map(|node| label(node, topology))
         .map(|domain| (domain, 0))
         .collect();
-    for (other, at) in &scene.placed {
-        let node = scene.nodes.iter().find(|node| text(node, "name") == at);
+    for (other, at) in &snapshot.placed {
+        let node = snapshot.nodes.iter().find(|node| text(node, "name") == at);
         let alike = text(other, "namespace") == text(pod, "namespace") && is_selected(other, &rule["labelSelector"]);
         if let Some(domain) = node.and_then(|node| label(node, topology))
             && alike
@@ -257,10 +257,10 @@ fn domains<'a>(pod: &Value, rule: &Value, scene: &'a Scene) -> BTreeMap<&'a str,
     counts
 }
 
-fn keeps_even(pod: &Value, node: &Value, scene: &Scene) -> bool {
+fn keeps_even(pod: &Value, node: &Value, snapshot: &Snapshot) -> bool {
     items(&pod["spec"]["topologySpreadConstraints"]).filter(|rule| rule["whenUnsatisfiable"] == "DoNotSchedule").all(
         |rule| {
-            let counts = domains(pod, rule, scene);
+            let counts = domains(pod, rule, snapshot);
             let fewest = counts.values().min().copied().unwrap_or(0);
             let domain = label(node, rule["topologyKey"].as_str().unwrap_or_default());
             let adds = i64::from(is_selected(pod, &rule["labelSelector"]));
@@ -271,10 +271,10 @@ fn keeps_even(pod: &Value, node: &Value, scene: &Scene) -> bool {
     )
 }
 
-fn keeps_apart(pod: &Value, node: &Value, scene: &Scene) -> bool {
+fn keeps_apart(pod: &Value, node: &Value, snapshot: &Snapshot) -> bool {
     let required = &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     items(required).all(|rule| {
         let domain = label(node, rule["topologyKey"].as_str().unwrap_or_default());
-        domain.and_then(|domain| domains(pod, rule, scene).get(domain).copied()).unwrap_or(0) == 0
+        domain.and_then(|domain| domains(pod, rule, snapshot).get(domain).copied()).unwrap_or(0) == 0
     })
 }

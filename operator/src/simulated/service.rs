@@ -1,4 +1,4 @@
-//! The server as a `tower::Service`: takes requests, and answers them as the real one does.
+//! The simulated server as a `tower::Service`.
 
 use std::future::Future;
 use std::io;
@@ -21,9 +21,9 @@ use super::verbs::{Deletion, Part, Patch, STATUS, Writer};
 use super::watch::{WatchBody, metadata_of};
 use super::{Server, Session, Write, lock};
 
-type Answer = Response<Either<Full<Bytes>, WatchBody>>;
+type ApiResponse = Response<Either<Full<Bytes>, WatchBody>>;
 
-/// What one session's client sends its requests to.
+/// HTTP service for the client of one session.
 pub(super) struct ApiService {
     session: Session,
 }
@@ -35,9 +35,9 @@ impl ApiService {
 }
 
 impl tower::Service<Request<Body>> for ApiService {
-    type Response = Answer;
+    type Response = ApiResponse;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Answer>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<ApiResponse>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -48,7 +48,7 @@ impl tower::Service<Request<Body>> for ApiService {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
-            session.answer(&parts, &body)
+            session.respond(&parts, &body)
         })
     }
 }
@@ -57,14 +57,14 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionReset, "connection closed before message completed")
 }
 
-/// What a request came to.
-struct Done {
+/// Result of a successful request.
+struct Success {
     code: u16,
     object: Value,
 }
 
 impl Session {
-    fn answer(&self, parts: &Parts, body: &Bytes) -> io::Result<Answer> {
+    fn respond(&self, parts: &Parts, body: &Bytes) -> io::Result<ApiResponse> {
         let mut server = lock(&self.server);
         if server.sessions[self.number].is_cut {
             return Err(closed());
@@ -118,7 +118,7 @@ impl Session {
         }
     }
 
-    fn write(&self, server: &mut Server, call: &Call, body: &Bytes) -> Result<Done, Error> {
+    fn write(&self, server: &mut Server, call: &Call, body: &Bytes) -> Result<Success, Error> {
         let body: Value = if body.is_empty() {
             json!({})
         } else {
@@ -166,7 +166,7 @@ fn injected(call: &Call, code: u16, reason: &'static str) -> Error {
     Error::Injected { code, reason, message }
 }
 
-fn response(code: u16, content_type: &'static str, body: Either<Full<Bytes>, WatchBody>) -> Answer {
+fn response(code: u16, content_type: &'static str, body: Either<Full<Bytes>, WatchBody>) -> ApiResponse {
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::from_u16(code).expect("a fault's code is an HTTP status");
     let content_type = http::HeaderValue::from_static(content_type);
@@ -174,11 +174,11 @@ fn response(code: u16, content_type: &'static str, body: Either<Full<Bytes>, Wat
     response
 }
 
-fn full(code: u16, object: &Value) -> Answer {
+fn full(code: u16, object: &Value) -> ApiResponse {
     response(code, "application/json", Either::Left(Full::new(Bytes::from(object.to_string()))))
 }
 
-fn refused(error: &Error) -> Answer {
+fn refused(error: &Error) -> ApiResponse {
     if *error == Error::NoSuchPath {
         let text = Bytes::from_static(b"404 page not found\n");
         return response(404, "text/plain; charset=utf-8", Either::Left(Full::new(text)));
@@ -187,14 +187,14 @@ fn refused(error: &Error) -> Answer {
 }
 
 impl Server {
-    fn read(&self, call: &Call, fault: Option<&Fault>) -> Result<Done, Error> {
+    fn read(&self, call: &Call, fault: Option<&Fault>) -> Result<Success, Error> {
         let newest = self.store.version();
         let asked = call.query.number("resourceVersion")?.unwrap_or(0);
         if asked > newest {
             return Err(Error::TooLarge { asked, current: newest });
         }
         let mut version = match fault {
-            // Nothing older than what was asked for, however stale.
+            // Never return a version older than the requested one.
             Some(Fault::Stale { writes, .. }) => newest.saturating_sub(*writes).max(asked).max(self.store.oldest()),
             _ if call.query.get("resourceVersionMatch") == "Exact" => asked,
             _ => newest,
@@ -202,12 +202,12 @@ impl Server {
         if call.verb == Verb::Get {
             let key = call.key();
             if version == newest {
-                return Ok(Done { code: 200, object: Value::clone(&self.store.entry(&key)?.object) });
+                return Ok(Success { code: 200, object: Value::clone(&self.store.entry(&key)?.object) });
             }
             let namespace = call.namespace.as_deref();
             let found = self.store.list_at(call.kind, namespace, version)?.into_iter().find(|(at, _)| *at == key);
             let (_, object) = found.ok_or_else(|| Error::not_found(&key))?;
-            return Ok(Done { code: 200, object: Value::clone(&object) });
+            return Ok(Success { code: 200, object: Value::clone(&object) });
         }
         let mut after = None;
         let token = call.query.get("continue");
@@ -227,10 +227,10 @@ impl Server {
             objects.truncate(limit);
             metadata["continue"] = json!(objects.last().map(|(key, _)| write_token(version, key)));
         }
-        Ok(Done { code: 200, object: list_object(call, metadata, &objects) })
+        Ok(Success { code: 200, object: list_object(call, metadata, &objects) })
     }
 
-    fn change(&mut self, call: &Call, body: &Value) -> Result<Done, Error> {
+    fn change(&mut self, call: &Call, body: &Value) -> Result<Success, Error> {
         let part = if call.subresource.as_deref() == Some(STATUS) { Part::Status } else { Part::Main };
         let manager = match call.query.get("fieldManager") {
             "" if call.patch == Some(PatchType::Apply) => {
@@ -245,7 +245,10 @@ impl Server {
         let object = match call.verb {
             Verb::Create => {
                 let object = addressed(call, body)?;
-                return Ok(Done { code: 201, object: Value::clone(&*self.store.create(call.kind, object, writer)?) });
+                return Ok(Success {
+                    code: 201,
+                    object: Value::clone(&*self.store.create(call.kind, object, writer)?),
+                });
             }
             Verb::Update => {
                 addressed(call, body)?;
@@ -255,8 +258,8 @@ impl Server {
                 Some(PatchType::Apply) => {
                     let applied = addressed(call, body)?;
                     let force = call.query.is("force");
-                    let (object, made) = self.store.apply(&key, &applied, writer, force)?;
-                    return Ok(Done { code: if made { 201 } else { 200 }, object: Value::clone(&object) });
+                    let (object, is_created) = self.store.apply(&key, &applied, writer, force)?;
+                    return Ok(Success { code: if is_created { 201 } else { 200 }, object: Value::clone(&object) });
                 }
                 Some(PatchType::Json) => {
                     let patch = serde_json::from_value(body.clone())
@@ -269,13 +272,13 @@ impl Server {
             Verb::DeleteCollection => return self.delete_collection(call, body),
             _ => match self.store.delete(&key, &deletion(body))? {
                 Some(object) => object,
-                None => return Ok(Done { code: 200, object: deleted(&key) }),
+                None => return Ok(Success { code: 200, object: deleted(&key) }),
             },
         };
-        Ok(Done { code: 200, object: Value::clone(&object) })
+        Ok(Success { code: 200, object: Value::clone(&object) })
     }
 
-    fn delete_collection(&mut self, call: &Call, body: &Value) -> Result<Done, Error> {
+    fn delete_collection(&mut self, call: &Call, body: &Value) -> Result<Success, Error> {
         let objects = self.store.list(call.kind, call.namespace.as_deref());
         let mut gone = Vec::new();
         for (key, object) in objects.into_iter().filter(|(key, object)| call.selection.matches(key, object)) {
@@ -283,16 +286,16 @@ impl Server {
             gone.push((key, object));
         }
         let metadata = json!({"resourceVersion": self.store.version().to_string()});
-        Ok(Done { code: 200, object: list_object(call, metadata, &gone) })
+        Ok(Success { code: 200, object: list_object(call, metadata, &gone) })
     }
 }
 
-/// The object as it was sent, with the namespace and kind of the path, which it must not contradict.
+/// Checks the body's kind and namespace against the path, and fills in the namespace.
 fn addressed(call: &Call, body: &Value) -> Result<Value, Error> {
     let resource = call.kind.resource();
     let mut object = body.clone();
     if !object.is_object() {
-        return Err(Error::BadRequest("the object is none".to_owned()));
+        return Err(Error::BadRequest("the body is not an object".to_owned()));
     }
     let is_apply = call.patch == Some(PatchType::Apply);
     for (field, wanted) in [("kind", resource.kind.to_owned()), ("apiVersion", call.kind.api_version())] {
@@ -332,7 +335,7 @@ fn deleted(key: &Key) -> Value {
 }
 
 fn list_object(call: &Call, metadata: Value, objects: &[(Key, Arc<Value>)]) -> Value {
-    // Items of a list do not say what they are, as those of built-in resources do not.
+    // List items of built-in resources have no `kind` or `apiVersion`.
     let item = |object: &Arc<Value>| {
         if call.metadata_only {
             return metadata_of(object);
@@ -353,7 +356,7 @@ fn list_object(call: &Call, metadata: Value, objects: &[(Key, Arc<Value>)]) -> V
     })
 }
 
-/// Where the next page begins. Names hold no slash.
+/// Encodes a continue token. Names contain no slash.
 fn write_token(version: u64, last: &Key) -> String {
     format!("{version}/{}/{}", last.namespace, last.name)
 }

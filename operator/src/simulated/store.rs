@@ -1,4 +1,4 @@
-//! The objects, each version of them, and what tells watchers about a new one.
+//! Versioned object storage, with a history for watches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,10 +11,9 @@ use super::apply::Owner;
 use super::error::Error;
 use super::resources::{Key, Kind};
 
-/// How many changes are remembered; a watch that asks for older ones is answered with 410.
+/// Number of changes kept. A watch from an older version gets a 410.
 const HISTORY: usize = 100_000;
 
-/// What happened to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Added,
@@ -28,12 +27,12 @@ pub(super) struct Event {
     pub(super) version: u64,
     pub(super) key: Key,
     pub(super) change: Change,
-    /// The object after the change; if it was deleted, as it was last.
+    /// The object after the change, or its last state if it was deleted.
     pub(super) object: Arc<Value>,
     pub(super) before: Option<Arc<Value>>,
 }
 
-/// An object and who owns its fields.
+/// An object and the owners of its fields.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) object: Arc<Value>,
@@ -63,7 +62,7 @@ impl Store {
             forgotten: 1,
             uids: 0,
             random: seed,
-            // 2026-01-01T00:00:00Z: any fixed time does.
+            // An arbitrary fixed time: 2026-01-01T00:00:00Z.
             now_seconds: 1_767_225_600,
             wakers: Vec::new(),
         }
@@ -148,7 +147,7 @@ impl Store {
         object
     }
 
-    /// Takes an object away; `last` is how it was at the end, if that was never stored.
+    /// Removes an object. `last` is its final state, if that differs from the stored one.
     pub(super) fn take(&mut self, key: &Key, last: Option<Value>) -> Result<Arc<Value>, Error> {
         let entry = self.objects.remove(key).ok_or_else(|| Error::not_found(key))?;
         let before = entry.object;
@@ -176,7 +175,7 @@ impl Store {
         self.wake();
     }
 
-    /// Whoever waits for a change looks again.
+    /// Wakes all waiting watches.
     pub(super) fn wake(&mut self) {
         for waker in self.wakers.drain(..) {
             waker.wake();
@@ -198,7 +197,7 @@ impl Store {
         self.wake();
     }
 
-    /// The time as it stands in objects.
+    /// Returns the current time in RFC 3339 format.
     pub(super) fn now(&self) -> String {
         time_text(self.now_seconds)
     }
@@ -208,7 +207,7 @@ impl Store {
         format!("00000000-0000-4000-8000-{:012x}", self.uids)
     }
 
-    /// The next number of the seed's. Source: splitmix64.
+    /// Returns the next pseudo-random number (splitmix64).
     pub(super) fn random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -216,7 +215,7 @@ impl Store {
         mixed ^ (mixed >> 31)
     }
 
-    /// What the server puts behind a `generateName`: letters and digits that it can't be mistaken in.
+    /// Returns a random suffix for `generateName`.
     pub(super) fn suffix(&mut self) -> String {
         const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
         let mut random = self.random();
@@ -232,7 +231,7 @@ impl Store {
 
 /// A time as Kubernetes writes it.
 pub(super) fn time_text(seconds: i64) -> String {
-    Timestamp::from_second(seconds).expect("the simulated time is a time").to_string()
+    Timestamp::from_second(seconds).expect("the simulated time is in range").to_string()
 }
 
 pub(super) fn is_in(key: &Key, kind: Kind, namespace: Option<&str>) -> bool {

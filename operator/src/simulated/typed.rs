@@ -1,4 +1,4 @@
-//! What tests do to the cluster directly, in types. None of it is a client's write, and no fault happens to it.
+//! Typed, direct access to the cluster for tests. It bypasses faults and is not recorded as client writes.
 
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;
@@ -11,25 +11,25 @@ use super::error::Error;
 use super::resources::{Key, Kind};
 use super::verbs::{Deletion, Part, Patch, Writer};
 
-/// The field manager of what tests write.
+/// Field manager of direct writes.
 const TEST: Writer<'static> = Writer { manager: "test", part: Part::Main };
 
-/// What a storage class offers.
+/// Properties of a storage class.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClassOptions {
-    /// Claims that name no class are of this one.
+    /// Used for claims without a class.
     pub is_default: bool,
     /// Volumes can grow.
     pub can_grow: bool,
-    /// A volume can be used on every node of its zone, and not only on the node where it was made.
+    /// A volume can be attached to any node of its zone.
     pub by_zone: bool,
 }
 
-/// An object of the server's as a type of ours.
+/// Deserializes a stored object.
 ///
 /// # Panics
 ///
-/// If it is none, which is a mistake of the test.
+/// If the object does not match the type.
 fn typed<K: DeserializeOwned>(object: &Value) -> K {
     K::deserialize(object).unwrap_or_else(|error| panic!("{error}: {object}"))
 }
@@ -44,7 +44,7 @@ fn key<K: Resource<DynamicType = ()>>(namespace: &str, name: &str) -> Key {
 }
 
 impl Cluster {
-    /// Makes an object. Its status is left out, where the resource has one as a subresource.
+    /// Creates an object. Drops the status if the resource has a status subresource.
     pub fn create<K>(&self, object: &K) -> Result<K, Error>
     where
         K: Resource<DynamicType = ()> + Serialize + DeserializeOwned,
@@ -56,7 +56,7 @@ impl Cluster {
         self.lock().store.create(Kind::of::<K>(), value, TEST).map(|object| typed(&object))
     }
 
-    /// An object, if there is one. The namespace of what is in none is ignored.
+    /// Returns an object. Ignores `namespace` for cluster-scoped types.
     pub fn get<K: Resource<DynamicType = ()> + DeserializeOwned>(&self, namespace: &str, name: &str) -> Option<K> {
         self.lock().store.get(&key::<K>(namespace, name)).map(|object| typed(object))
     }
@@ -67,7 +67,7 @@ impl Cluster {
         objects.into_iter().map(|(key, _)| key.name).collect()
     }
 
-    /// All objects of a type in a namespace, by name; without one: in all.
+    /// Returns the objects of a type in one namespace or in all, sorted by name.
     pub fn list<K: Resource<DynamicType = ()> + DeserializeOwned>(&self, namespace: Option<&str>) -> Vec<K> {
         let objects = self.lock().store.list(Kind::of::<K>(), namespace);
         objects.iter().map(|(_, object)| typed(object)).collect()
@@ -82,7 +82,7 @@ impl Cluster {
         self.lock().store.update(&key, Patch::Merge(patch), TEST).map(|object| typed(&object))
     }
 
-    /// Changes the status of an object by a merge patch, whose top is `status`.
+    /// Applies a merge patch of the form `{"status": ...}`.
     pub fn patch_status<K>(&self, namespace: &str, name: &str, patch: &Value) -> Result<K, Error>
     where
         K: Resource<DynamicType = ()> + DeserializeOwned,
@@ -92,7 +92,7 @@ impl Cluster {
         self.lock().store.update(&key, Patch::Merge(patch), writer).map(|object| typed(&object))
     }
 
-    /// Changes an object as `edit` says, and all of it: nothing is checked, and the status is not left out.
+    /// Modifies any part of an object, including its status, without validation.
     pub fn edit<K>(&self, namespace: &str, name: &str, edit: impl FnOnce(&mut K)) -> Result<K, Error>
     where
         K: Resource<DynamicType = ()> + Serialize + DeserializeOwned,
@@ -105,12 +105,12 @@ impl Cluster {
         server.store.update(&key, Patch::Replace(&untyped(&object)), writer).map(|object| typed(&object))
     }
 
-    /// Deletes an object, as a person would. It may stay for its finalizers, and a pod until its node has ended it.
+    /// Deletes an object like `kubectl delete`. Finalizers and grace periods apply.
     pub fn delete<K: Resource<DynamicType = ()>>(&self, namespace: &str, name: &str) -> Result<(), Error> {
         self.lock().store.delete(&key::<K>(namespace, name), &Deletion::default()).map(|_| ())
     }
 
-    /// Takes an object away at once, whatever holds it: as if it had been gone for long.
+    /// Removes an object immediately, ignoring finalizers and grace periods.
     pub fn remove<K: Resource<DynamicType = ()>>(&self, namespace: &str, name: &str) -> Result<(), Error> {
         self.lock().store.take(&key::<K>(namespace, name), None).map(|_| ())
     }
@@ -119,7 +119,7 @@ impl Cluster {
     ///
     /// # Panics
     ///
-    /// If there is one of that name.
+    /// If the node already exists.
     pub fn add_node(&self, name: &str, zone: &str) {
         let node = json!({
             "metadata": {"name": name, "labels": {
@@ -132,14 +132,14 @@ impl Cluster {
             },
         });
         let writer = Writer { manager: "kubelet", part: Part::All };
-        self.lock().store.create(Kind::of::<Node>(), node, writer).expect("a node has a name of its own");
+        self.lock().store.create(Kind::of::<Node>(), node, writer).expect("node names are unique");
     }
 
-    /// Adds a storage class. Its volumes are made when a pod first uses them.
+    /// Adds a storage class whose volumes are provisioned when a pod first uses them.
     ///
     /// # Panics
     ///
-    /// If there is one of that name.
+    /// If the class already exists.
     pub fn add_storage_class(&self, name: &str, options: &ClassOptions) {
         let class = json!({
             "metadata": {"name": name, "annotations": {
@@ -149,6 +149,6 @@ impl Cluster {
             "allowVolumeExpansion": options.can_grow,
             "parameters": {"scope": if options.by_zone { "zone" } else { "node" }},
         });
-        self.lock().store.create(Kind::classes(), class, TEST).expect("a storage class has a name of its own");
+        self.lock().store.create(Kind::classes(), class, TEST).expect("storage class names are unique");
     }
 }

@@ -1,4 +1,4 @@
-//! What creating, changing and deleting an object means.
+//! Semantics of create, update, apply and delete.
 
 use std::sync::Arc;
 
@@ -10,26 +10,24 @@ use super::resources::{Key, Kind};
 use super::rules;
 use super::store::{Entry, Store};
 
-/// The subresource `status`.
 pub(super) const STATUS: &str = "status";
 
-/// Who writes what.
+/// Author and scope of a write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Writer<'a> {
     /// The field manager.
     pub(super) manager: &'a str,
-    /// Which part of the object.
     pub(super) part: Part,
 }
 
-/// What of an object a write can change.
+/// The part of an object that a write may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
-    /// All but the status.
+    /// Everything except the status.
     Main,
     /// Only the status.
     Status,
-    /// Everything, unchecked: only what plays the rest of the cluster writes so.
+    /// Everything, without validation. Not available to clients.
     All,
 }
 
@@ -39,19 +37,17 @@ impl Part {
     }
 }
 
-/// How an object is changed.
 pub(super) enum Patch<'a> {
-    /// By another one.
     Replace(&'a Value),
-    /// By what is laid over it, lists as a whole.
+    /// JSON merge patch: replaces lists.
     Merge(&'a Value),
-    /// By what is laid over it, lists by their keys.
+    /// Strategic merge patch: merges lists by key.
     Strategic(&'a Value),
-    /// By steps.
+    /// JSON patch (RFC 6902).
     Json(&'a json_patch::Patch),
 }
 
-/// What has to hold for a delete, and how it goes.
+/// Preconditions and grace period of a delete.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deletion {
     pub(super) uid: Option<String>,
@@ -74,14 +70,14 @@ impl Store {
         if self.get(&key).is_some() {
             return Err(Error::already_exists(&key));
         }
-        let object = self.newborn(&key, object, writer.part);
+        let object = self.initialize(&key, object, writer.part);
         let mut owners = Vec::new();
         let by = (writer.manager, writer.part.subresource());
         apply::updated(kind, &mut owners, by, (&json!({}), &object), &self.now());
         Ok(self.store_new(&key, object, owners))
     }
 
-    fn newborn(&mut self, key: &Key, mut object: Value, part: Part) -> Value {
+    fn initialize(&mut self, key: &Key, mut object: Value, part: Part) -> Value {
         strip_nulls(&mut object);
         let resource = key.kind.resource();
         object["apiVersion"] = json!(key.kind.api_version());
@@ -90,7 +86,7 @@ impl Store {
         if !object["metadata"].is_object() {
             object["metadata"] = json!({});
         }
-        let metadata = object["metadata"].as_object_mut().expect("it was just made one");
+        let metadata = object["metadata"].as_object_mut().expect("metadata was just set to an object");
         for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "managedFields", "generation", "selfLink"] {
             metadata.remove(field);
         }
@@ -126,7 +122,7 @@ impl Store {
         self.put(key, object, owners)
     }
 
-    /// Changes an object by `patch`. `Ok` with the object as it was if nothing changed.
+    /// Patches an object. Creates no new version if nothing changed.
     pub(super) fn update(&mut self, key: &Key, patch: Patch<'_>, writer: Writer<'_>) -> Result<Arc<Value>, Error> {
         let Entry { object: old, mut owners } = self.entry(key)?.clone();
         let mut new = match patch {
@@ -143,13 +139,13 @@ impl Store {
             }
             Patch::Json(patch) => {
                 let mut new = Value::clone(&old);
-                patch_by_steps(&mut new, patch)
+                apply_json_patch(&mut new, patch)
                     .map_err(|error| Error::invalid(key.kind, &key.name, error.to_string()))?;
                 new
             }
         };
         check_identity(key, &old, &new)?;
-        settle_parts(key, &old, &mut new, writer.part);
+        restore_protected(key, &old, &mut new, writer.part);
         if writer.part != Part::All {
             self.check(key, &old, &mut new)?;
         }
@@ -161,7 +157,7 @@ impl Store {
         self.store_changed(key, &old, new, owners)
     }
 
-    /// Applies an object; makes it if there is none. The flag says whether it was made.
+    /// Applies an object. Also returns whether it was created.
     pub(super) fn apply(
         &mut self,
         key: &Key,
@@ -186,13 +182,13 @@ impl Store {
             }
             let (merged, owners) = apply::applied(key.kind, &json!({}), &[], by, &applied, force, &self.now())
                 .map_err(Error::ApplyConflict)?;
-            let object = self.newborn(key, merged, writer.part);
+            let object = self.initialize(key, merged, writer.part);
             return Ok((self.store_new(key, object, owners), true));
         };
         check_identity(key, &old, &applied)?;
         let (mut new, owners) =
             apply::applied(key.kind, &old, &owners, by, &applied, force, &self.now()).map_err(Error::ApplyConflict)?;
-        settle_parts(key, &old, &mut new, writer.part);
+        restore_protected(key, &old, &mut new, writer.part);
         self.check(key, &old, &mut new)?;
         Ok((self.store_changed(key, &old, new, owners)?, false))
     }
@@ -226,7 +222,7 @@ impl Store {
         Ok(self.put(key, new, owners))
     }
 
-    /// Begins to delete an object. `Ok(None)`: it is gone; else it waits for its finalizers, or for the pod to end.
+    /// Deletes an object. Returns the object if it remains for a finalizer or a grace period.
     pub(super) fn delete(&mut self, key: &Key, deletion: &Deletion) -> Result<Option<Arc<Value>>, Error> {
         let Entry { object: old, owners } = self.entry(key)?.clone();
         for (wanted, field) in [(&deletion.uid, "uid"), (&deletion.resource_version, "resourceVersion")] {
@@ -261,8 +257,9 @@ impl Store {
     }
 }
 
-/// The real server takes a test for `null` of what is not there as passed, and kube's finalizers rely on that.
-fn patch_by_steps(object: &mut Value, patch: &json_patch::Patch) -> Result<(), json_patch::PatchError> {
+/// Applies a JSON patch. As on the real server, a missing field passes a test for `null`. kube's finalizers rely on
+/// that.
+fn apply_json_patch(object: &mut Value, patch: &json_patch::Patch) -> Result<(), json_patch::PatchError> {
     for step in &patch.0 {
         if let json_patch::PatchOperation::Test(test) = step
             && test.value.is_null()
@@ -275,7 +272,7 @@ fn patch_by_steps(object: &mut Value, patch: &json_patch::Patch) -> Result<(), j
     Ok(())
 }
 
-/// A deleted object goes when its last finalizer has, and a pod not before its node has ended it.
+/// Returns whether a deleted object has no finalizer and no grace period left.
 fn is_done(object: &Value) -> bool {
     let metadata = &object["metadata"];
     !metadata["deletionTimestamp"].is_null()
@@ -288,12 +285,12 @@ fn raise_generation(object: &mut Value) {
     object["metadata"]["generation"] = json!(generation + 1);
 }
 
-/// A field of the metadata that is text; empty if it is not there.
+/// Returns a string field of the metadata, or an empty string.
 pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object["metadata"][field].as_str().unwrap_or_default()
 }
 
-/// What generations are counted of.
+/// Returns the fields whose changes increase the generation.
 fn spec(object: &Value) -> Map<String, Value> {
     let mut spec = object.as_object().cloned().unwrap_or_default();
     spec.remove("metadata");
@@ -319,8 +316,8 @@ fn check_identity(key: &Key, old: &Value, new: &Value) -> Result<(), Error> {
     Ok(())
 }
 
-/// Puts back what a write of `part` can't change.
-fn settle_parts(key: &Key, old: &Value, new: &mut Value, part: Part) {
+/// Restores the fields that a write of `part` may not change.
+fn restore_protected(key: &Key, old: &Value, new: &mut Value, part: Part) {
     if part == Part::Status {
         let status = new.get(STATUS).cloned();
         new.clone_from(old);
@@ -365,7 +362,7 @@ fn put_or_remove(object: &mut Value, field: &str, value: Option<Value>) {
     }
 }
 
-/// Leaves of an applied object only what a write of `part` can change, so that the manager owns no more.
+/// Drops the fields outside `part`, so that the manager does not become their owner.
 fn restrict(key: &Key, applied: &mut Value, part: Part) {
     let Some(map) = applied.as_object_mut() else { return };
     match part {

@@ -1,4 +1,4 @@
-//! The answer to a watch: a body that ends only when the watch does, one line of JSON for each change.
+//! The streaming response to a watch: one line of JSON per change.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,33 +16,32 @@ use super::resources::Kind;
 use super::store::{Change, Event};
 use super::{Server, lock};
 
-/// How a watch ends before its time.
+/// Ways to interrupt a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchEnd {
-    /// The server closes it in good order.
+    /// The server closes the stream cleanly.
     Closed,
     /// The connection breaks.
     Broken,
-    /// The connection ends in the middle of what the server says.
+    /// The stream ends in the middle of a line.
     Torn,
-    /// The server says that it can't go on from there (410), and the watcher has to list again.
+    /// The server sends a 410, and the watcher must list again.
     Expired,
 }
 
-/// How late watchers are told of changes.
+/// Delay of watch events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WatchDelay {
-    /// At once.
     #[default]
     None,
-    /// When this many more writes were done.
+    /// Each event waits for this number of later writes.
     Writes(u64),
-    /// Not of anything newer than this version.
+    /// Events after this version are withheld.
     HeldAt(u64),
 }
 
 impl WatchDelay {
-    /// The newest version that watchers may know of.
+    /// Returns the newest version that watchers may see.
     pub(super) fn visible(self, newest: u64) -> u64 {
         match self {
             Self::None => newest,
@@ -52,25 +51,24 @@ impl WatchDelay {
     }
 }
 
-/// One watch.
 pub(super) struct WatchBody {
     server: Arc<Mutex<Server>>,
     session: usize,
     kind: Kind,
     selection: Selection,
     metadata_only: bool,
-    /// All changes up to here were told.
-    told: u64,
+    /// Version up to which all changes were sent.
+    sent_version: u64,
     lines: VecDeque<Bytes>,
     takes_bookmarks: bool,
     bookmarks: u64,
     ends: u64,
     deadline_seconds: Option<i64>,
-    over: bool,
+    is_finished: bool,
 }
 
 impl WatchBody {
-    /// Begins a watch, while the server is locked.
+    /// Starts a watch. The caller holds the server's lock.
     pub(super) fn new(
         shared: &Arc<Mutex<Server>>,
         server: &Server,
@@ -87,7 +85,7 @@ impl WatchBody {
             kind: call.kind,
             selection: call.selection.clone(),
             metadata_only: call.metadata_only,
-            told: asked,
+            sent_version: asked,
             lines: VecDeque::new(),
             takes_bookmarks: call.query.is("allowWatchBookmarks"),
             bookmarks: server.bookmarks,
@@ -95,10 +93,10 @@ impl WatchBody {
             deadline_seconds: timeout
                 .and_then(|timeout| i64::try_from(timeout).ok())
                 .map(|timeout| server.store.now_seconds() + timeout),
-            over: false,
+            is_finished: false,
         };
         if send_all || asked == 0 {
-            body.told = visible;
+            body.sent_version = visible;
             for (key, object) in server.store.list_at(call.kind, call.namespace.as_deref(), visible)? {
                 if body.selection.matches(&key, &object) {
                     body.line("ADDED", &object);
@@ -121,16 +119,16 @@ impl WatchBody {
     fn bookmark(&mut self, annotations: &Value) {
         let object = json!({
             "apiVersion": self.kind.api_version(), "kind": self.kind.resource().kind,
-            "metadata": {"resourceVersion": self.told.to_string(), "annotations": annotations},
+            "metadata": {"resourceVersion": self.sent_version.to_string(), "annotations": annotations},
         });
         let metadata_only = std::mem::replace(&mut self.metadata_only, false);
         self.line("BOOKMARK", &object);
         self.metadata_only = metadata_only;
     }
 
-    /// An object that comes to match is new to the watcher, and one that no longer does is gone.
-    fn tell(&mut self, event: &Event) {
-        self.told = event.version;
+    /// Queues an event. An object that starts to match is `ADDED`, and one that stops matching is `DELETED`.
+    fn push_event(&mut self, event: &Event) {
+        self.sent_version = event.version;
         if event.key.kind != self.kind {
             return;
         }
@@ -146,45 +144,45 @@ impl WatchBody {
 
     fn expire(&mut self, error: &Error) {
         self.line("ERROR", &error.status());
-        self.over = true;
+        self.is_finished = true;
     }
 
     fn broken(&mut self) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
-        self.over = true;
+        self.is_finished = true;
         self.lines.clear();
         Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::ConnectionReset, "the connection broke"))))
     }
 
-    /// Half of the next line is the last thing that the watcher gets.
+    /// Ends the stream after half of the next line.
     fn tear(&mut self, server: &Server) {
-        if !self.look(server) {
+        if !self.fill(server) {
             self.bookmark(&json!({}));
         }
         let half = self.lines.pop_front().map(|line| line.slice(..line.len() / 2));
         self.lines = half.into_iter().collect();
-        self.over = true;
+        self.is_finished = true;
     }
 
-    /// Looks what there is to tell; `false`: nothing yet.
-    fn look(&mut self, server: &Server) -> bool {
+    /// Queues pending events. Returns whether there is a line to send or the watch has ended.
+    fn fill(&mut self, server: &Server) -> bool {
         let visible = server.delay.visible(server.store.version());
-        while self.lines.is_empty() && !self.over {
-            match server.store.next_event(self.told) {
+        while self.lines.is_empty() && !self.is_finished {
+            match server.store.next_event(self.sent_version) {
                 Err(error) => self.expire(&error),
-                Ok(Some(event)) if event.version <= visible => self.tell(event),
+                Ok(Some(event)) if event.version <= visible => self.push_event(event),
                 Ok(_) => break,
             }
         }
-        if self.lines.is_empty() && !self.over && self.bookmarks != server.bookmarks {
+        if self.lines.is_empty() && !self.is_finished && self.bookmarks != server.bookmarks {
             self.bookmarks = server.bookmarks;
             if self.takes_bookmarks {
-                self.told = self.told.max(visible);
+                self.sent_version = self.sent_version.max(visible);
                 self.bookmark(&json!({}));
             }
         }
         let timed_out = self.deadline_seconds.is_some_and(|deadline| server.store.now_seconds() >= deadline);
-        self.over |= self.lines.is_empty() && timed_out;
-        self.over || !self.lines.is_empty()
+        self.is_finished |= self.lines.is_empty() && timed_out;
+        self.is_finished || !self.lines.is_empty()
     }
 }
 
@@ -198,23 +196,23 @@ impl Body for WatchBody {
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         let shared = Arc::clone(&self.server);
         let mut server = lock(&shared);
-        if !self.over {
+        if !self.is_finished {
             if server.sessions[self.session].is_cut {
                 return self.broken();
             }
             if self.ends != server.watch_ends {
                 self.ends = server.watch_ends;
                 match server.watch_end {
-                    WatchEnd::Closed => self.over = true,
+                    WatchEnd::Closed => self.is_finished = true,
                     WatchEnd::Broken => return self.broken(),
                     WatchEnd::Torn => self.tear(&server),
                     WatchEnd::Expired => {
-                        let (asked, oldest) = (self.told, server.store.version());
+                        let (asked, oldest) = (self.sent_version, server.store.version());
                         self.lines.clear();
                         self.expire(&Error::Expired { asked, oldest });
                     }
                 }
-            } else if !self.look(&server) {
+            } else if !self.fill(&server) {
                 server.store.wait(context.waker());
                 return Poll::Pending;
             }
@@ -223,7 +221,7 @@ impl Body for WatchBody {
     }
 }
 
-/// An object without all but its metadata.
+/// Converts an object to `PartialObjectMetadata`.
 pub(super) fn metadata_of(object: &Value) -> Value {
     if object["kind"] == "Status" {
         return object.clone();

@@ -1,4 +1,4 @@
-//! The conditions of a StorageCluster.
+//! The conditions of a StorageCluster. `docs/troubleshooting.md` lists every reason with its remedy.
 
 use annulus_access::Clients;
 use annulus_client::MemberState;
@@ -9,10 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use super::describe;
-use super::members::{hindrance, loses_volume, resize_trouble, restarting};
+use super::members::{loses_volume, member_problem, resize_trouble, restarting};
 use crate::model::{Leftovers, Member, Observed, StoreView};
 use crate::plan::{Passes, Plan, at_risk, uneven};
-use crate::security::hindrance::Reason;
+use crate::security::blocker::Reason;
 use crate::validate::Problem;
 
 /// A condition without its times.
@@ -80,7 +80,7 @@ fn condition(finding: Finding, generation: i64, now: &Time, before: &StorageClus
 fn security_ready(observed: &Observed, before: &StorageClusterStatus) -> Finding {
     let kind = security::CONDITION;
     match &before.security {
-        None => Finding::unknown(kind, "not checked yet; if this stays, upgrade the chart annulus-crds"),
+        None => Finding::unknown(kind, "not checked yet; if this persists, upgrade the chart annulus-crds"),
         Some(status) if status.observed_generation < observed.cluster.generation => {
             Finding::unknown(kind, "not checked yet")
         }
@@ -114,7 +114,7 @@ fn available(observed: &Observed, view: Option<&StoreView>, lost: usize, before:
         None if observed.cluster.leftovers != Leftovers::None => {
             (false, "VolumesFound", "an earlier StorageCluster of this name left volumes; see status.plan".to_owned())
         }
-        None if observed.was_made() => (false, "Unreachable", NO_REPORT.to_owned()),
+        None if observed.was_made() => (false, "Unreachable", format!("{NO_REPORT}; see status.plan")),
         None => (false, "NotMade", "the store is being created".to_owned()),
         Some(_) if lost > 0 => (false, "QuorumLost", format!("{} no quorum", partitions(lost, "has", "have"))),
         Some(view) => {
@@ -125,7 +125,7 @@ fn available(observed: &Observed, view: Option<&StoreView>, lost: usize, before:
                 (
                     false,
                     "NoAccessRules",
-                    "the members wait for their first access rules; see status.security".to_owned(),
+                    "the members are waiting for their first access rules; see status.security".to_owned(),
                 )
             } else if observed.is_service_silent {
                 let message = format!("the Service {} does not accept connections yet", observed.cluster.name);
@@ -148,7 +148,12 @@ fn ring_balanced(view: Option<&StoreView>) -> Finding {
     match view {
         None => Finding::unknown(kind, NO_REPORT),
         Some(view) if view.plan.settled => Finding::new(kind, true, "Settled", "all moves have finished"),
-        Some(_) => Finding::new(kind, false, "Moving", "replicas are being copied to other members"),
+        Some(_) => Finding::new(
+            kind,
+            false,
+            "Moving",
+            "replicas are moving to other members; no action is needed while status.plan.movesLeft decreases",
+        ),
     }
 }
 
@@ -159,7 +164,7 @@ fn zones_balanced(observed: &Observed, view: Option<&StoreView>) -> Finding {
         return Finding::new(kind, true, "Even", "the members are distributed evenly over the zones");
     };
     let remedy = if observed.cluster.spec.topology.rebalance {
-        "the operator moves one member at a time"
+        "the operator moves one member at a time while the store is healthy"
     } else {
         "to let the operator move members, set spec.topology.rebalance to true"
     };
@@ -168,7 +173,7 @@ fn zones_balanced(observed: &Observed, view: Option<&StoreView>) -> Finding {
     Finding::new(kind, false, "Uneven", message)
 }
 
-/// A store with one replica of each key is always at risk. The spec asks for it, so the condition is False: an alert that never ends is
+/// With `replicationFactor: 1` the condition is False, because the user chose that risk and a permanent alert would be
 /// ignored.
 fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, last: usize) -> Finding {
     let kind = "QuorumAtRisk";
@@ -192,7 +197,8 @@ fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, la
     if lost > 0 {
         let lost = partitions(lost, "has", "have");
         let message = format!(
-            "{lost} no quorum and can't be read or written: bring back {names}. If their volumes are lost, run `{}`",
+            "{lost} no quorum and can't be read or written: bring back {names}. If their volumes are \
+             permanently lost, run `{}`",
             observed.cluster.recover_command()
         );
         return Finding::new(kind, true, "QuorumLost", message);
@@ -206,7 +212,7 @@ fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, la
     Finding::new(kind, true, "NoneToSpare", message)
 }
 
-/// Most members that a message names.
+/// Maximum number of names in a message.
 const NAMED: usize = 8;
 
 fn single_replica(view: &StoreView) -> String {
@@ -218,11 +224,11 @@ fn single_replica(view: &StoreView) -> String {
     format!("replicationFactor is 1: each partition is lost with its only member; {remedy}")
 }
 
-/// A disk is nearly full when this many percent of it are used…
+/// Disk usage at which `DiskPressure` becomes True.
 const PRESSURE_PERCENT: u64 = 80;
-/// …until it is less than this.
+/// Disk usage below which it becomes False again.
 const RELIEF_PERCENT: u64 = 75;
-/// The message names the percentage in steps of this, because each change of the status starts a round.
+/// The message rounds the percentage down to this step, because each change of the status starts a round.
 const PERCENT_STEP: u64 = 5;
 
 /// Whether a member's disk is nearly full. A disk of unknown size is not.
@@ -247,7 +253,8 @@ fn disk_pressure(observed: &Observed, before: &StorageClusterStatus) -> Finding 
     let others = disks.iter().filter(|(percent, _)| *percent >= limit).count() - 1;
     let others = if others == 0 { String::new() } else { format!(", and {others} more are nearly full") };
     let message = format!(
-        "the disk of {name} is {} % full{others}: raise spec.storage.size or delete keys. A full disk refuses writes, but not deletes",
+        "the disk of {name} is {} % full{others}: raise spec.storage.size or delete keys. A member with a full \
+         disk rejects writes but accepts deletes",
         fullest / PERCENT_STEP * PERCENT_STEP
     );
     Finding::new(kind, true, "NearlyFull", message)
@@ -266,22 +273,27 @@ fn progressing(plan: &Plan, problems: &[Problem], failure: Option<&str>) -> Find
     }
     match &plan.wait {
         Some(wait) => Finding::new(kind, wait.gate.passes() == Passes::Soon, wait.gate.name(), wait.message.clone()),
-        None => Finding::new(kind, false, "Settled", "there is nothing to do"),
+        None => Finding::new(kind, false, "Settled", "no change is in progress"),
     }
 }
 
 fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
     let kind = "Degraded";
     let keeps_volume = |member: &MemberStatus| !observed.members.get(&member.name).is_some_and(loses_volume);
-    let well = |member: &&MemberStatus| {
+    let is_healthy = |member: &&MemberStatus| {
         member.state == "Left" || (member.ready && member.state != "Unreachable" && keeps_volume(member))
     };
-    let unwell: Vec<&MemberStatus> = status.members.iter().filter(|member| !well(member)).collect();
-    let there = status.members.iter().filter(|member| member.state != "Left").count();
+    let unhealthy: Vec<&MemberStatus> = status.members.iter().filter(|member| !is_healthy(member)).collect();
+    let existing = status.members.iter().filter(|member| member.state != "Left").count();
     let wanted = usize::try_from(observed.cluster.spec.replicas).unwrap_or_default();
-    let Some(first) = unwell.first() else {
-        if there < wanted && !observed.cluster.deleting {
-            return Finding::new(kind, true, "MembersMissing", format!("there are {there} of {wanted} members"));
+    let Some(first) = unhealthy.first() else {
+        if existing < wanted && !observed.cluster.deleting {
+            return Finding::new(
+                kind,
+                true,
+                "MembersMissing",
+                format!("only {existing} of {wanted} members exist; see status.plan"),
+            );
         }
         return Finding::new(kind, false, "AllWell", "all members are ready");
     };
@@ -289,15 +301,15 @@ fn degraded(observed: &Observed, status: &StorageClusterStatus) -> Finding {
         !member.message.is_empty()
             && observed.members.get(&member.name).and_then(resize_trouble) != Some(&member.message)
     };
-    let explained = unwell.iter().find(|member| has_cause(member)).unwrap_or(first);
+    let explained = unhealthy.iter().find(|member| has_cause(member)).unwrap_or(first);
     let why = if has_cause(explained) {
         explained.message.clone()
     } else {
-        unwell.iter().take(NAMED).map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
+        unhealthy.iter().take(NAMED).map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
     };
-    let verb = if unwell.len() == 1 { "is" } else { "are" };
-    let message = format!("{} of {there} members {verb} not ready: {why}", unwell.len());
-    let reason = match observed.members.get(&explained.name).and_then(hindrance) {
+    let verb = if unhealthy.len() == 1 { "is" } else { "are" };
+    let message = format!("{} of {existing} members {verb} not ready: {why}", unhealthy.len());
+    let reason = match observed.members.get(&explained.name).and_then(member_problem) {
         Some((reason, _)) => reason,
         None if observed.store_view().is_none() && !observed.was_made() => "Creating",
         None => "MemberNotReady",
@@ -312,6 +324,6 @@ fn scale_down_blocked(plan: &Plan, problems: &[Problem]) -> Finding {
     }
     match &plan.leave_held {
         Some(wait) => Finding::new(kind, true, wait.gate.name(), wait.message.clone()),
-        None => Finding::new(kind, false, "Free", "members can leave"),
+        None => Finding::new(kind, false, "Free", "nothing blocks the removal of members"),
     }
 }

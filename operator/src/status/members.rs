@@ -18,18 +18,18 @@ pub(super) fn members(
 ) -> Vec<MemberStatus> {
     let mut in_map: BTreeMap<&str, &PlannedMember> = BTreeMap::new();
     for member in view.iter().flat_map(|view| &view.plan.members) {
-        // A replacement can have the name of the member that leaves. Users mean the one that stays.
+        // A replacement can have the name of the member that leaves. Show the one that stays.
         let known = in_map.entry(&member.name).or_insert(member);
         if known.state == MemberState::Leaving {
             *known = member;
         }
     }
-    let there = observed.members.iter().filter(|(_, member)| !member.is_retired()).map(|(name, _)| name.as_str());
+    let actual = observed.members.iter().filter(|(_, member)| !member.is_retired()).map(|(name, _)| name.as_str());
     // While no member reports the map, the last known members stay in the status, also if nothing is left of them.
     let may_be_gone = view.is_none() && !observed.cluster.deleting;
     let remembered = before.members.iter().filter(|known| may_be_gone && !known.id.is_empty() && known.state != "Left");
     let remembered = remembered.map(|known| known.name.as_str());
-    let mut names: Vec<&str> = there.chain(in_map.keys().copied()).chain(remembered).collect();
+    let mut names: Vec<&str> = actual.chain(in_map.keys().copied()).chain(remembered).collect();
     names.sort_unstable();
     names.dedup();
     names.into_iter().map(|name| member(observed, name, in_map.get(name).copied(), view, before)).collect()
@@ -43,16 +43,16 @@ fn member(
     before: &StorageClusterStatus,
 ) -> MemberStatus {
     let empty = Member::default();
-    let there = observed.members.get(name).unwrap_or(&empty);
+    let actual = observed.members.get(name).unwrap_or(&empty);
     let known = before.members.iter().find(|member| member.name == name);
-    let pod = there.pod.as_ref();
+    let pod = actual.pod.as_ref();
     let silent_since = || known.and_then(|known| known.unheard_since.clone());
     let was_member =
-        known.is_some_and(|known| !known.id.is_empty()) || there.volume.as_ref().is_some_and(|it| it.mark.is_some());
+        known.is_some_and(|known| !known.id.is_empty()) || actual.volume.as_ref().is_some_and(|it| it.mark.is_some());
     let unheard = match in_map {
-        Some(member) => Some(is_missing(member, there)),
-        // The store does not expect one that has not joined yet.
-        None if !was_member => Some(there.is_stranded()),
+        Some(member) => Some(is_missing(member, actual)),
+        // The store does not track members that have not joined.
+        None if !was_member => Some(actual.is_stranded()),
         None => view.is_some().then_some(false),
     };
     let now = Timestamp::from_second(observed.now_s).map(|now| now.to_string()).ok();
@@ -62,7 +62,7 @@ fn member(
     };
     MemberStatus {
         name: name.to_owned(),
-        // A member that has left keeps its identity here: its volume is not an empty one.
+        // Keep the id of a member that has left, so that its volume is not mistaken for an empty one.
         id: in_map
             .map(|member| member.id.to_string())
             .or_else(|| known.map(|known| known.id.clone()))
@@ -73,17 +73,17 @@ fn member(
             .or_else(|| pod.and_then(|pod| pod.zone.clone()))
             .unwrap_or_default(),
         node: pod.and_then(|pod| pod.node.clone()).unwrap_or_default(),
-        state: state(in_map, there, view.is_some(), known).to_owned(),
-        version: there
+        state: state(in_map, actual, view.is_some(), known).to_owned(),
+        version: actual
             .answer
             .as_ref()
             .and_then(|answer| answer.other.get("version")?.as_str())
             .unwrap_or_default()
             .to_owned(),
-        ready: there.is_ready() && !in_map.is_some_and(|member| is_missing(member, there)),
+        ready: actual.is_ready() && !in_map.is_some_and(|member| is_missing(member, actual)),
         replicas,
         leaders,
-        message: message(name, there, view),
+        message: message(name, actual, view),
         unheard_since: match unheard {
             Some(true) => silent_since().or(now),
             Some(false) => None,
@@ -93,7 +93,8 @@ fn member(
     }
 }
 
-/// Partitions of which a member holds a replica, and those that it leads. The plan of the store also counts its list of members.
+/// Counts the partitions that a member replicates and leads. The counts in the store's plan would include the map
+/// group.
 fn partitions(view: &StoreView, id: MemberId) -> (i64, i64) {
     let assignments = || view.ring.assignments().iter();
     let holds = assignments().filter(|assignment| assignment.replicas.contains(&id)).count();
@@ -101,17 +102,17 @@ fn partitions(view: &StoreView, id: MemberId) -> (i64, i64) {
     (i64::try_from(holds).unwrap_or(i64::MAX), i64::try_from(leads).unwrap_or(i64::MAX))
 }
 
-/// Whether the other members have no contact to it. A new leader of the map has not heard of all members yet, so a member that is ready
-/// is not missing.
-fn is_missing(member: &PlannedMember, there: &Member) -> bool {
-    let is_well = there.is_ready() && there.answer.is_some();
+/// Returns whether a member is unreachable. A ready member that responds is not, because a new map leader may just lack
+/// its report.
+fn is_missing(member: &PlannedMember, actual: &Member) -> bool {
+    let is_well = actual.is_ready() && actual.answer.is_some();
     !is_heard(member) && !is_well
 }
 
 /// Writes current disk usage into the status.
 pub(super) fn update_disks(observed: &Observed, members: &mut [MemberStatus]) {
     for member in members {
-        let answer = observed.members.get(&member.name).and_then(|there| there.answer.as_ref());
+        let answer = observed.members.get(&member.name).and_then(|actual| actual.answer.as_ref());
         let disk = answer.and_then(|answer| {
             let (total, free) = (answer.disk_bytes_total?, answer.disk_bytes_free?);
             let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -121,54 +122,55 @@ pub(super) fn update_disks(observed: &Observed, members: &mut [MemberStatus]) {
     }
 }
 
-const VOLUME_DELETING: &str = "its volume claim is being deleted, and its data is lost when its pod stops. Another member replaces it; keep its pod until \
-                               then";
+const VOLUME_DELETING: &str = "its volume claim is being deleted, so its data will be lost when its pod stops. Keep the pod running until the \
+ operator has replaced the member";
 
 const VOLUME_EMPTY: &str =
-    "its volume was empty or damaged when it started, so it needs all its data from the other members";
+    "its volume was empty or damaged when it started, so it must copy all its data from the other members";
 
 /// The problem of a member. It always names the member, because events and conditions repeat it.
-fn message(name: &str, there: &Member, view: Option<&StoreView>) -> String {
+fn message(name: &str, actual: &Member, view: Option<&StoreView>) -> String {
     // A member that has lost its data joins under its old name, while its old identity leaves.
     let is_refilled =
         view.is_some_and(|view| view.plan.members.iter().filter(|member| member.name == name).count() > 1);
-    match hindrance(there).map(|(_, text)| text).or(is_refilled.then_some(VOLUME_EMPTY)) {
+    match member_problem(actual).map(|(_, text)| text).or(is_refilled.then_some(VOLUME_EMPTY)) {
         Some(text) if text.contains(name) => text.to_owned(),
         Some(text) => format!("{name}: {text}"),
-        None => silence(name, there, view).or_else(|| resize_trouble(there).cloned()).unwrap_or_default(),
+        None => silence(name, actual, view).or_else(|| resize_trouble(actual).cloned()).unwrap_or_default(),
     }
 }
 
 /// A volume that does not grow is never the reason why a member is down.
-pub(super) fn resize_trouble(there: &Member) -> Option<&String> {
-    there.volume.as_ref()?.resize_trouble.as_ref()
+pub(super) fn resize_trouble(actual: &Member) -> Option<&String> {
+    actual.volume.as_ref()?.resize_trouble.as_ref()
 }
 
 /// Kubernetes needs about a minute to notice a lost node. Until then, the pod is ready, and only its silence shows the loss.
-fn silence(name: &str, there: &Member, view: Option<&StoreView>) -> Option<String> {
+fn silence(name: &str, actual: &Member, view: Option<&StoreView>) -> Option<String> {
     let member = view?.plan.members.iter().find(|member| member.name == name)?;
-    let node = there.pod.as_ref()?.node.as_ref()?;
-    (there.is_ready() && is_missing(member, there)).then(|| {
+    let node = actual.pod.as_ref()?.node.as_ref()?;
+    (actual.is_ready() && is_missing(member, actual)).then(|| {
         format!("{name} responds neither to the operator nor to the other members: check node {node} and its network")
     })
 }
 
-/// Whether a user deletes the claim of a member of the store.
-pub(super) fn loses_volume(there: &Member) -> bool {
-    there.is_in_a_store() && there.volume.as_ref().is_some_and(|volume| volume.is_deleting)
+/// Returns whether the claim of a member of the store is being deleted.
+pub(super) fn loses_volume(actual: &Member) -> bool {
+    actual.is_in_a_store() && actual.volume.as_ref().is_some_and(|volume| volume.is_deleting)
 }
 
-/// The problem of a member: a reason, and a message. If no node accepts a pod because its claim has no volume, the claim is the cause.
-pub(super) fn hindrance(there: &Member) -> Option<(&'static str, &str)> {
-    if loses_volume(there) {
+/// Returns the reason and message for a member's problem. A claim without a volume takes precedence over an
+/// unschedulable pod.
+pub(super) fn member_problem(actual: &Member) -> Option<(&'static str, &str)> {
+    if loses_volume(actual) {
         return Some(("VolumeDeleting", VOLUME_DELETING));
     }
-    if there.has_lost_data() {
+    if actual.has_lost_data() {
         return Some(("VolumeEmpty", VOLUME_EMPTY));
     }
-    let volume = there.volume.as_ref();
+    let volume = actual.volume.as_ref();
     let of_volume = volume.and_then(|volume| volume.trouble.as_deref()).map(|text| ("VolumeNotBound", text));
-    match there.pod.as_ref().and_then(|pod| pod.trouble.as_ref()) {
+    match actual.pod.as_ref().and_then(|pod| pod.trouble.as_ref()) {
         Some(trouble) if trouble.kind != TroubleKind::Unschedulable => Some((trouble.kind.name(), &trouble.text)),
         Some(trouble) => of_volume.or(Some((trouble.kind.name(), &trouble.text))),
         None => of_volume,
@@ -177,12 +179,12 @@ pub(super) fn hindrance(there: &Member) -> Option<(&'static str, &str)> {
 
 fn state(
     in_map: Option<&PlannedMember>,
-    there: &Member,
+    actual: &Member,
     knows_map: bool,
     known: Option<&MemberStatus>,
 ) -> &'static str {
     match in_map {
-        Some(member) if is_missing(member, there) && member.state != MemberState::Leaving => "Unreachable",
+        Some(member) if is_missing(member, actual) && member.state != MemberState::Leaving => "Unreachable",
         Some(member) => match state_text(member.state) {
             "joining" => "Joining",
             "leaving" => "Leaving",
@@ -191,26 +193,27 @@ fn state(
             _ => "Active",
         },
         None if known.is_some_and(|known| known.state == "Left") => "Left",
-        None if !knows_map && there.is_in_a_store() => {
+        None if !knows_map && actual.is_in_a_store() => {
             let lasting = ["Draining", "Drained", "Leaving"];
             lasting.into_iter().find(|state| known.is_some_and(|known| known.state == *state)).unwrap_or("Active")
         }
         None if !knows_map && known.is_some_and(|known| !known.id.is_empty()) => "Unreachable",
         None if known.is_some_and(|known| !known.id.is_empty()) => "Left",
-        None if there.answer.is_some() => "Joining",
+        None if actual.answer.is_some() => "Joining",
         None => "Creating",
     }
 }
 
-/// Names of members that can't be counted on now, and whether all of them are only restarting.
+/// Returns the names of unhealthy members, and whether all of them are only restarting.
 pub fn restarting<'a>(observed: &'a Observed, view: &'a StoreView) -> (Vec<&'a str>, bool) {
     let staying = view.plan.members.iter().filter(|member| member.state != MemberState::Leaving);
     let unready = staying
-        .filter(|member| !observed.members.get(&member.name).is_some_and(|there| lasts(there) && is_heard(member)));
+        .filter(|member| !observed.members.get(&member.name).is_some_and(|actual| lasts(actual) && is_heard(member)));
     let names: Vec<&str> = unready.map(|member| member.name.as_str()).collect();
     let restarts = |name: &&str| {
-        let there = observed.members.get(*name).filter(|there| there.has_volume() && hindrance(there).is_none());
-        there.is_some_and(|there| is_restarting(there, observed.now_s))
+        let actual =
+            observed.members.get(*name).filter(|actual| actual.has_volume() && member_problem(actual).is_none());
+        actual.is_some_and(|actual| is_restarting(actual, observed.now_s))
     };
     let all_restart = !names.is_empty() && names.iter().all(restarts);
     (names, all_restart)

@@ -21,7 +21,7 @@ pub use members::restarting;
 /// Age of the last check at which the status is written again, also without another change.
 const CHECK_INTERVAL_SECONDS: i64 = 60;
 
-/// The status after a round.
+/// Computes the status after a round.
 pub fn status(
     observed: &Observed,
     plan: &Plan,
@@ -79,8 +79,7 @@ fn volume_size(observed: &Observed) -> Option<String> {
     sizes.max().filter(|bytes| *bytes > 0).map(quantity::text)
 }
 
-/// The highest number that members were made with in this round: what is written here is not to take back what was written down
-/// before they were made.
+/// Returns the highest ordinal created in this round, so that the status write does not lower `lastOrdinal` again.
 fn numbered(plan: &Plan, failure: Option<&str>) -> u64 {
     let made = plan.actions.iter().filter_map(|action| match action {
         Action::CreateVolume { ordinal, .. } => Some(*ordinal),
@@ -161,7 +160,7 @@ fn plan_status(plan: &Plan, view: Option<&StoreView>, failure: Option<&str>) -> 
     })
 }
 
-/// A step in words.
+/// Describes a step for the status, events and logs.
 pub fn describe(step: &Step) -> String {
     match step {
         Step::Bootstrap { members } => format!("creating the store with {} members", members.len()),
@@ -170,16 +169,16 @@ pub fn describe(step: &Step) -> String {
             format!("changing the number of replicas of each key from {from} to {to}")
         }
         Step::Drain { member } => format!("moving all replicas away from {member}"),
-        Step::Undrain { member } => format!("{member} can hold replicas again"),
+        Step::Undrain { member } => format!("ending the drain of {member}, so that it can hold replicas again"),
         Step::Roll { member, .. } => format!("restarting {member} with its new settings"),
         Step::DiscardPod { member, .. } => format!("deleting the pod of {member}, which is not a member"),
         Step::DiscardVolume { member, .. } => format!("deleting the volume of {member}, which is not a member"),
         Step::StopPods { pods } => format!("stopping {} pods, because the StorageCluster is being deleted", pods.len()),
-        Step::Finish => "the StorageCluster is deleted, except for volumes that are kept".to_owned(),
+        Step::Finish => "finished deleting the StorageCluster; only retained volumes remain".to_owned(),
     }
 }
 
-/// A size that does not change with every byte.
+/// Rounds up to two significant digits, so that the status changes less often.
 fn two_digits(bytes: u64) -> i64 {
     let mut unit = 1_u64;
     while bytes / unit >= 100 {

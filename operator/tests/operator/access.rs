@@ -1,4 +1,4 @@
-//! Access rules, tokens and the API server's keys on their way into the store, and the NetworkPolicy.
+//! Tests that access rules, tokens and the API server's keys reach the store, and tests of the NetworkPolicy.
 
 use annulus_access::{Policy, Subject, Token};
 use annulus_crds::StorageAccess;
@@ -18,7 +18,7 @@ pub fn grant(cluster: &Cluster, namespace: &str, prefix: &str) {
     cluster.create::<StorageAccess>(&from_value(access).unwrap()).unwrap();
 }
 
-/// Its phase and reason.
+/// Returns the phase and reason of the StorageAccess `app`.
 pub fn phase(cluster: &Cluster, namespace: &str) -> String {
     let status = cluster.get::<StorageAccess>(namespace, "app").unwrap().status.unwrap();
     format!("{} {}", status.phase, status.conditions[1].reason)
@@ -59,7 +59,7 @@ async fn a_new_store_has_its_rules_when_it_is_available() {
 }
 
 #[tokio::test]
-async fn a_rejected_rule_blocks_no_other_and_an_unlisted_namespace_loses_its_rights() {
+async fn rules_are_rejected_individually_and_revoked_with_their_namespace() {
     let mut scene = Scene::secured(json!({"access": {"namespaces": ["a", "b"]}})).await;
     for namespace in ["a", "b", "c"] {
         grant(&scene.cluster, namespace, "a/");

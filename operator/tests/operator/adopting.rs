@@ -1,4 +1,4 @@
-//! A StorageCluster that is created again, and the volumes that the earlier one left.
+//! Adoption of retained volumes by a recreated StorageCluster.
 
 use annulus_crds::storage_cluster::Adopt;
 use annulus_crds::{annotations, labels};
@@ -40,7 +40,7 @@ fn plan(scene: &Scene) -> (String, String) {
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_created_again_continues_its_store_and_reports_it() {
+async fn recreated_cluster_adopts_its_store() {
     let mut scene = settled().await;
     let (before, store) = (names(&scene), scene.status().cluster_id);
     scene.recreate(|_| {}).await;
@@ -51,7 +51,7 @@ async fn a_cluster_that_is_created_again_continues_its_store_and_reports_it() {
     scene.settle(100).await;
     assert_eq!(names(&scene), before);
     assert_eq!(scene.status().cluster_id, store);
-    assert_ne!(scene.resource().unwrap().uid(), store, "the resource is another one");
+    assert_ne!(scene.resource().unwrap().uid(), store, "the resource has a new UID");
     assert_eq!(notes(&scene, "StoreUnreachable"), Vec::<String>::new(), "no volume is missing");
     let reused = notes(&scene, "VolumesReused");
     assert!(reused.len() == 1 && reused[0].contains("with its 3 volumes"), "{reused:?}");
@@ -66,7 +66,7 @@ async fn a_cluster_that_is_created_again_continues_its_store_and_reports_it() {
 }
 
 #[tokio::test]
-async fn a_new_store_is_created_if_the_spec_says_so_and_the_old_volumes_stay() {
+async fn adopt_never_creates_a_new_store_and_keeps_old_volumes() {
     let mut scene = settled().await;
     let before = names(&scene);
     scene.recreate(|cluster| cluster.spec.volume_retention.adopt = Adopt::Never).await;
@@ -125,7 +125,7 @@ async fn volumes_that_name_no_store_are_identified_without_a_service() {
 }
 
 #[tokio::test]
-async fn a_store_of_which_too_many_volumes_are_missing_says_so() {
+async fn missing_majority_of_volumes_is_reported() {
     let mut scene = settled().await;
     scene.recreate(|_| {}).await;
     for name in &names(&scene)[1..] {
@@ -135,11 +135,11 @@ async fn a_store_of_which_too_many_volumes_are_missing_says_so() {
     let (gate, message) = plan(&scene);
     assert_eq!(gate, "StoreUnreachable");
     assert!(message.contains("adopt") && message.contains("1 volume"), "{message}");
-    assert_eq!((scene.pods().len(), scene.claims().len()), (1, 1), "nothing is created beside it");
+    assert_eq!((scene.pods().len(), scene.claims().len()), (1, 1), "no new member is created");
 }
 
 #[tokio::test]
-async fn a_store_that_continues_keeps_its_image() {
+async fn adopted_store_keeps_its_image() {
     let mut scene = settled().await;
     scene.change(json!({"image": "annulus/node:earlier"}));
     scene.settle(300).await;

@@ -46,7 +46,7 @@ async fn rotate(scene: &mut Scene) {
             return assert_eq!((scene.pod_uids(), published(scene)), (pods, files(scene).bundle));
         }
     }
-    panic!("the rotation does not end: {:#?}", scene.security_status());
+    panic!("the rotation did not finish: {:#?}", scene.security_status());
 }
 
 #[tokio::test]
@@ -104,7 +104,7 @@ async fn a_rotation_waits_for_a_member_that_does_not_respond() {
     scene.skip(0).await;
     scene.skip(300).await;
     assert_eq!(files(&scene).pair, before.pair);
-    assert_eq!(scene.security_status().message, format!("the rotation of the CA waits for {lost}"));
+    assert_eq!(scene.security_status().message, format!("the CA rotation is waiting for {lost}"));
     scene.nodes.security().frozen.clear();
     rotate(&mut scene).await;
 }

@@ -1,4 +1,4 @@
-//! The whole operator with its webhook: certificates come and are put right by watches that end and break off.
+//! Tests that the operator issues and repairs the webhook's certificates while its watches fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ async fn operated(cluster: &Cluster, keeps_certificates: bool, body: impl Future
     let stores = Nodes::new(cluster) as Arc<dyn Stores>;
     let operated = operate::run_with(cluster.client(), stores, settings(keeps_certificates), future::pending());
     match future::select(Box::pin(operated), Box::pin(body)).await {
-        Either::Left((ended, _)) => panic!("the operator has ended: {ended:?}"),
+        Either::Left((ended, _)) => panic!("the operator exited: {ended:?}"),
         Either::Right(((), _)) => {}
     }
 }
@@ -105,7 +105,7 @@ async fn settle(cluster: &Cluster, when: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn certificates_are_made_and_put_right_although_watches_end() {
+async fn certificates_are_issued_and_repaired_despite_failing_watches() {
     let cluster = with_configuration();
     operated(&cluster, true, async {
         settle(&cluster, "at first").await;
@@ -116,10 +116,10 @@ async fn certificates_are_made_and_put_right_although_watches_end() {
                     configuration.webhooks.as_mut().unwrap()[1].client_config.ca_bundle = None;
                 })
                 .unwrap();
-            settle(&cluster, "somebody took away what is trusted").await;
+            settle(&cluster, "after removing the CA bundle").await;
             assert_eq!(field(&cluster, "tls.crt"), before, "{round}");
             cluster.remove::<Secret>(NAMESPACE, NAME).unwrap();
-            settle(&cluster, "somebody deleted the Secret").await;
+            settle(&cluster, "after deleting the Secret").await;
             assert_ne!(field(&cluster, "tls.crt"), before, "{round}");
         }
     })
@@ -127,7 +127,7 @@ async fn certificates_are_made_and_put_right_although_watches_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_somebody_else_makes_certificates_the_operator_writes_none() {
+async fn operator_writes_no_certificates_with_an_external_issuer() {
     let cluster = with_configuration();
     operated(&cluster, false, async {
         sleep(Duration::from_secs(60)).await;

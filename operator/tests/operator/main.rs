@@ -1,9 +1,9 @@
-//! The operator without a cluster. One program, since each would take minutes to link.
+//! Operator tests that need no Kubernetes cluster. They share one binary, because linking takes minutes.
 //!
 //! ```text
-//!  planner ────▶ world ──▶ store        what is planned, against a store that is played, and faults of everything
+//!  planner ────▶ world ──▶ store        plans against a simulated store, with faults
 //!  reconciler ─▶ scene ──▶ nodes ─▶ store   whole rounds against a simulated API server, with a crash after every write
-//!  objects ────▶ scene                  the same, while somebody changes or takes the cluster's own objects
+//!  objects ────▶ scene                  the same, while users edit or delete the cluster's own objects
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
 //!  access, certificates, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds

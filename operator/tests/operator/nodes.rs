@@ -1,4 +1,4 @@
-//! The nodes of all pods of a simulated cluster, and the simulated store that they make.
+//! Simulated member processes for the pods of a simulated cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,7 +20,7 @@ use crate::store::Store;
 
 pub const NAMESPACE: &str = "default";
 
-/// The nodes of all pods, and the store that they make.
+/// The member processes of all pods, and the store that they form.
 pub struct Nodes {
     cluster: Cluster,
     inner: Mutex<Inner>,
@@ -30,17 +30,17 @@ pub struct Nodes {
 #[derive(Default)]
 struct Inner {
     store: Option<Store>,
-    /// Who is on a volume, by what is on it.
+    /// Member id and whether it has joined, by the id of a volume's data.
     disks: BTreeMap<String, (MemberId, bool)>,
-    made: u64,
-    /// How often nodes and the store were asked something.
-    asked: u64,
+    last_id: u64,
+    /// Number of status and map requests.
+    request_count: u64,
     /// Number of member lists that will arrive after a change of the map.
     late_lists: u32,
 }
 
 impl Nodes {
-    /// Those of a cluster.
+    /// Creates the members, and installs their readiness check in `cluster`.
     pub fn new(cluster: &Cluster) -> Arc<Self> {
         let nodes = Arc::new(Self { cluster: cluster.clone(), inner: Mutex::default(), security: Mutex::default() });
         let readiness = Arc::clone(&nodes);
@@ -56,9 +56,9 @@ impl Nodes {
         self.security.lock().unwrap()
     }
 
-    /// How often nodes and the store were asked something until now.
-    pub fn asked(&self) -> u64 {
-        self.lock().asked
+    /// Returns the number of status and map requests so far.
+    pub fn request_count(&self) -> u64 {
+        self.lock().request_count
     }
 
     /// Makes the next `count` member lists arrive after a change of the map.
@@ -73,8 +73,8 @@ impl Nodes {
         for name in self.cluster.names::<Pod>(NAMESPACE) {
             let Some(volume) = self.cluster.volume(NAMESPACE, &name) else { continue };
             if self.cluster.is_running(NAMESPACE, &name) {
-                inner.made += 1;
-                let id = MemberId::new(1000 + inner.made).unwrap();
+                inner.last_id += 1;
+                let id = MemberId::new(1000 + inner.last_id).unwrap();
                 running.insert(name, *inner.disks.entry(volume).or_insert((id, false)));
             }
         }
@@ -91,7 +91,7 @@ impl Nodes {
         is_member && self.lock().store.as_ref().is_some_and(|store| store.map.member(id).is_some())
     }
 
-    /// A second passes.
+    /// Advances the store by one second.
     pub fn round(&self) {
         self.security().update(&self.cluster);
         let up = self.up();
@@ -105,12 +105,12 @@ impl Nodes {
         }
     }
 
-    /// The store is left, and nodes can create another one. Members of the old one still name it.
+    /// Drops the store, so that another one can be bootstrapped.
     pub fn forget_store(&self) {
         self.lock().store = None;
     }
 
-    /// Whether what is on a volume is held nowhere else: some group counts on it.
+    /// Returns whether the member on this volume is a voter of any group.
     pub fn is_needed(&self, volume: &str) -> bool {
         let inner = self.lock();
         let id = inner.disks.get(volume).map(|(id, _)| *id);
@@ -121,7 +121,7 @@ impl Nodes {
         let up = self.up();
         let mut inner = self.lock();
         let store = inner.store.as_mut().ok_or_else(|| stores::Error::Unreachable("there is no store".to_owned()))?;
-        store.told(&up)?;
+        store.view(&up)?;
         change(store)
     }
 }
@@ -147,7 +147,7 @@ impl Stores for Nodes {
     }
 
     fn status(&self, address: String) -> BoxFuture<'_, Result<Status, stores::Error>> {
-        self.lock().asked += 1;
+        self.lock().request_count += 1;
         Box::pin(async move {
             let ip = address.split(':').next().unwrap_or_default();
             let pods = self.cluster.list::<Pod>(Some(NAMESPACE)).into_iter();
@@ -168,18 +168,18 @@ impl Stores for Nodes {
     }
 
     fn store_view(&self, _: ClusterId, _: Vec<NodeAddress>) -> BoxFuture<'_, Result<StoreView, stores::Error>> {
-        self.lock().asked += 1;
+        self.lock().request_count += 1;
         Box::pin(async move {
             let up = self.up();
             let inner = self.lock();
-            inner.store.as_ref().ok_or_else(|| stores::Error::Unreachable("there is no store".to_owned()))?.told(&up)
+            inner.store.as_ref().ok_or_else(|| stores::Error::Unreachable("there is no store".to_owned()))?.view(&up)
         })
     }
 
     fn bootstrap(&self, _: String, bootstrap: Bootstrap) -> BoxFuture<'_, Result<(), stores::Error>> {
         Box::pin(async move {
             let mut inner = self.lock();
-            assert!(inner.store.is_none(), "a store is made once");
+            assert!(inner.store.is_none(), "the store is bootstrapped only once");
             let store = Store::bootstrap(&bootstrap)?;
             for (id, is_member) in inner.disks.values_mut() {
                 *is_member |= store.map.member(*id).is_some();

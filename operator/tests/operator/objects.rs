@@ -1,5 +1,4 @@
-//! Whole rounds of the operator against a simulated API server, while somebody changes, takes or imitates the cluster's own
-//! objects, and while the cluster goes.
+//! Reconcile rounds while users edit, delete or imitate the cluster's objects, and while the cluster is deleted.
 
 use crate::nodes::NAMESPACE;
 use crate::scene::{NAME, Scene};
@@ -25,7 +24,7 @@ async fn settled(more: Value) -> Scene {
 
 async fn rounds(scene: &mut Scene, count: usize) {
     for _ in 0..count {
-        // What fails is told in the status.
+        // Failures appear in the status.
         let _ = scene.round().await;
     }
 }
@@ -40,7 +39,7 @@ async fn writes_nothing(scene: &mut Scene) {
     assert_eq!(scene.cluster.take_writes(), []);
 }
 
-fn told(scene: &Scene) -> (String, String) {
+fn gate_and_message(scene: &Scene) -> (String, String) {
     scene.status().plan.map(|plan| (plan.gate, plan.message)).unwrap_or_default()
 }
 
@@ -56,7 +55,7 @@ fn is_owned<K: Resource>(scene: &Scene, object: &K) -> bool {
     object.owner_references().iter().any(|owner| owner.uid == uid && owner.controller == Some(true))
 }
 
-/// What a person can take off a member's object.
+/// Patches that damage the identifying metadata of a member's object.
 fn losses() -> Vec<Value> {
     vec![
         json!({"annotations": {(annotations::ORDINAL): null}}),
@@ -79,7 +78,7 @@ fn marks<K: Resource>(object: &K) -> (String, Value, Value, Option<String>) {
     (object.uid().unwrap(), labels, owners, object.annotations().get(annotations::ORDINAL).cloned())
 }
 
-async fn is_marked_again<K>(name: impl Fn(&Scene) -> String)
+async fn assert_metadata_restored<K>(name: impl Fn(&Scene) -> String)
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Serialize + DeserializeOwned + Clone,
 {
@@ -99,17 +98,17 @@ where
 }
 
 #[tokio::test]
-async fn a_pod_that_lost_what_tells_whose_it_is_is_known_by_its_name_and_marked_again() {
-    is_marked_again::<Pod>(|scene| scene.pods()[1].name_any()).await;
+async fn pod_metadata_is_restored() {
+    assert_metadata_restored::<Pod>(|scene| scene.pods()[1].name_any()).await;
 }
 
 #[tokio::test]
-async fn a_claim_that_lost_what_tells_whose_it_is_is_known_by_its_name_and_marked_again() {
-    is_marked_again::<PersistentVolumeClaim>(|scene| scene.claims()[1].name_any()).await;
+async fn claim_metadata_is_restored() {
+    assert_metadata_restored::<PersistentVolumeClaim>(|scene| scene.claims()[1].name_any()).await;
 }
 
 #[tokio::test]
-async fn a_pod_that_lost_its_digest_too_is_made_anew_in_its_turn() {
+async fn pod_without_a_digest_is_restarted() {
     let mut scene = settled(json!({})).await;
     let pod = scene.pods().remove(1);
     let loss = json!({(annotations::ORDINAL): null, (annotations::TEMPLATE): null});
@@ -121,13 +120,13 @@ async fn a_pod_that_lost_its_digest_too_is_made_anew_in_its_turn() {
     assert!(now.annotations().contains_key(annotations::TEMPLATE));
 }
 
-/// Makes a pod of a member's name that somebody else looks after.
+/// Creates a pod with a member's name and another controller.
 fn imitate(cluster: &Cluster, name: &str) {
-    let owner = json!({"metadata": {"name": "somebody", "namespace": NAMESPACE}});
+    let owner = json!({"metadata": {"name": "stranger", "namespace": NAMESPACE}});
     let owner = cluster.create::<ConfigMap>(&serde_json::from_value(owner).unwrap()).unwrap();
     let pod = json!({
         "metadata": {"name": name, "namespace": NAMESPACE, "ownerReferences": [{
-            "apiVersion": "v1", "kind": "ConfigMap", "name": "somebody", "uid": owner.uid(), "controller": true,
+            "apiVersion": "v1", "kind": "ConfigMap", "name": "stranger", "uid": owner.uid(), "controller": true,
         }]},
         "spec": {"containers": [{"name": "a", "image": "b"}]},
     });
@@ -135,14 +134,14 @@ fn imitate(cluster: &Cluster, name: &str) {
 }
 
 #[tokio::test]
-async fn somebody_elses_pod_under_a_members_name_is_told_and_left_alone_and_holds_up_nobody_else() {
+async fn foreign_pod_with_a_members_name_is_reported_and_blocks_nothing_else() {
     let mut scene = settled(json!({})).await;
     let names: Vec<String> = scene.pods().iter().map(ResourceExt::name_any).collect();
     scene.cluster.remove::<Pod>(NAMESPACE, &names[0]).unwrap();
     imitate(&scene.cluster, &names[0]);
     rounds(&mut scene, 5).await;
-    let (_, message) = told(&scene);
-    assert!(message.contains(&names[0]) && message.contains("ConfigMap somebody"), "{message}");
+    let (_, message) = gate_and_message(&scene);
+    assert!(message.contains(&names[0]) && message.contains("ConfigMap stranger"), "{message}");
     scene.cluster.remove::<Pod>(NAMESPACE, &names[2]).unwrap();
     rounds(&mut scene, 5).await;
     assert!(scene.nodes.is_ready(&names[2]));
@@ -154,7 +153,7 @@ async fn somebody_elses_pod_under_a_members_name_is_told_and_left_alone_and_hold
 }
 
 #[tokio::test]
-async fn a_deleted_cluster_leaves_no_pod_running_that_lost_what_tells_whose_it_is() {
+async fn deletion_also_stops_pods_with_damaged_metadata() {
     for loss in losses() {
         let mut scene = settled(json!({})).await;
         let name = scene.pods()[1].name_any();
@@ -169,7 +168,7 @@ async fn a_deleted_cluster_leaves_no_pod_running_that_lost_what_tells_whose_it_i
 }
 
 #[tokio::test]
-async fn a_budget_that_cant_be_mended_is_made_anew() {
+async fn budget_that_cannot_be_updated_is_recreated() {
     let mut scene = settled(json!({})).await;
     let before: PodDisruptionBudget = scene.cluster.get(NAMESPACE, NAME).unwrap();
     changed::<PodDisruptionBudget>(&scene, NAME, &json!({"spec": {"minAvailable": null, "maxUnavailable": 3}}));
@@ -183,7 +182,7 @@ async fn a_budget_that_cant_be_mended_is_made_anew() {
 }
 
 #[tokio::test]
-async fn a_service_whose_address_cant_be_changed_is_made_anew() {
+async fn service_with_a_wrong_cluster_ip_is_recreated() {
     let mut scene = settled(json!({})).await;
     let mut service: Service = scene.cluster.get(NAMESPACE, "demo-members").unwrap();
     scene.cluster.remove::<Service>(NAMESPACE, "demo-members").unwrap();
@@ -198,7 +197,7 @@ async fn a_service_whose_address_cant_be_changed_is_made_anew() {
 }
 
 #[tokio::test]
-async fn an_owner_reference_that_was_taken_off_comes_back() {
+async fn removed_owner_reference_is_restored() {
     let mut scene = settled(json!({"networkPolicy": {"enabled": true}})).await;
     let off = json!({"metadata": {"ownerReferences": null}});
     changed::<Service>(&scene, NAME, &off);
@@ -213,7 +212,7 @@ async fn an_owner_reference_that_was_taken_off_comes_back() {
 }
 
 #[tokio::test]
-async fn somebody_elses_service_is_told_and_left_alone() {
+async fn foreign_service_is_reported_and_not_changed() {
     let mut scene = Scene::new(1, json!({"replicas": 3, "partitions": 8, "storage": {"size": "1Gi"}}));
     let service = json!({
         "metadata": {"name": NAME, "namespace": NAMESPACE, "labels": {
@@ -223,18 +222,18 @@ async fn somebody_elses_service_is_told_and_left_alone() {
     });
     scene.cluster.create::<Service>(&serde_json::from_value(service).unwrap()).unwrap();
     rounds(&mut scene, 20).await;
-    let (_, message) = told(&scene);
+    let (_, message) = gate_and_message(&scene);
     assert!(message.contains("Service demo in namespace default"), "{message}");
     let service: Service = scene.cluster.get(NAMESPACE, NAME).unwrap();
     assert!(!is_owned(&scene, &service));
     let budgets = scene.cluster.list::<PodDisruptionBudget>(Some(NAMESPACE));
-    assert_eq!(budgets.len(), 1, "nobody evicts too many meanwhile");
+    assert_eq!(budgets.len(), 1, "the budget is still created");
     scene.cluster.remove::<Service>(NAMESPACE, NAME).unwrap();
     scene.settle(50).await;
 }
 
 #[tokio::test]
-async fn a_port_or_an_owner_that_somebody_adds_is_left_and_not_fought_over() {
+async fn added_ports_and_owners_are_kept() {
     let mut scene = settled(json!({})).await;
     scene
         .cluster
@@ -250,7 +249,7 @@ async fn a_port_or_an_owner_that_somebody_adds_is_left_and_not_fought_over() {
         })
         .unwrap();
     writes_nothing(&mut scene).await;
-    // What is ours is put right all the same, and what is not stays.
+    // Our port is repaired, and the user's port stays.
     let port = json!({"spec": {"ports": [{"port": 9090, "name": "metrics"}, {"port": 7070, "name": "client", "targetPort": 1}]}});
     changed::<Service>(&scene, NAME, &port);
     rounds(&mut scene, 3).await;
@@ -262,7 +261,7 @@ async fn a_port_or_an_owner_that_somebody_adds_is_left_and_not_fought_over() {
 }
 
 #[tokio::test]
-async fn a_resource_that_somebody_else_holds_is_let_go_once() {
+async fn foreign_finalizer_causes_no_repeated_teardown() {
     let mut scene = settled(json!({})).await;
     scene
         .cluster
@@ -280,12 +279,12 @@ async fn a_resource_that_somebody_else_holds_is_let_go_once() {
 }
 
 #[tokio::test]
-async fn a_paused_cluster_that_is_deleted_waits_and_says_so() {
+async fn pause_delays_deletion_and_is_reported() {
     let mut scene = settled(json!({})).await;
     scene.change(json!({"paused": true}));
     scene.delete();
     rounds(&mut scene, 10).await;
-    let (gate, message) = told(&scene);
+    let (gate, message) = gate_and_message(&scene);
     assert_eq!((gate.as_str(), scene.pods().len()), ("Paused", 3));
     assert!(message.contains("deleted") && message.contains("spec.paused"), "{message}");
     writes_nothing(&mut scene).await;
@@ -294,9 +293,9 @@ async fn a_paused_cluster_that_is_deleted_waits_and_says_so() {
     assert!(scene.resource().is_none() && scene.pods().is_empty());
 }
 
-/// When a namespace is deleted everything in it is, whatever an operator says.
+/// Kubernetes deletes all objects of a deleted namespace, regardless of the operator.
 #[tokio::test]
-async fn a_namespace_that_goes_is_held_up_by_no_cluster_however_it_is_protected() {
+async fn no_cluster_blocks_the_deletion_of_its_namespace() {
     for more in [json!({"paused": true}), json!({"deletionProtection": true}), json!({})] {
         let mut scene = settled(json!({})).await;
         scene.change(more.clone());
@@ -316,7 +315,7 @@ async fn a_namespace_that_goes_is_held_up_by_no_cluster_however_it_is_protected(
 }
 
 #[tokio::test]
-async fn a_protected_cluster_that_was_deleted_all_the_same_is_looked_after() {
+async fn protected_cluster_is_still_managed_after_deletion() {
     let mut scene = settled(json!({"deletionProtection": true})).await;
     scene.delete();
     let name = scene.pods()[1].name_any();
@@ -324,7 +323,7 @@ async fn a_protected_cluster_that_was_deleted_all_the_same_is_looked_after() {
     scene.cluster.remove::<Service>(NAMESPACE, NAME).unwrap();
     rounds(&mut scene, 15).await;
     assert!(scene.nodes.is_ready(&name) && scene.cluster.get::<Service>(NAMESPACE, NAME).is_some());
-    let (gate, message) = told(&scene);
+    let (gate, message) = gate_and_message(&scene);
     assert_eq!((gate.as_str(), scene.status().ready_replicas), ("DeletionProtected", 3));
     assert!(message.contains("spec.deletionProtection"), "{message}");
     writes_nothing(&mut scene).await;
@@ -334,19 +333,19 @@ async fn a_protected_cluster_that_was_deleted_all_the_same_is_looked_after() {
 }
 
 #[tokio::test]
-async fn a_deleted_cluster_stops_all_pods_at_once_and_asks_no_node_and_no_store() {
+async fn deletion_stops_all_pods_without_contacting_members() {
     let mut scene = settled(json!({"replicas": 5})).await;
     scene.delete();
-    let asked = scene.nodes.asked();
+    let request_count = scene.nodes.request_count();
     rounds(&mut scene, 1).await;
-    assert_eq!(scene.pods().len(), 0, "all of them are told to end");
+    assert_eq!(scene.pods().len(), 0, "all pods are terminating");
     rounds(&mut scene, 30).await;
-    assert_eq!(scene.nodes.asked(), asked);
+    assert_eq!(scene.nodes.request_count(), request_count);
     assert!(scene.resource().is_none());
 }
 
 #[tokio::test]
-async fn a_claim_that_may_not_grow_holds_up_no_pod_and_is_told_in_the_servers_words() {
+async fn rejected_resize_is_reported_and_blocks_no_pod() {
     let mut scene = settled(json!({})).await;
     let growth = Rule::new(Fault::forbidden()).verbs(&[Verb::Patch]).of::<PersistentVolumeClaim>();
     let refused = scene.cluster.inject(growth);
@@ -355,8 +354,8 @@ async fn a_claim_that_may_not_grow_holds_up_no_pod_and_is_told_in_the_servers_wo
     let name = scene.pods()[1].name_any();
     scene.cluster.remove::<Pod>(NAMESPACE, &name).unwrap();
     rounds(&mut scene, 20).await;
-    assert!(scene.pods().iter().any(|pod| pod.name_any() == name), "it is made again");
-    let (_, message) = told(&scene);
+    assert!(scene.pods().iter().any(|pod| pod.name_any() == name), "the pod is recreated");
+    let (_, message) = gate_and_message(&scene);
     assert!(message.contains("claim demo-") && !message.contains("metadata: "), "{message}");
     assert_eq!(scene.status().phase, "Failing");
     scene.cluster.lift(refused);
@@ -364,7 +363,7 @@ async fn a_claim_that_may_not_grow_holds_up_no_pod_and_is_told_in_the_servers_wo
 }
 
 #[tokio::test]
-async fn whoever_leaves_is_not_held_up_by_a_pod_that_is_refused() {
+async fn rejected_pod_does_not_block_scale_down() {
     let mut scene = settled(json!({"replicas": 4})).await;
     let pods = Rule::new(Fault::forbidden()).verbs(&[Verb::Create]).of::<Pod>();
     let refused = scene.cluster.inject(pods);
@@ -379,7 +378,7 @@ async fn whoever_leaves_is_not_held_up_by_a_pod_that_is_refused() {
 }
 
 #[tokio::test]
-async fn a_claim_that_is_deleted_under_a_pod_that_runs_is_told_and_its_pod_is_not_to_be_evicted() {
+async fn deleted_claim_of_a_running_pod_is_reported_and_blocks_evictions() {
     let mut scene = settled(json!({"replacement": {"maxConcurrent": 0}})).await;
     let name = scene.claims()[0].name_any();
     scene.cluster.delete::<PersistentVolumeClaim>(NAMESPACE, &name).unwrap();
@@ -387,16 +386,16 @@ async fn a_claim_that_is_deleted_under_a_pod_that_runs_is_told_and_its_pod_is_no
     let status = scene.status();
     let degraded = status.conditions.iter().find(|condition| condition.type_ == "Degraded").unwrap();
     assert_eq!((degraded.status.as_str(), degraded.reason.as_str()), ("True", "VolumeDeleting"));
-    assert!(degraded.message.contains("keep its pod"), "{}", degraded.message);
+    assert!(degraded.message.contains("Keep the pod running"), "{}", degraded.message);
     let at_risk = status.conditions.iter().find(|condition| condition.type_ == "QuorumAtRisk").unwrap();
     assert_eq!(at_risk.status, "True");
     let budget = &scene.cluster.list::<PodDisruptionBudget>(Some(NAMESPACE))[0];
     let least = budget.spec.as_ref().unwrap().min_available.clone();
-    assert_eq!(least, Some(IntOrString::Int(3)), "nobody may be evicted");
+    assert_eq!(least, Some(IntOrString::Int(3)), "no pod may be evicted");
 }
 
 #[tokio::test]
-async fn a_number_that_nobody_made_holds_nothing_up() {
+async fn implausible_last_ordinal_is_ignored() {
     let mut scene = settled(json!({})).await;
     let absurd = json!({"status": {"lastOrdinal": i64::MAX}});
     scene.cluster.patch_status::<StorageCluster>(NAMESPACE, NAME, &absurd).unwrap();
@@ -406,7 +405,7 @@ async fn a_number_that_nobody_made_holds_nothing_up() {
 }
 
 #[tokio::test]
-async fn nobody_is_rolled_to_a_pod_that_would_be_refused() {
+async fn rollout_stops_if_the_new_pod_would_be_rejected() {
     let mut scene = settled(json!({})).await;
     let uids = |scene: &Scene| scene.pods().iter().filter_map(|pod| pod.uid()).collect::<Vec<_>>();
     let before = uids(&scene);
@@ -414,39 +413,39 @@ async fn nobody_is_rolled_to_a_pod_that_would_be_refused() {
     scene.change(json!({"image": "annulus/node:2"}));
     rounds(&mut scene, 20).await;
     assert_eq!(uids(&scene), before);
-    let (_, message) = told(&scene);
-    assert!(message.contains("can't be made anew"), "{message}");
+    let (_, message) = gate_and_message(&scene);
+    assert!(message.contains("could not be recreated"), "{message}");
     scene.cluster.lift(refused);
     scene.settle(200).await;
     assert!(uids(&scene).iter().all(|uid| !before.contains(uid)));
 }
 
 #[tokio::test]
-async fn a_pod_that_somebody_keeps_is_told_with_the_finalizer() {
+async fn finalizer_that_blocks_a_pod_is_reported() {
     let mut scene = settled(json!({})).await;
     let name = scene.pods()[0].name_any();
     let keep = json!({"metadata": {"finalizers": ["example.com/keep"]}});
     scene.cluster.patch::<Pod>(NAMESPACE, &name, &keep).unwrap();
     scene.cluster.delete::<Pod>(NAMESPACE, &name).unwrap();
     rounds(&mut scene, 60).await;
-    let (gate, message) = told(&scene);
+    let (gate, message) = gate_and_message(&scene);
     assert!(gate == "HeldByOthers" && message.contains("example.com/keep"), "{gate}: {message}");
     scene.cluster.patch::<Pod>(NAMESPACE, &name, &json!({"metadata": {"finalizers": null}})).unwrap();
     scene.settle(100).await;
 }
 
 #[tokio::test]
-async fn a_claim_that_is_refused_takes_no_number_and_one_that_is_made_keeps_it() {
+async fn only_created_claims_use_up_ordinals() {
     let mut scene = settled(json!({})).await;
     let claims = Rule::new(Fault::forbidden()).verbs(&[Verb::Create]).of::<PersistentVolumeClaim>();
     let refused = scene.cluster.inject(claims);
     scene.change(json!({"replicas": 4}));
     rounds(&mut scene, 1).await;
-    let first = told(&scene).1;
-    assert!(first.contains("can't be made"), "{first}");
+    let first = gate_and_message(&scene).1;
+    assert!(first.contains("could not be created"), "{first}");
     for _ in 0..6 {
         rounds(&mut scene, 1).await;
-        assert_eq!((scene.status().last_ordinal, told(&scene).1), (3, first.clone()));
+        assert_eq!((scene.status().last_ordinal, gate_and_message(&scene).1), (3, first.clone()));
     }
     scene.cluster.lift(refused);
     rounds(&mut scene, 1).await;
@@ -455,14 +454,14 @@ async fn a_claim_that_is_refused_takes_no_number_and_one_that_is_made_keeps_it()
 }
 
 #[tokio::test]
-async fn what_the_store_refuses_holds_up_nothing_else() {
+async fn step_rejected_by_the_store_blocks_no_other() {
     let mut scene = settled(json!({"replicas": 5, "replacement": {"afterSeconds": 10}})).await;
     let node = |pod: &Pod| pod.spec.as_ref().unwrap().node_name.clone().unwrap();
     for pod in &scene.pods()[..2] {
         scene.cluster.kill_node(&node(pod));
     }
     rounds(&mut scene, 40).await;
-    let (gate, message) = told(&scene);
+    let (gate, message) = gate_and_message(&scene);
     assert!(gate == "QuorumAtRisk" && message.contains("have no quorum now"), "{gate}: {message}");
     assert_eq!(scene.status().phase, "Replacing");
     let other = scene.pods()[3].name_any();
@@ -474,18 +473,22 @@ async fn what_the_store_refuses_holds_up_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_name_in_an_annotation_that_no_member_ever_had_is_told() {
+async fn unknown_member_in_an_annotation_is_reported() {
     let mut scene = settled(json!({"replicas": 4})).await;
     let drain = |scene: &Scene, name: &str| {
         let drain = json!({"metadata": {"annotations": {annotations::DRAIN: name}}});
         scene.cluster.patch::<StorageCluster>(NAMESPACE, NAME, &drain).unwrap();
     };
-    drain(&scene, "demo-nobody");
+    drain(&scene, "demo-unknown");
     rounds(&mut scene, 3).await;
     let status = scene.status();
-    let said = status.conditions.iter().find(|condition| condition.type_ == "Progressing").unwrap();
-    assert!(said.reason == "InvalidSpec" && said.message.contains("no member \"demo-nobody\""), "{}", said.message);
-    // One that has left on the way may still be named.
+    let progressing = status.conditions.iter().find(|condition| condition.type_ == "Progressing").unwrap();
+    assert!(
+        progressing.reason == "InvalidSpec" && progressing.message.contains("no member \"demo-unknown\""),
+        "{}",
+        progressing.message
+    );
+    // The annotation may still name a member that has left.
     let leaves = scene.pods()[0].name_any();
     drain(&scene, &leaves);
     scene.change(json!({"replicas": 3}));

@@ -1,7 +1,6 @@
-//! The planner against a simulated store: whatever is asked and whatever breaks, it settles, loses nothing on the way, and has
-//! nothing to do then.
+//! Tests that the planner converges without losing data, for any sequence of spec changes and faults.
 //!
-//! `ANNULUS_PLANNER_CASES` is how many clusters the property is tried on (default 60).
+//! `ANNULUS_PLANNER_CASES` sets the number of property test cases (default 60).
 
 use std::collections::BTreeSet;
 
@@ -14,15 +13,15 @@ use serde_json::json;
 
 use crate::world::World;
 
-fn made(spec: serde_json::Value) -> World {
+fn running_world(spec: serde_json::Value) -> World {
     let mut world = World::new(spec);
     world.settle(60);
     world
 }
 
 #[test]
-fn a_cluster_is_made_once_and_has_nothing_to_do_then() {
-    let mut world = made(json!({"partitions": 8}));
+fn cluster_is_bootstrapped_once_and_then_idle() {
+    let mut world = running_world(json!({"partitions": 8}));
     assert_eq!(world.names().len(), 3);
     let bootstraps = world.log.iter().filter(|line| line.contains("Bootstrap")).count();
     assert_eq!(bootstraps, 1);
@@ -36,7 +35,7 @@ fn a_cluster_is_made_once_and_has_nothing_to_do_then() {
 
 #[test]
 fn members_leave_a_crowded_zone_one_at_a_time_if_the_spec_allows_it() {
-    let mut world = made(json!({"partitions": 8}));
+    let mut world = running_world(json!({"partitions": 8}));
     let before = world.names();
     world.gather(0);
     world.rounds(20);
@@ -49,12 +48,16 @@ fn members_leave_a_crowded_zone_one_at_a_time_if_the_spec_allows_it() {
     world.rounds(1);
     assert_eq!(world.condition("ZonesBalanced").0, "True");
     let now = world.names();
-    assert_eq!((now.len(), now.iter().filter(|name| before.contains(name)).count()), (3, 1), "no more than needed");
+    assert_eq!(
+        (now.len(), now.iter().filter(|name| before.contains(name)).count()),
+        (3, 1),
+        "only two members are replaced"
+    );
 }
 
 #[test]
-fn it_grows_and_shrinks_and_turns_back_in_the_middle() {
-    let mut world = made(json!({"partitions": 16}));
+fn scale_down_can_be_cancelled_halfway() {
+    let mut world = running_world(json!({"partitions": 16}));
     world.spec.replicas = 5;
     world.settle(300);
     assert_eq!(world.names().len(), 5);
@@ -64,35 +67,35 @@ fn it_grows_and_shrinks_and_turns_back_in_the_middle() {
         world.round();
         world.operate();
     }
-    let told = world.observe();
-    let told = told.store_view().unwrap();
-    assert!(!told.plan.settled && told.plan.members.len() == 5, "two are on their way out");
+    let observed = world.observe();
+    let view = observed.store_view().unwrap();
+    assert!(!view.plan.settled && view.plan.members.len() == 5, "two members are leaving");
     world.spec.replicas = 5;
     world.settle(300);
-    assert_eq!(world.names(), before, "whoever was leaving stays");
+    assert_eq!(world.names(), before, "the leaving members are taken back");
     world.spec.replicas = 3;
     world.settle(300);
     assert_eq!(world.names().len(), 3);
 }
 
 #[test]
-fn volumes_of_those_who_left_stay_if_that_is_wanted() {
-    let mut world = made(json!({"partitions": 8, "replicas": 4, "volumeRetention": {"whenScaled": "Retain"}}));
+fn scale_down_retains_volumes_if_configured() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 4, "volumeRetention": {"whenScaled": "Retain"}}));
     world.spec.replicas = 3;
     world.settle(300);
-    assert_eq!(world.names().len(), 4, "the volume of the one that left is kept");
+    assert_eq!(world.names().len(), 4, "the removed member's volume is retained");
     world.spec.replicas = 4;
     world.settle(300);
-    assert_eq!(world.names().len(), 5, "and is nobody's any more");
+    assert_eq!(world.names().len(), 5, "the retained volume is not reused");
 }
 
 #[test]
-fn members_are_rolled_one_after_the_other_and_a_pod_that_does_not_come_up_stops_it() {
-    let mut world = made(json!({"partitions": 8}));
+fn rollout_is_sequential_and_stops_at_a_failed_pod() {
+    let mut world = running_world(json!({"partitions": 8}));
     world.template = "t2".to_owned();
     world.round();
     let Some(Step::Roll { member, .. }) = world.operate().step else { panic!("{:?}", world.log) };
-    // It comes back on a node that dies.
+    // The new pod's node fails.
     world.round();
     world.operate();
     world.set_down(&member, true);
@@ -110,8 +113,8 @@ fn members_are_rolled_one_after_the_other_and_a_pod_that_does_not_come_up_stops_
 }
 
 #[test]
-fn who_is_gone_for_long_enough_is_replaced_and_half_of_all_are_not() {
-    let mut world = made(json!({"partitions": 8, "replicas": 5, "replacement": {"afterSeconds": 30}}));
+fn unreachable_members_are_replaced_unless_half_are_missing() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 5, "replacement": {"afterSeconds": 30}}));
     let names = world.names();
     world.set_down(&names[0], true);
     for _ in 0..20 {
@@ -135,12 +138,12 @@ fn who_is_gone_for_long_enough_is_replaced_and_half_of_all_are_not() {
         world.set_down(name, false);
     }
     world.settle(300);
-    assert_eq!(world.names(), names, "nobody was replaced");
+    assert_eq!(world.names(), names, "no member was replaced");
 }
 
 #[test]
-fn a_lost_volume_is_replaced_at_once_and_an_emptied_one_takes_its_own_place() {
-    let mut world = made(json!({"partitions": 8}));
+fn lost_volume_is_replaced_and_wiped_member_rejoins() {
+    let mut world = running_world(json!({"partitions": 8}));
     let names = world.names();
     world.lose_volume(&names[1]);
     world.settle(60);
@@ -148,12 +151,12 @@ fn a_lost_volume_is_replaced_at_once_and_an_emptied_one_takes_its_own_place() {
     let names = world.names();
     world.wipe(&names[0]);
     world.settle(60);
-    assert_eq!(world.names(), names, "the same pod, as another member");
+    assert_eq!(world.names(), names, "the same pod rejoins with a new id");
 }
 
 #[test]
-fn a_replacement_that_is_lost_before_it_has_anything_is_replaced_itself() {
-    let mut world = made(json!({"partitions": 8}));
+fn replacement_lost_while_joining_is_replaced() {
+    let mut world = running_world(json!({"partitions": 8}));
     let before = world.names();
     world.lose_volume(&before[0]);
     for _ in 0..2 {
@@ -165,7 +168,7 @@ fn a_replacement_that_is_lost_before_it_has_anything_is_replaced_itself() {
         };
         let mut rounds = 0..60;
         while joining(&world).is_none() {
-            assert!(rounds.next().is_some(), "nobody joins: {}", world.log.join("\n"));
+            assert!(rounds.next().is_some(), "no member joins: {}", world.log.join("\n"));
             world.round();
             world.operate();
         }
@@ -177,8 +180,8 @@ fn a_replacement_that_is_lost_before_it_has_anything_is_replaced_itself() {
 }
 
 #[test]
-fn whoever_is_being_deleted_does_not_become_a_member() {
-    let mut world = made(json!({"partitions": 8}));
+fn terminating_pod_or_claim_does_not_join() {
+    let mut world = running_world(json!({"partitions": 8}));
     let before = world.names();
     world.spec.replicas = 4;
     let observed = loop {
@@ -199,12 +202,15 @@ fn whoever_is_being_deleted_does_not_become_a_member() {
     assert!(!matches!(ending.step, Some(Step::SetMembers { .. })), "{ending:?}");
     let going = with(|member| member.volume.as_mut().unwrap().is_deleting = true);
     assert!(!matches!(going.step, Some(Step::SetMembers { .. })), "{going:?}");
-    assert!(going.actions.iter().any(|it| matches!(it, Action::CreateVolume { .. })), "another one is made: {going:?}");
+    assert!(
+        going.actions.iter().any(|it| matches!(it, Action::CreateVolume { .. })),
+        "another member is created: {going:?}"
+    );
 }
 
 #[test]
-fn a_store_that_has_lost_all_volumes_is_not_made_anew() {
-    let mut world = made(json!({"partitions": 8}));
+fn store_that_lost_all_volumes_is_not_recreated() {
+    let mut world = running_world(json!({"partitions": 8}));
     for name in world.names() {
         world.wipe(&name);
     }
@@ -216,9 +222,9 @@ fn a_store_that_has_lost_all_volumes_is_not_made_anew() {
 }
 
 #[test]
-fn a_volume_that_a_member_had_is_not_taken_for_an_empty_one_when_the_status_is_lost() {
-    // Who has left is not asked to join again.
-    let mut world = made(json!({"partitions": 8, "replicas": 4, "volumeRetention": {"whenScaled": "Retain"}}));
+fn used_volume_is_recognized_after_the_status_is_lost() {
+    // A removed member does not rejoin.
+    let mut world = running_world(json!({"partitions": 8, "replicas": 4, "volumeRetention": {"whenScaled": "Retain"}}));
     let before = world.names();
     world.spec.replicas = 3;
     world.settle(300);
@@ -228,9 +234,9 @@ fn a_volume_that_a_member_had_is_not_taken_for_an_empty_one_when_the_status_is_l
     world.spec.replicas = 4;
     world.settle(300);
     assert!(!world.members().contains(&left), "{left} had left");
-    assert!(world.has_volume(&left), "and its volume is kept");
+    assert!(world.has_volume(&left), "its volume is retained");
 
-    // Nor is the store made anew.
+    // The store is not bootstrapped again.
     for name in world.members() {
         world.wipe(&name);
     }
@@ -244,8 +250,8 @@ fn a_volume_that_a_member_had_is_not_taken_for_an_empty_one_when_the_status_is_l
 }
 
 #[test]
-fn a_new_member_on_a_node_that_dies_is_given_up_in_its_time_and_another_is_made() {
-    let mut world = made(json!({"partitions": 8, "replacement": {"afterSeconds": 30, "maxConcurrent": 0}}));
+fn new_member_on_a_dead_node_is_replaced_after_the_timeout() {
+    let mut world = running_world(json!({"partitions": 8, "replacement": {"afterSeconds": 30, "maxConcurrent": 0}}));
     world.spec.replicas = 4;
     world.rounds(1);
     let fresh = world.fresh()[0].clone();
@@ -265,7 +271,7 @@ fn a_new_member_on_a_node_that_dies_is_given_up_in_its_time_and_another_is_made(
     assert!(!world.has_volume(&fresh) && !world.names().contains(&fresh), "{fresh} is gone");
     assert_eq!(world.members().len(), 4);
 
-    // Not before its time, and not if it comes back.
+    // The member is kept if its node returns before the timeout.
     world.spec.replicas = 5;
     world.rounds(1);
     let fresh = world.fresh()[0].clone();
@@ -278,14 +284,14 @@ fn a_new_member_on_a_node_that_dies_is_given_up_in_its_time_and_another_is_made(
 }
 
 #[test]
-fn a_member_on_a_node_that_dies_before_there_is_a_store_is_given_up_unless_the_store_may_have_been_made() {
+fn stranded_member_is_kept_if_the_bootstrap_may_have_succeeded() {
     let mut world = World::new(json!({"partitions": 8, "replacement": {"afterSeconds": 30}}));
     world.rounds(1);
     let names = world.names();
     world.set_down(&names[0], true);
     world.set_down(&names[1], true);
     for _ in 0..100 {
-        assert_eq!(world.rounds(1).step, None, "two of three may hold what was written");
+        assert_eq!(world.rounds(1).step, None, "two of three members may hold committed data");
     }
     assert_eq!(world.names(), names);
     world.set_down(&names[1], false);
@@ -295,29 +301,29 @@ fn a_member_on_a_node_that_dies_before_there_is_a_store_is_given_up_unless_the_s
 }
 
 #[test]
-fn a_member_that_is_heard_and_not_ready_is_none_to_spare() {
-    let world = made(json!({"partitions": 8}));
+fn reachable_but_unready_member_puts_quorums_at_risk() {
+    let world = running_world(json!({"partitions": 8}));
     let mut observed = world.observe();
-    let told = observed.store_view().unwrap().clone();
-    assert_eq!(at_risk(&observed, &told), (0, 0));
+    let view = observed.store_view().unwrap().clone();
+    assert_eq!(at_risk(&observed, &view), (0, 0));
     let name = world.names()[0].clone();
     observed.members.get_mut(&name).unwrap().pod.as_mut().unwrap().is_ready = false;
-    assert_eq!(at_risk(&observed, &told), (0, 8), "every partition still has a quorum");
-    // Kubernetes can't see whether a pod is ready whose node it does not reach.
+    assert_eq!(at_risk(&observed, &view), (0, 8), "every partition still has a quorum");
+    // Kubernetes cannot know the readiness of a pod on an unreachable node.
     observed.members.get_mut(&name).unwrap().pod.as_mut().unwrap().node_is_down = true;
-    assert_eq!(at_risk(&observed, &told), (0, 0));
+    assert_eq!(at_risk(&observed, &view), (0, 0));
 }
 
 #[test]
-fn a_store_with_one_replica_of_everything_says_so() {
-    let mut world = made(json!({"partitions": 8, "replicas": 1, "replicationFactor": 1}));
+fn single_replica_is_reported() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 1, "replicationFactor": 1}));
     world.rounds(3);
     let (status, reason, message) = world.condition("QuorumAtRisk");
     assert_eq!((status.as_str(), reason.as_str()), ("False", "SingleReplica"));
     assert!(message.contains("replicationFactor is 1"), "{message}");
 }
 
-/// Changes the number of members and of replicas, and returns the steps to that.
+/// Changes `replicas` and `replicationFactor`, and returns the resulting steps.
 fn resize(world: &mut World, replicas: i32, factor: i32) -> Vec<&'static str> {
     world.log.clear();
     (world.spec.replicas, world.spec.replication_factor) = (replicas, factor);
@@ -330,8 +336,8 @@ fn resize(world: &mut World, replicas: i32, factor: i32) -> Vec<&'static str> {
 }
 
 #[test]
-fn more_replicas_come_after_more_members_and_fewer_replicas_before_fewer_members() {
-    let mut world = made(json!({"partitions": 8, "replicas": 1, "replicationFactor": 1}));
+fn factor_rises_after_scale_up_and_falls_before_scale_down() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 1, "replicationFactor": 1}));
     let steps = resize(&mut world, 3, 3);
     assert_eq!(steps.last(), Some(&"SetReplicationFactor"), "{steps:?}");
     world.rounds(1);
@@ -343,15 +349,15 @@ fn more_replicas_come_after_more_members_and_fewer_replicas_before_fewer_members
 
 #[test]
 fn a_store_with_fewer_replicas_than_its_members_allow_is_reported() {
-    let mut world = made(json!({"partitions": 8, "replicas": 3, "replicationFactor": 1}));
+    let mut world = running_world(json!({"partitions": 8, "replicas": 3, "replicationFactor": 1}));
     world.rounds(1);
     let (_, reason, message) = world.condition("QuorumAtRisk");
     assert!(reason == "SingleReplica" && message.contains("set spec.replicationFactor to 3"), "{message}");
 }
 
 #[test]
-fn more_replicas_wait_for_members_that_can_hold_them_and_for_room() {
-    let mut world = made(json!({"partitions": 8, "replicas": 5}));
+fn higher_factor_waits_for_members_and_disk_space() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 5}));
     let drained = world.members()[0].clone();
     world.drain.insert(drained.clone());
     world.settle(300);
@@ -368,14 +374,14 @@ fn more_replicas_wait_for_members_that_can_hold_them_and_for_room() {
 }
 
 #[test]
-fn a_store_of_an_older_release_keeps_its_number_of_replicas_until_it_can_change() {
-    let mut world = made(json!({"partitions": 8, "replicas": 5}));
+fn factor_change_waits_for_the_format_level() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 5}));
     world.store.as_mut().unwrap().map.level = 1;
     world.spec.replication_factor = 5;
     let wait = world.rounds(5).wait.unwrap();
     assert_eq!((wait.gate, wait.member), (Gate::StoreRefuses, None));
     assert!(wait.message.contains("format level 2"), "{}", wait.message);
-    // A newer image brings the release that can.
+    // Roll out a release that supports the change.
     world.template = "t2".to_owned();
     world.rounds(100);
     assert!(world.log.iter().any(|line| line.contains("Roll ")), "{}", world.log.join("\n"));
@@ -387,21 +393,21 @@ fn a_store_of_an_older_release_keeps_its_number_of_replicas_until_it_can_change(
 const GIB: u64 = 1 << 30;
 
 #[test]
-fn nobody_leaves_when_nobody_has_room_and_one_disk_of_several_members_has_room_once() {
-    // Nearly all of each disk would have to move, as far as anybody can tell.
-    let mut world = made(json!({"partitions": 8, "replicas": 4}));
+fn scale_down_waits_for_disk_space_and_counts_shared_disks_once() {
+    // Members report no data size, so all used space counts as data.
+    let mut world = running_world(json!({"partitions": 8, "replicas": 4}));
     world.disks.insert(String::new(), (100 * GIB, 5 * GIB));
     world.spec.replicas = 3;
     assert_eq!(world.rounds(5).wait.unwrap().gate, Gate::DiskSpace);
     assert_eq!(world.members().len(), 4);
 
-    let mut world = made(json!({"partitions": 8, "replicas": 4}));
+    let mut world = running_world(json!({"partitions": 8, "replicas": 4}));
     world.gather(0);
     world.settle(300);
     world.spec.replicas = 3;
-    let Some(Step::SetMembers { change, .. }) = plan(&world.observe()).step else { panic!("one leaves") };
-    let leaves = change.strip_prefix("leave: ").unwrap().to_owned();
-    // The three that stay have 69 GiB between them, and not each.
+    let Some(Step::SetMembers { change, .. }) = plan(&world.observe()).step else { panic!("expected a removal") };
+    let leaves = change.strip_prefix("removing ").unwrap().to_owned();
+    // The three remaining members share 69 GiB.
     world.disks.insert(String::new(), (100 * GIB, 70 * GIB));
     world.disks.insert(leaves, (200 * GIB, 50 * GIB));
     let wait = world.rounds(5).wait.unwrap();
@@ -415,8 +421,8 @@ fn nobody_leaves_when_nobody_has_room_and_one_disk_of_several_members_has_room_o
 }
 
 #[test]
-fn a_disk_that_fills_up_is_reported_from_80_percent_until_it_is_clearly_relieved() {
-    let mut world = made(json!({"partitions": 8}));
+fn disk_pressure_starts_at_80_percent_and_ends_below_75() {
+    let mut world = running_world(json!({"partitions": 8}));
     let member = world.members()[1].clone();
     let mut pressure = |total, free| {
         world.disks.insert(member.clone(), (total, free));
@@ -437,8 +443,8 @@ fn a_disk_that_fills_up_is_reported_from_80_percent_until_it_is_clearly_relieved
 }
 
 #[test]
-fn what_others_have_on_the_disk_of_a_node_does_not_move() {
-    let mut world = made(json!({"partitions": 8, "replicas": 4}));
+fn unrelated_files_on_a_disk_do_not_block_scale_down() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 4}));
     world.gather(0);
     world.settle(300);
     world.disks.insert(String::new(), (250 * GIB, 20 * GIB));
@@ -449,8 +455,8 @@ fn what_others_have_on_the_disk_of_a_node_does_not_move() {
 }
 
 #[test]
-fn who_joins_does_not_wait_for_somebody_who_can_not_leave() {
-    let mut world = made(json!({"partitions": 8}));
+fn blocked_removal_does_not_delay_joins() {
+    let mut world = running_world(json!({"partitions": 8}));
     let before = world.members();
     world.disks.insert(String::new(), (100 * GIB, 5 * GIB));
     world.delete_claim(&before[0]);
@@ -459,7 +465,7 @@ fn who_joins_does_not_wait_for_somebody_who_can_not_leave() {
     let members = world.members();
     assert!(
         members.len() == 4 && members.contains(&before[0]),
-        "another one has joined, and nobody has left: {members:?}"
+        "one member has joined, and none has left: {members:?}"
     );
     assert_eq!(world.condition("ScaleDownBlocked").0, "True");
     world.disks.insert(String::new(), (100 * GIB, 95 * GIB));
@@ -468,8 +474,8 @@ fn who_joins_does_not_wait_for_somebody_who_can_not_leave() {
 }
 
 #[test]
-fn a_lost_partition_holds_up_nobody_who_has_nothing_of_it() {
-    let mut world = made(json!({"partitions": 8, "replicas": 7, "replacement": {"afterSeconds": 20}}));
+fn partition_without_quorum_does_not_block_unrelated_members() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 7, "replacement": {"afterSeconds": 20}}));
     let ring = world.observe().store_view().unwrap().ring.clone();
     let held = &ring.assignments()[0].replicas;
     let name_of = |id| ring.member(id).unwrap().name.clone();
@@ -485,9 +491,9 @@ fn a_lost_partition_holds_up_nobody_who_has_nothing_of_it() {
     assert_eq!(world.condition("ScaleDownBlocked").1, "QuorumAtRisk");
     assert_eq!(world.condition("Available").1, "QuorumLost");
     let ids = world.observe().store_view().unwrap().plan.members.iter().map(|it| it.id).collect::<BTreeSet<_>>();
-    assert!(ids.contains(&held[0]) && ids.contains(&held[1]), "what they held is not given up");
+    assert!(ids.contains(&held[0]) && ids.contains(&held[1]), "both remain members");
 
-    // Whatever has nothing to do with it goes on.
+    // An unrelated member can still be drained.
     let holds_of_it = |name: &String| held.iter().any(|id| name_of(*id) == *name);
     let other = world.members().into_iter().find(|name| !holds_of_it(name) && world.has_volume(name)).unwrap();
     let of_other = |world: &World| {
@@ -503,8 +509,8 @@ fn a_lost_partition_holds_up_nobody_who_has_nothing_of_it() {
 }
 
 #[test]
-fn a_cluster_that_can_not_become_smaller_for_want_of_members_says_so() {
-    let mut world = made(json!({"partitions": 8, "replicas": 4}));
+fn scale_down_blocked_by_a_drain_is_reported() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 4}));
     let names = world.members();
     world.drain.insert(names[0].clone());
     world.settle(200);
@@ -517,7 +523,7 @@ fn a_cluster_that_can_not_become_smaller_for_want_of_members_says_so() {
     assert_eq!(world.condition("ScaleDownBlocked").0, "True");
     world.remove.clear();
     world.settle(200);
-    assert!(!world.members().contains(&names[0]), "who is drained leaves first");
+    assert!(!world.members().contains(&names[0]), "the drained member leaves first");
     assert_eq!(world.condition("ScaleDownBlocked").0, "False");
 
     world.drain = BTreeSet::from([names[1].clone()]);
@@ -527,8 +533,8 @@ fn a_cluster_that_can_not_become_smaller_for_want_of_members_says_so() {
 }
 
 #[test]
-fn a_number_is_found_again_in_the_map_when_all_else_is_lost() {
-    let mut world = made(json!({"partitions": 8}));
+fn last_ordinal_is_recovered_from_the_map() {
+    let mut world = running_world(json!({"partitions": 8}));
     let observed = world.observe();
     let last = observed.members.iter().max_by_key(|(_, member)| member.ordinal).unwrap().0.clone();
     world.lose_volume(&last);
@@ -539,13 +545,13 @@ fn a_number_is_found_again_in_the_map_when_all_else_is_lost() {
 }
 
 #[test]
-fn a_store_that_can_not_be_asked_names_members_of_which_nothing_is_left() {
-    let mut world = made(json!({"partitions": 8}));
+fn unreachable_store_reports_members_without_pod_or_claim() {
+    let mut world = running_world(json!({"partitions": 8}));
     world.rounds(1);
     let names = world.names();
     world.lose_volume(&names[0]);
     world.lose_volume(&names[1]);
-    // What is known of them outlasts any number of rounds.
+    // The status remembers them across rounds.
     let planned = world.rounds(5);
     let wait = planned.wait.unwrap();
     assert_eq!(wait.gate, Gate::StoreUnreachable);
@@ -557,8 +563,8 @@ fn a_store_that_can_not_be_asked_names_members_of_which_nothing_is_left() {
 }
 
 #[test]
-fn what_is_named_in_the_annotation_is_drained_and_comes_back() {
-    let mut world = made(json!({"partitions": 8, "replicas": 4}));
+fn annotation_drains_and_undrains_a_member() {
+    let mut world = running_world(json!({"partitions": 8, "replicas": 4}));
     let name = world.names()[0].clone();
     world.drain.insert(name.clone());
     world.settle(200);
@@ -570,9 +576,9 @@ fn what_is_named_in_the_annotation_is_drained_and_comes_back() {
 }
 
 #[test]
-fn a_deleted_cluster_ends_pods_first_and_keeps_volumes_if_that_is_wanted() {
+fn deletion_stops_pods_and_follows_the_retention_policy() {
     for (policy, left) in [("Retain", 3), ("Delete", 0)] {
-        let mut world = made(json!({"partitions": 8, "volumeRetention": {"whenDeleted": policy}}));
+        let mut world = running_world(json!({"partitions": 8, "volumeRetention": {"whenDeleted": policy}}));
         world.deleting = true;
         world.spec.deletion_protection = true;
         world.round();
@@ -590,7 +596,7 @@ fn a_deleted_cluster_ends_pods_first_and_keeps_volumes_if_that_is_wanted() {
 
 #[test]
 fn a_paused_cluster_is_left_alone() {
-    let mut world = made(json!({"partitions": 8}));
+    let mut world = running_world(json!({"partitions": 8}));
     world.spec.paused = true;
     world.spec.replicas = 5;
     let name = world.names()[0].clone();
@@ -604,11 +610,11 @@ fn a_paused_cluster_is_left_alone() {
     world.settle(200);
 }
 
-/// What is done to a cluster.
+/// A spec change or a fault.
 #[derive(Debug, Clone)]
 enum Act {
     Replicas(i32),
-    /// Another number of replicas of each key.
+    /// Changes the replication factor.
     Factor(i32),
     Roll(u8),
     Grow(u64),
@@ -619,7 +625,7 @@ enum Act {
     Wipe(Index),
     LoseVolume(Index),
     LoseStatus,
-    /// The node of one that is not in the store yet dies.
+    /// Fails the node of a member that has not joined.
     Strand(Index),
     DeleteClaim(Index),
 }
@@ -644,10 +650,10 @@ fn act() -> impl Strategy<Value = Act> {
 }
 
 impl World {
-    /// Whether one more may be lost: nobody is down, and no data is on its way.
-    fn is_well(&self) -> bool {
+    /// Returns whether the store can survive another fault: all members are ready, and no replica is moving.
+    fn is_healthy(&self) -> bool {
         let observed = self.observe();
-        observed.store_view().is_some_and(|told| told.plan.settled)
+        observed.store_view().is_some_and(|view| view.plan.settled)
             && observed.members.values().all(|it| it.pod.as_ref().is_some_and(|pod| pod.is_ready) || it.is_retired())
     }
 
@@ -664,13 +670,13 @@ impl World {
             }
             Act::Drain(at, true) => drop(self.drain.insert(pick(at))),
             Act::Drain(_, false) => self.drain.clear(),
-            // More than one at a time is more than three replicas are for.
-            Act::Down(at) if self.is_well() => self.set_down(&pick(at), true),
+            // Three replicas tolerate only one fault at a time.
+            Act::Down(at) if self.is_healthy() => self.set_down(&pick(at), true),
             Act::Back => names.iter().for_each(|name| self.set_down(name, false)),
-            Act::LosePod(at) if self.is_well() => self.lose_pod(&pick(at)),
-            Act::Wipe(at) if self.is_well() => self.wipe(&pick(at)),
-            Act::LoseVolume(at) if self.is_well() => self.lose_volume(&pick(at)),
-            Act::DeleteClaim(at) if self.is_well() => self.delete_claim(&pick(at)),
+            Act::LosePod(at) if self.is_healthy() => self.lose_pod(&pick(at)),
+            Act::Wipe(at) if self.is_healthy() => self.wipe(&pick(at)),
+            Act::LoseVolume(at) if self.is_healthy() => self.lose_volume(&pick(at)),
+            Act::DeleteClaim(at) if self.is_healthy() => self.delete_claim(&pick(at)),
             Act::LoseStatus => self.lose_status(),
             Act::Strand(at) => {
                 let fresh = self.fresh();
@@ -693,13 +699,13 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn whatever_is_asked_and_whatever_breaks_it_settles_and_loses_nothing(
+    fn planner_converges_without_data_loss(
         replicas in 3..=5i32,
         retains: bool,
         acts in prop::collection::vec((act(), 0usize..40), 0..12),
     ) {
         let retention = if retains { "Retain" } else { "Delete" };
-        let mut world = made(json!({
+        let mut world = running_world(json!({
             "partitions": 8, "replicas": replicas, "replacement": {"afterSeconds": 20},
             "volumeRetention": {"whenScaled": retention},
         }));

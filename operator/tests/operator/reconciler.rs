@@ -1,5 +1,5 @@
-//! Whole rounds of the operator against a simulated API server: every scenario once as it should go, once with a crash after each
-//! of its writes, and with faults of the API thrown in.
+//! Reconcile rounds against a simulated API server. Each scenario runs without faults, with a crash after each write,
+//! and with API faults.
 
 use crate::nodes::NAMESPACE;
 use crate::scene::{NAME, Scene};
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::json;
 
-/// Something that a person wants of a cluster, or that happens to it.
+/// A user action or a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scenario {
     Create,
@@ -55,7 +55,7 @@ impl Scenario {
         })
     }
 
-    /// The cluster as it is before, and what is then done to it.
+    /// Sets up the cluster and triggers the scenario.
     async fn begin(self, seed: u64) -> Scene {
         let mut scene = Scene::new(seed, self.spec());
         if self != Self::Create {
@@ -90,7 +90,7 @@ impl Scenario {
         scene
     }
 
-    /// Until it is over. A lost node stays lost, so its pod is told of for as long as it is there.
+    /// Runs until the scenario is complete. After a node loss, that includes the removal of its pod.
     async fn end(self, scene: &mut Scene) {
         if self == Self::LoseNode {
             let gone = scene.pods()[0].name_any();
@@ -102,7 +102,7 @@ impl Scenario {
             }
         }
         scene.settle(300).await;
-        // What has lost its owner is collected in its time.
+        // Run the garbage collector.
         scene.cluster.settle();
     }
 
@@ -138,7 +138,7 @@ fn forget_store(scene: &Scene) {
 }
 
 #[tokio::test]
-async fn every_scenario_comes_to_its_end_and_a_settled_cluster_writes_nothing() {
+async fn every_scenario_converges_and_then_writes_nothing() {
     for scenario in ALL {
         let mut scene = scenario.begin(1).await;
         scenario.end(&mut scene).await;
@@ -158,7 +158,7 @@ async fn every_scenario_comes_to_its_end_and_a_settled_cluster_writes_nothing() 
     }
 }
 
-/// A crash after any write of a scenario does not change its outcome. One test for each scenario, so that they share the processors.
+/// A crash after any write does not change the outcome. Each scenario is a separate test, so that they run in parallel.
 mod crash_after_any_write {
     use super::Scenario;
 
@@ -216,7 +216,7 @@ mod crash_after_any_write {
 }
 
 #[tokio::test]
-async fn whatever_the_api_server_does_every_scenario_comes_to_the_same_end() {
+async fn api_faults_do_not_change_the_outcome() {
     let faults = [
         Rule::new(Fault::internal_error()).one_in(4),
         Rule::new(Fault::conflict()).writes().one_in(3),
@@ -224,8 +224,8 @@ async fn whatever_the_api_server_does_every_scenario_comes_to_the_same_end() {
         Rule::new(Fault::LoseAnswer).writes().one_in(3),
     ];
     for scenario in ALL {
-        let mut calm = scenario.begin(1).await;
-        scenario.end(&mut calm).await;
+        let mut baseline = scenario.begin(1).await;
+        scenario.end(&mut baseline).await;
         for (seed, fault) in (2..).zip(&faults) {
             let mut scene = scenario.begin(seed).await;
             let rule = scene.cluster.inject(fault.clone());
@@ -235,16 +235,16 @@ async fn whatever_the_api_server_does_every_scenario_comes_to_the_same_end() {
             scene.cluster.lift(rule);
             scenario.end(&mut scene).await;
             scenario.check(&scene);
-            assert_eq!(scene.outcome(), calm.outcome(), "{scenario:?} with {fault:?}");
+            assert_eq!(scene.outcome(), baseline.outcome(), "{scenario:?} with {fault:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn caches_that_lag_behind_lead_to_no_wrong_step() {
+async fn stale_caches_do_not_change_the_outcome() {
     for scenario in ALL {
-        let mut calm = scenario.begin(1).await;
-        scenario.end(&mut calm).await;
+        let mut baseline = scenario.begin(1).await;
+        scenario.end(&mut baseline).await;
         let mut scene = scenario.begin(1).await;
         scene.lag = 7;
         for _ in 0..100 {
@@ -253,19 +253,19 @@ async fn caches_that_lag_behind_lead_to_no_wrong_step() {
         scene.lag = 0;
         scenario.end(&mut scene).await;
         scenario.check(&scene);
-        assert_eq!(scene.outcome(), calm.outcome(), "{scenario:?}");
+        assert_eq!(scene.outcome(), baseline.outcome(), "{scenario:?}");
     }
 }
 
 #[tokio::test]
-async fn an_operator_that_was_replaced_changes_the_store_no_more() {
+async fn replaced_operator_is_fenced() {
     let mut scene = Scene::new(1, Scenario::Grow.spec());
     scene.settle(100).await;
     let old = scene.session.clone();
     scene.fence = 5;
     scene.change(json!({"replicas": 5}));
     scene.settle(200).await;
-    // The old one wakes up, still thinks that it leads, and is asked for something.
+    // The old operator resumes, still considers itself the leader, and sees a spec change.
     (scene.session, scene.fence) = (old, 1);
     scene.change(json!({"replicas": 3}));
     let mut fenced = false;
@@ -318,15 +318,15 @@ async fn foreign_pods_and_volumes_are_left_alone() {
     assert!(scene.cluster.get::<PersistentVolumeClaim>(NAMESPACE, "demo-other").is_some());
 }
 
-/// The message of a condition that holds.
-fn held(scene: &Scene, kind: &str) -> String {
+/// Returns the message of a condition if it is True.
+fn true_condition(scene: &Scene, kind: &str) -> String {
     let conditions = scene.status().conditions;
     let found = conditions.into_iter().find(|it| it.type_ == kind && it.status == "True");
     found.map(|it| it.message).unwrap_or_default()
 }
 
 #[tokio::test]
-async fn an_image_that_is_not_there_is_told_with_the_pod_and_the_remedy_and_recovers_when_it_is_mended() {
+async fn missing_image_is_reported_until_it_is_corrected() {
     let mut scene = Scene::new(1, Scenario::Create.spec());
     scene.settle(100).await;
     scene.cluster.set_image("annulus/node:none", false);
@@ -334,7 +334,7 @@ async fn an_image_that_is_not_there_is_told_with_the_pod_and_the_remedy_and_reco
     for _ in 0..30 {
         let _ = scene.round().await;
     }
-    let message = held(&scene, "Degraded");
+    let message = true_condition(&scene, "Degraded");
     assert!(message.contains("can't pull its image") && message.contains("spec.image"), "{message}");
     assert_eq!(
         scene
@@ -351,7 +351,7 @@ async fn an_image_that_is_not_there_is_told_with_the_pod_and_the_remedy_and_reco
 }
 
 #[tokio::test]
-async fn a_pod_that_finds_no_node_is_told_and_holds_up_nobody_else() {
+async fn unschedulable_pod_is_reported_and_blocks_no_other() {
     let mut scene = Scene::new(1, Scenario::Create.spec());
     scene.settle(100).await;
     let known: Vec<String> = scene.pods().iter().map(ResourceExt::name_any).collect();
@@ -362,8 +362,8 @@ async fn a_pod_that_finds_no_node_is_told_and_holds_up_nobody_else() {
     for _ in 0..20 {
         scene.round().await.unwrap().unwrap();
     }
-    let message = held(&scene, "Degraded");
-    assert!(message.contains("no node accepts pod") && message.contains("nodes are available"), "{message}");
+    let message = true_condition(&scene, "Degraded");
+    assert!(message.contains("cannot be scheduled") && message.contains("nodes are available"), "{message}");
     assert!(known.iter().all(|name| scene.nodes.is_ready(name)));
     for number in 1..=6 {
         scene.cluster.cordon(&format!("node-{number}"), false).unwrap();
@@ -372,7 +372,7 @@ async fn a_pod_that_finds_no_node_is_told_and_holds_up_nobody_else() {
 }
 
 #[tokio::test]
-async fn what_the_schema_would_refuse_is_told_and_stops_nothing() {
+async fn invalid_spec_is_reported_and_blocks_nothing() {
     let mut scene = Scene::new(1, Scenario::Create.spec());
     scene.settle(100).await;
     scene.change(json!({"replicas": 2, "partitions": 64, "storage": {"size": "512Mi"}}));
@@ -381,17 +381,17 @@ async fn what_the_schema_would_refuse_is_told_and_stops_nothing() {
     for _ in 0..20 {
         scene.round().await.unwrap().unwrap();
     }
-    let message = held(&scene, "ScaleDownBlocked");
+    let message = true_condition(&scene, "ScaleDownBlocked");
     assert!(message.contains("replicationFactor"), "{message}");
     assert_eq!((scene.status().phase.as_str(), scene.status().ready_replicas), ("Invalid", 3));
     assert_eq!(scene.status().format_level, Some(i32::from(SUPPORTED)));
-    assert_eq!(scene.pods().len(), 3, "the pod came back all the same");
+    assert_eq!(scene.pods().len(), 3, "the pod was still recreated");
     scene.change(json!({"replicas": 3, "partitions": 8, "storage": {"size": "1Gi"}}));
     scene.settle(50).await;
 }
 
 #[tokio::test]
-async fn a_resource_is_told_of_changes_of_its_own_objects() {
+async fn deleted_and_edited_services_are_repaired() {
     let mut scene = Scene::new(1, Scenario::Create.spec());
     scene.settle(100).await;
     scene.cluster.remove::<k8s_openapi::api::core::v1::Service>(NAMESPACE, NAME).unwrap();

@@ -1,4 +1,4 @@
-//! The operator's rounds against a simulated API server and a simulated store, a second at a time.
+//! Fixture that runs reconcile rounds against a simulated API server and store, one per simulated second.
 
 use std::sync::Arc;
 
@@ -29,12 +29,12 @@ pub struct Scene {
     pub nodes: Arc<Nodes>,
     pub session: Session,
     pub fence: u64,
-    /// What the operator's caches show is this many rounds old.
+    /// Number of rounds by which the operator's caches lag.
     pub lag: usize,
     /// `None`: the operator runs no security rounds, as an older release.
     pub security: Option<Arc<security::State>>,
     past: Vec<Caches>,
-    /// What the resource was created with.
+    /// The resource as it was first created.
     pub created: StorageCluster,
 }
 
@@ -58,7 +58,7 @@ impl Scene {
         Self { security: Some(Arc::default()), ..Self::new(1, spec) }
     }
 
-    /// The same, after the spec has taken effect.
+    /// Like [`Self::with_security`], but waits until the spec is in effect.
     pub async fn secured(spec: Value) -> Self {
         let mut scene = Self::with_security(spec);
         scene.until_secure().await;
@@ -141,12 +141,12 @@ impl Scene {
         self.cluster.delete::<StorageCluster>(NAMESPACE, NAME).unwrap();
     }
 
-    /// Deletes the resource, and creates it again after the operator has let it go.
+    /// Deletes the resource, waits for the teardown, and creates it again.
     pub async fn recreate(&mut self, change: impl FnOnce(&mut StorageCluster)) {
         self.delete();
         self.settle(100).await;
         assert!(self.resource().is_none());
-        // What has lost its owner is collected in its time.
+        // Run the garbage collector.
         self.cluster.settle();
         let mut created = self.created.clone();
         change(&mut created);
@@ -173,7 +173,7 @@ impl Scene {
         self.past[0].clone()
     }
 
-    /// A second passes, and the operator has one round. `None`: it knows of no cluster.
+    /// Advances one second and runs one round. Returns `None` if the cache has no cluster.
     pub async fn round(&mut self) -> Option<Result<Round, Error>> {
         self.cluster.advance(1);
         let needed: Vec<String> = self.volumes();
@@ -216,7 +216,7 @@ impl Scene {
             .collect()
     }
 
-    /// The operator has told nobody to delete a volume that the store counts on, unless all of it is to go.
+    /// Asserts that no volume that the store needs was deleted, unless the cluster is being deleted.
     fn nothing_is_lost(&self, before: &[String]) {
         if self.resource().is_none_or(|resource| resource.metadata.deletion_timestamp.is_some()) {
             return;
@@ -224,12 +224,12 @@ impl Scene {
         let now = self.volumes();
         for name in before.iter().filter(|name| !now.contains(name)) {
             if let Some(volume) = self.cluster.volume(NAMESPACE, name) {
-                assert!(!self.nodes.is_needed(&volume), "the volume of {name} was deleted, and the store counts on it");
+                assert!(!self.nodes.is_needed(&volume), "the volume of {name} was deleted while the store needs it");
             }
         }
     }
 
-    /// Whether all is as the spec wants it, by the status.
+    /// Returns whether the status matches the spec.
     pub fn is_settled(&self) -> bool {
         let Some(resource) = self.resource() else { return true };
         let status = resource.status.clone().unwrap_or_default();
@@ -239,24 +239,24 @@ impl Scene {
             && status.plan.is_none()
     }
 
-    /// Rounds until all is settled. Errors are tried again, as the queue does.
-    pub async fn settle(&mut self, most_rounds: usize) {
+    /// Runs rounds until the cluster has settled. Retries after errors, like the queue.
+    pub async fn settle(&mut self, max_rounds: usize) {
         let mut last = None;
-        for _ in 0..most_rounds {
+        for _ in 0..max_rounds {
             last = self.round().await.map(|ended| ended.map(|round| round.acted));
             if self.is_settled() {
                 return;
             }
         }
         let writes: Vec<String> = self.cluster.writes().iter().map(ToString::to_string).collect();
-        panic!("it does not settle: {last:?}\n{:#?}\n{}", self.status(), writes.join("\n"));
+        panic!("the cluster did not settle: {last:?}\n{:#?}\n{}", self.status(), writes.join("\n"));
     }
 
-    /// What has come of it, without what may differ between two ways there: names, versions, times.
+    /// Returns the final state without the parts that may differ between runs: names, versions and times.
     pub fn outcome(&self) -> Value {
         let spec = |pod: &Pod| {
             let mut spec = serde_json::to_value(&pod.spec).unwrap();
-            // Where it is and what it is called are as they came.
+            // These fields depend on the pod's name and node.
             for field in ["hostname", "nodeName", "volumes", "containers"] {
                 spec.as_object_mut().unwrap().remove(field);
             }

@@ -1,4 +1,4 @@
-//! A store without nodes: the map and its planner are the core's own, the groups are a model, and whoever is down does nothing.
+//! A store without processes. It uses the real map and move planner, and a model of the Raft groups.
 
 #[path = "../../../node/core/tests/groups/mod.rs"]
 pub mod groups;
@@ -25,7 +25,7 @@ use groups::Groups;
 
 const TICK: Duration = Duration::from_millis(100);
 
-/// A store.
+/// The map, the modelled groups, and the reports of their leaders.
 pub struct Store {
     pub map: Map,
     pub groups: Groups,
@@ -34,15 +34,15 @@ pub struct Store {
 }
 
 impl Store {
-    /// Makes a store as a node would.
-    pub fn bootstrap(asked: &Bootstrap) -> Result<Self, Error> {
-        let members = asked.members.iter().map(|spec| {
+    /// Creates a store from a bootstrap request.
+    pub fn bootstrap(request: &Bootstrap) -> Result<Self, Error> {
+        let members = request.members.iter().map(|spec| {
             let Desired { id, name, zone, weight, client_address, peer_address, admin_address } = desired(spec);
             Member { id, name, zone, weight, state: MemberState::Active, client_address, peer_address, admin_address }
         });
-        let cluster: ClusterId = asked.cluster.parse().expect("the UID is a UUID");
-        let factor = usize::try_from(asked.replication_factor).expect("it is small");
-        let mut map = Map::bootstrap(cluster, asked.partitions, factor, members.collect())
+        let cluster: ClusterId = request.cluster.parse().expect("the UID is a UUID");
+        let factor = usize::try_from(request.replication_factor).expect("it is small");
+        let mut map = Map::bootstrap(cluster, request.partitions, factor, members.collect())
             .map_err(|error| refused("invalid-bootstrap", &error.to_string()))?;
         map.level = SUPPORTED;
         let now = Instant(1_000_000_000);
@@ -50,24 +50,24 @@ impl Store {
         Ok(Self { map, groups, reports: Reports::new(now, TICK), now })
     }
 
-    /// States who the members are.
-    pub fn set_members(&mut self, fence: u64, asked: &Members) -> Result<(), Error> {
-        self.ask(fence, asked.epoch, Command::Members(asked.members.iter().map(desired).collect()))
+    /// Replaces the member list.
+    pub fn set_members(&mut self, fence: u64, request: &Members) -> Result<(), Error> {
+        self.submit(fence, request.epoch, Command::Members(request.members.iter().map(desired).collect()))
     }
 
     /// Changes the number of replicas of each key.
     pub fn set_replication_factor(&mut self, fence: u64, epoch: u64, factor: u32) -> Result<(), Error> {
-        self.ask(fence, Some(epoch), Command::ReplicationFactor(usize::try_from(factor).expect("it is small")))
+        self.submit(fence, Some(epoch), Command::ReplicationFactor(usize::try_from(factor).expect("it is small")))
     }
 
-    /// Has a member of this name drained, or not any more.
+    /// Starts or cancels the drain of a member.
     pub fn drain(&mut self, fence: u64, name: &str, drains: bool) -> Result<(), Error> {
         let named = self.map.members.iter().find(|member| member.name == name).map(|member| member.id);
         let id = named.ok_or_else(|| refused("unknown-member", name))?;
-        self.ask(fence, None, if drains { Command::Drain(id) } else { Command::Undrain(id) })
+        self.submit(fence, None, if drains { Command::Drain(id) } else { Command::Undrain(id) })
     }
 
-    fn ask(&mut self, fence: u64, epoch: Option<u64>, command: Command) -> Result<(), Error> {
+    fn submit(&mut self, fence: u64, epoch: Option<u64>, command: Command) -> Result<(), Error> {
         let intent = Intent { fence, epoch, command };
         let (next, reason) = command::next(&self.map, &intent, &self.reports, self.now).map_err(|refusal| {
             let reason = match refusal {
@@ -84,12 +84,12 @@ impl Store {
 
     fn change(&mut self, next: &Map, reason: Reason) {
         if let Some(change) = Change::between(&self.map, next, reason, 0) {
-            self.map = change.apply(&self.map).expect("a change that was worked out can be applied");
+            self.map = change.apply(&self.map).expect("a computed change applies to its map");
             self.map.check();
         }
     }
 
-    /// A second passes: whoever is up acts on the map, reports, and the planner looks at the reports.
+    /// Advances one second: running members follow the map and report, then the planner runs.
     pub fn round(&mut self, up: &BTreeSet<MemberId>) {
         self.now = self.now + Duration::from_secs(1);
         for group in self.map.groups().collect::<Vec<_>>() {
@@ -97,7 +97,7 @@ impl Store {
             if self.has_quorum(group, up) && self.may_act(group, up) {
                 let before = self.groups.groups[&group].leader;
                 self.groups.act(group, &self.map);
-                self.hand_over_to_the_living(group, before, up);
+                self.ensure_leader_is_up(group, before, up);
             }
         }
         let map_leader = &self.groups.groups[&GroupId::MAP].leader;
@@ -115,31 +115,31 @@ impl Store {
         }
     }
 
-    /// A group whose leader is gone gets another one, if enough of its voters are there.
+    /// Elects a new leader if the old one is down and the group has a quorum.
     fn elect(&mut self, group: GroupId, up: &BTreeSet<MemberId>) {
         let quorum = self.has_quorum(group, up);
         let it = self.groups.groups.get_mut(&group).expect("a group of the store");
         if up.contains(&it.leader) || !quorum {
             return;
         }
-        if let Some(heir) = it.voters.iter().find(|id| up.contains(id)) {
-            (it.leader, it.term) = (*heir, it.term + 1);
+        if let Some(successor) = it.voters.iter().find(|id| up.contains(id)) {
+            (it.leader, it.term) = (*successor, it.term + 1);
             if group == GroupId::MAP {
                 self.reports = Reports::new(self.now, TICK);
             }
         }
     }
 
-    /// The model hands a group over without asking whether the heir is there; nobody real would.
-    fn hand_over_to_the_living(&mut self, group: GroupId, before: MemberId, up: &BTreeSet<MemberId>) {
+    /// Corrects a leadership transfer to a member that is down, which the model does not prevent.
+    fn ensure_leader_is_up(&mut self, group: GroupId, before: MemberId, up: &BTreeSet<MemberId>) {
         let it = self.groups.groups.get_mut(&group).expect("a group of the store");
         if !up.contains(&it.leader) {
-            let heir = it.voters.iter().find(|id| up.contains(id) && **id != before);
-            it.leader = heir.copied().unwrap_or(before);
+            let successor = it.voters.iter().find(|id| up.contains(id) && **id != before);
+            it.leader = successor.copied().unwrap_or(before);
         }
     }
 
-    /// Whether a group has its quorum among these.
+    /// Returns whether the members in `up` form a quorum of a group.
     pub fn has_quorum(&self, group: GroupId, up: &BTreeSet<MemberId>) -> bool {
         let it = &self.groups.groups[&group];
         let enough = |ids: &BTreeSet<MemberId>| {
@@ -156,13 +156,13 @@ impl Store {
         adds.is_none_or(|add| !it.learners.contains(&add) || up.contains(&add))
     }
 
-    /// Whether a member holds something, or is about to.
+    /// Returns whether a member is a voter of any group.
     pub fn holds(&self, id: MemberId) -> bool {
         self.groups.groups.values().any(|it| it.voters.contains(&id) || it.outgoing.contains(&id))
     }
 
-    /// What the leader of the map says.
-    pub fn told(&self, up: &BTreeSet<MemberId>) -> Result<StoreView, Error> {
+    /// Returns the map leader's view, or an error if there is no leader.
+    pub fn view(&self, up: &BTreeSet<MemberId>) -> Result<StoreView, Error> {
         if !self.has_quorum(GroupId::MAP, up) || !up.contains(&self.groups.groups[&GroupId::MAP].leader) {
             return Err(Error::Unreachable("the map group has no leader".to_owned()));
         }
@@ -174,8 +174,8 @@ impl Store {
         let mut replicas: BTreeMap<MemberId, u64> = BTreeMap::new();
         for group in self.map.groups() {
             let voters = self.map.group(group).map_or(&[][..], |(voters, _)| voters);
-            let comes = self.map.moves.get(&group).and_then(|moving| moving.add);
-            for id in voters.iter().copied().chain(comes) {
+            let incoming = self.map.moves.get(&group).and_then(|moving| moving.add);
+            for id in voters.iter().copied().chain(incoming) {
                 *replicas.entry(id).or_default() += 1;
             }
         }

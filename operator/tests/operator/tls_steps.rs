@@ -1,4 +1,4 @@
-//! The way of an existing store from plain connections to TLS and access rules.
+//! Migration of an existing store from plain connections to TLS and access rules.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::member_security::{OLD_IMAGE, initial};
 use crate::nodes::NAMESPACE;
 use crate::scene::Scene;
 
-/// A store as an operator without TLS has left it, with a new operator.
+/// Returns a store created by an operator without TLS and now managed by a new operator.
 async fn existing(image: &str) -> Scene {
     let mut scene = Scene::new(1, json!({"partitions": 2, "image": image}));
     scene.settle(100).await;

@@ -1,5 +1,4 @@
-//! The whole operator as `main` runs it, with its lease, watches and queue, against a simulated API server whose watches end, break
-//! off in the middle of a word, say that they can't go on, and tell of things late or not at all.
+//! The complete operator (lease, watches and queue) against an API server whose watches close, break, expire or lag.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,36 +17,36 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 const NAME: &str = "demo";
-/// How long everything may take to be as it is wanted, in seconds.
+/// Timeout for convergence, in seconds.
 const SETTLED_WITHIN_S: usize = 300;
 
-/// What may be wrong with watches while things change.
+/// A kind of watch failure.
 #[derive(Debug, Clone, Copy)]
-enum Trouble {
-    /// They end in this way, every few seconds.
+enum WatchFault {
+    /// Watches end in this way every few seconds.
     Ends(WatchEnd),
-    /// They end, and what has changed meanwhile is forgotten: whoever resumes is told 410.
+    /// Watches end and the history is compacted, so resuming returns 410.
     Forgotten,
-    /// Some are refused with this when they begin, and all end now and then.
+    /// Watches break regularly, and half of the new ones are rejected with this status.
     Refused(u16, &'static str),
-    /// Nothing is told for seconds, then all at once.
+    /// Events are withheld for seconds and then arrive together.
     Late,
-    /// Nothing is told, and then they break: whoever lists anew must see what was missed.
+    /// Events are withheld and then the watch breaks, so only a new list shows them.
     Missed,
-    /// The connection that was to begin is lost, or that of the list before it.
+    /// Half of the list and watch requests are lost.
     Lost,
 }
 
-const ALL: [Trouble; 9] = [
-    Trouble::Ends(WatchEnd::Closed),
-    Trouble::Ends(WatchEnd::Broken),
-    Trouble::Ends(WatchEnd::Torn),
-    Trouble::Ends(WatchEnd::Expired),
-    Trouble::Forgotten,
-    Trouble::Refused(410, "Expired"),
-    Trouble::Late,
-    Trouble::Missed,
-    Trouble::Lost,
+const ALL: [WatchFault; 9] = [
+    WatchFault::Ends(WatchEnd::Closed),
+    WatchFault::Ends(WatchEnd::Broken),
+    WatchFault::Ends(WatchEnd::Torn),
+    WatchFault::Ends(WatchEnd::Expired),
+    WatchFault::Forgotten,
+    WatchFault::Refused(410, "Expired"),
+    WatchFault::Late,
+    WatchFault::Missed,
+    WatchFault::Lost,
 ];
 
 struct Scene {
@@ -68,7 +67,7 @@ impl Scene {
         Self { cluster, nodes }
     }
 
-    /// Operates while `body` goes on. The operator must not end by itself.
+    /// Runs the operator until `body` completes. Panics if the operator exits.
     async fn operated(&self, body: impl Future<Output = ()>) {
         let settings = Settings {
             namespaces: BTreeSet::new(),
@@ -84,7 +83,7 @@ impl Scene {
         let stores = Arc::clone(&self.nodes) as Arc<dyn Stores>;
         let operated = operate::run_with(self.cluster.client(), stores, settings, future::pending());
         match future::select(Box::pin(operated), Box::pin(body)).await {
-            Either::Left((ended, _)) => panic!("the operator has ended: {ended:?}"),
+            Either::Left((ended, _)) => panic!("the operator exited: {ended:?}"),
             Either::Right(((), _)) => {}
         }
     }
@@ -119,15 +118,15 @@ impl Scene {
                 return;
             }
         }
-        panic!("{when}: it does not settle: {:#?}", self.status());
+        panic!("{when}: the cluster did not settle: {:#?}", self.status());
     }
 
     fn change(&self, spec: &Value) {
         self.cluster.patch::<StorageCluster>(NAMESPACE, NAME, &json!({"spec": spec})).unwrap();
     }
 
-    /// What is wanted, and what is lost, while watches are in trouble.
-    fn happen(&self, second: usize) {
+    /// Applies the spec change or deletion that is scheduled for this second.
+    fn run_script(&self, second: usize) {
         match second {
             2 => self.change(&json!({"replicas": 5})),
             30 => drop(self.cluster.remove::<Service>(NAMESPACE, NAME)),
@@ -141,25 +140,25 @@ impl Scene {
         }
     }
 
-    fn trouble(&self, trouble: Trouble, second: usize) {
+    fn trouble(&self, trouble: WatchFault, second: usize) {
         let ends = second % 3 == 1;
         match trouble {
-            Trouble::Ends(how) if ends => self.cluster.end_watches(how),
-            Trouble::Forgotten if ends => {
+            WatchFault::Ends(how) if ends => self.cluster.end_watches(how),
+            WatchFault::Forgotten if ends => {
                 self.cluster.end_watches(WatchEnd::Closed);
                 self.cluster.forget_history();
             }
-            Trouble::Refused(code, reason) if second == 0 => {
+            WatchFault::Refused(code, reason) if second == 0 => {
                 self.cluster.inject(Rule::new(Fault::Refuse { code, reason }).verbs(&[Verb::Watch]).one_in(2));
             }
-            Trouble::Lost if second == 0 => {
+            WatchFault::Lost if second == 0 => {
                 self.cluster.inject(Rule::new(Fault::LoseRequest).verbs(&[Verb::Watch, Verb::List]).one_in(2));
             }
-            Trouble::Refused(..) | Trouble::Lost if ends => self.cluster.end_watches(WatchEnd::Broken),
-            Trouble::Late | Trouble::Missed => match second % 12 {
+            WatchFault::Refused(..) | WatchFault::Lost if ends => self.cluster.end_watches(WatchEnd::Broken),
+            WatchFault::Late | WatchFault::Missed => match second % 12 {
                 1 => self.cluster.hold_watches(),
                 8 => {
-                    if matches!(trouble, Trouble::Missed) {
+                    if matches!(trouble, WatchFault::Missed) {
                         self.cluster.end_watches(WatchEnd::Broken);
                         self.cluster.forget_history();
                     }
@@ -169,7 +168,7 @@ impl Scene {
             },
             _ => {}
         }
-        // Bookmarks come now and then, and mostly not.
+        // Send bookmarks only occasionally.
         if second % 20 == 10 {
             self.cluster.send_bookmarks();
         }
@@ -177,13 +176,13 @@ impl Scene {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whatever_happens_to_its_watches_the_operator_comes_to_the_same_end() {
+async fn watch_failures_do_not_change_the_outcome() {
     for (seed, trouble) in (1..).zip(ALL) {
         let scene = Scene::new(seed);
         let body = async {
             scene.settle("at first").await;
             for second in 0..90 {
-                scene.happen(second);
+                scene.run_script(second);
                 scene.trouble(trouble, second);
                 scene.second().await;
             }
@@ -215,7 +214,7 @@ async fn a_settled_operator_sends_only_its_regular_requests() {
             scene.cluster.take_writes();
             for second in 0..120 {
                 scene.second().await;
-                // Whoever knows where it was goes on from there, and lists nothing.
+                // Watches must resume without a new list.
                 if second == 60 {
                     scene.cluster.end_watches(how);
                 }
@@ -236,7 +235,7 @@ async fn a_settled_operator_sends_only_its_regular_requests() {
             // Eleven kinds, each restarted once.
             let watches: u64 =
                 requests.iter().filter(|(what, _)| what.starts_with("Watch ")).map(|(_, times)| times).sum();
-            assert!((11..=22).contains(&watches), "{watches} watches were begun");
+            assert!((11..=22).contains(&watches), "{watches} watches were started");
         };
         scene.operated(body).await;
     }

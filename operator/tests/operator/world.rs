@@ -1,4 +1,5 @@
-//! A cluster without Kubernetes: pods and volumes as values, a simulated store, and hands that do what a plan says.
+//! A model of a cluster without an API server: pods and claims as plain values, a simulated store, and an executor for
+//! plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ pub const UID: &str = "8b6f0a3e-5c1d-4e2f-9a7b-0c1d2e3f4a5b";
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const GIB: u64 = 1 << 30;
 
-/// What is on a volume.
+/// Content of a volume.
 #[derive(Debug, Clone, Copy)]
 struct Data {
     id: MemberId,
@@ -50,8 +51,8 @@ struct Pod {
     /// Its node is down, or it is cut off.
     is_down: bool,
     is_deleting: bool,
-    /// How many rounds it still runs, being deleted; it says that it is ready until then.
-    lives_on: u32,
+    /// Rounds for which a deleted pod keeps running and stays ready.
+    rounds_left: u32,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -61,7 +62,7 @@ struct Place {
     pod: Option<Pod>,
 }
 
-/// A cluster.
+/// The modelled cluster. Asserts that each executed step is safe.
 pub struct World {
     pub spec: StorageClusterSpec,
     pub template: String,
@@ -71,19 +72,19 @@ pub struct World {
     pub store: Option<Store>,
     pub is_gone: bool,
     places: BTreeMap<String, Place>,
-    /// What the operator wrote down last.
+    /// The last status that the operator wrote.
     pub status: StorageClusterStatus,
     now_s: i64,
-    made: u64,
+    last_id: u64,
     names: BTreeSet<String>,
-    /// Everybody who ever was in the map, by name.
+    /// Names of all current and former members of the map.
     joined: BTreeSet<String>,
     fence: u64,
-    /// Bytes in all and unused, of those that tell: by name, and of everybody else by the empty one.
+    /// Total and free bytes by member name. The empty name is the default.
     pub disks: BTreeMap<String, (u64, u64)>,
-    /// What members say that their files take.
+    /// Data size that each member reports.
     pub data_bytes: Option<u64>,
-    /// What was done, for whoever has to find out why.
+    /// History for failure messages.
     pub log: Vec<String>,
 }
 
@@ -101,7 +102,7 @@ impl World {
             places: BTreeMap::new(),
             status: StorageClusterStatus::default(),
             now_s: 1_000_000,
-            made: 0,
+            last_id: 0,
             names: BTreeSet::new(),
             joined: BTreeSet::new(),
             fence: 7,
@@ -120,11 +121,11 @@ impl World {
     }
 
     fn unique(&mut self) -> u64 {
-        self.made += 1;
-        self.made
+        self.last_id += 1;
+        self.last_id
     }
 
-    /// Whose processes run and can be reached.
+    /// Returns the ids of running, reachable processes.
     pub fn up(&self) -> BTreeSet<MemberId> {
         let running =
             self.places.values().filter(|place| place.pod.as_ref().is_some_and(|pod| !pod.is_down && pod.age >= 1));
@@ -144,8 +145,8 @@ impl World {
         let belongs =
             members.values().any(|member| member.answer.as_ref().is_some_and(|answer| answer.cluster.is_some()));
         let store = match &self.store {
-            Some(store) if belongs => match store.told(&up) {
-                Ok(told) => model::Store::Known(Box::new(told)),
+            Some(store) if belongs => match store.view(&up) {
+                Ok(view) => model::Store::Known(Box::new(view)),
                 Err(error) => model::Store::Unreachable { reason: error.to_string() },
             },
             _ => model::Store::None,
@@ -235,14 +236,14 @@ impl World {
         pod.age >= 2 && !pod.is_down && in_map && data.is_member
     }
 
-    /// A second passes for everything but the operator.
+    /// Advances everything except the operator by one second.
     pub fn round(&mut self) {
         self.now_s += 1;
         let mut fresh = Vec::new();
         for (name, place) in &mut self.places {
             if let Some(pod) = place.pod.as_mut().filter(|pod| pod.is_deleting && !pod.is_down) {
-                pod.lives_on -= 1;
-                if pod.lives_on == 0 {
+                pod.rounds_left -= 1;
+                if pod.rounds_left == 0 {
                     place.pod = None;
                 }
             }
@@ -265,14 +266,14 @@ impl World {
         let up = self.members_up();
         let Some(store) = &mut self.store else { return };
         store.round(&up);
-        // Whoever is named in the map hears of it.
+        // Running members learn that they are in the map.
         for data in self.places.values_mut().filter_map(|place| place.claim.as_mut()?.data.as_mut()) {
             data.is_member |= up.contains(&data.id) && store.map.member(data.id).is_some();
         }
         self.joined.extend(store.map.members.iter().map(|member| member.name.clone()));
     }
 
-    /// One round of the operator. Returns what it planned.
+    /// Runs one round of the operator and returns its plan.
     pub fn operate(&mut self) -> Plan {
         let mut observed = self.observe();
         let mut planned = plan(&observed);
@@ -290,8 +291,7 @@ impl World {
         planned
     }
 
-    /// Somebody has replaced the resource, and its status is empty. Names of which nothing is left may be used again: there is
-    /// nothing that they could be confused with.
+    /// Clears the status. Names without a pod, claim or map entry may then be reused.
     pub fn lose_status(&mut self) {
         self.status = StorageClusterStatus::default();
         let in_map = self.store.iter().flat_map(|store| &store.map.members).map(|member| member.name.clone());
@@ -328,9 +328,9 @@ impl World {
                     zone,
                     is_down: false,
                     is_deleting: false,
-                    lives_on: 3,
+                    rounds_left: 3,
                 };
-                let place = self.places.get_mut(member).expect("a pod is made for a volume");
+                let place = self.places.get_mut(member).expect("the claim is created before the pod");
                 assert!(place.pod.is_none() && place.claim.is_some());
                 place.pod = Some(pod);
             }
@@ -358,7 +358,7 @@ impl World {
                 place.claim.as_mut().expect("a volume to keep").is_retained = true;
             }
             Action::IdentifyVolume { .. } => panic!("every volume names its store"),
-            Action::ReclaimVolume { .. } | Action::ReclaimPod { .. } => panic!("nobody takes marks off here"),
+            Action::ReclaimVolume { .. } | Action::ReclaimPod { .. } => panic!("this model never removes labels"),
         }
     }
 
@@ -375,18 +375,18 @@ impl World {
     fn step(&mut self, step: &Step) -> Result<(), Error> {
         match step {
             Step::Bootstrap { members } => {
-                assert!(self.store.is_none(), "a store is made once");
+                assert!(self.store.is_none(), "the store is bootstrapped only once");
                 let bootstrap = Bootstrap {
                     cluster: UID.to_owned(),
                     partitions: u32::try_from(self.spec.partitions).expect("small"),
                     replication_factor: u32::try_from(self.spec.replication_factor).expect("small"),
                     members: members.clone(),
                 };
-                self.store = Some(Store::bootstrap(&bootstrap).expect("a store can be made of them"));
+                self.store = Some(Store::bootstrap(&bootstrap).expect("the bootstrap is valid"));
             }
             Step::SetMembers { epoch, members, .. } => {
-                let asked = Members { epoch: Some(*epoch), members: members.clone() };
-                self.store.as_mut().expect("there is a store").set_members(self.fence, &asked)?;
+                let request = Members { epoch: Some(*epoch), members: members.clone() };
+                self.store.as_mut().expect("there is a store").set_members(self.fence, &request)?;
             }
             Step::SetReplicationFactor { epoch, to, .. } => {
                 self.store.as_mut().expect("there is a store").set_replication_factor(self.fence, *epoch, *to)?;
@@ -397,7 +397,7 @@ impl World {
             }
             Step::Roll { member, uid } => self.roll(member, uid),
             Step::DiscardPod { member, uid, at_once } => {
-                self.nothing_is_lost_with(member);
+                self.assert_holds_nothing(member);
                 self.delete_pod(member, uid, *at_once);
             }
             Step::DiscardVolume { member, .. } => {
@@ -406,10 +406,10 @@ impl World {
                         || self.spec.volume_retention.when_scaled == WhenScaled::Delete
                         || !self.joined.contains(member)
                 );
-                self.nothing_is_lost_with(member);
+                self.assert_holds_nothing(member);
                 let place = self.places.get_mut(member).expect("a volume to delete");
                 let is_empty = place.claim.as_ref().and_then(|claim| claim.data).is_none_or(|data| !data.is_member);
-                assert!(place.pod.is_none() || is_empty, "a volume goes after its pod");
+                assert!(place.pod.is_none() || is_empty, "a volume with data is deleted after its pod");
                 place.claim.as_mut().expect("a volume to delete").is_deleting = true;
                 if place.pod.is_none() {
                     self.places.remove(member);
@@ -439,7 +439,7 @@ impl World {
             .collect()
     }
 
-    /// After a roll every group that had a quorum has one still.
+    /// Deletes a pod, and asserts that no partition loses its quorum.
     fn roll(&mut self, member: &str, uid: &str) {
         let before = self.lasting();
         self.delete_pod(member, uid, false);
@@ -456,14 +456,14 @@ impl World {
         }
     }
 
-    /// What goes holds no replica of anything.
-    fn nothing_is_lost_with(&self, member: &str) {
+    /// Asserts that a member holds no replica.
+    fn assert_holds_nothing(&self, member: &str) {
         let data = self.places.get(member).and_then(|place| place.claim.as_ref()?.data);
         let (Some(data), Some(store)) = (data, &self.store) else { return };
         assert!(self.deleting || !store.holds(data.id), "{member} still holds replicas");
     }
 
-    /// Its node dies, or comes back.
+    /// Fails or restores a member's node.
     pub fn set_down(&mut self, name: &str, is_down: bool) {
         if let Some(pod) = self.places.get_mut(name).and_then(|place| place.pod.as_mut()) {
             pod.is_down = is_down;
@@ -471,7 +471,7 @@ impl World {
         }
     }
 
-    /// Those that were made and are not in the map.
+    /// Returns the names of pods that have not joined the map.
     pub fn fresh(&self) -> Vec<String> {
         let is_in_map = |id| self.store.as_ref().is_some_and(|store| store.map.member(id).is_some());
         let is_fresh = |place: &Place| {
@@ -484,25 +484,25 @@ impl World {
     /// The names of the store's members.
     pub fn members(&self) -> Vec<String> {
         let observed = self.observe();
-        let told = observed.store_view().expect("the store can be asked");
-        told.plan.members.iter().map(|member| member.name.clone()).collect()
+        let view = observed.store_view().expect("the store is reachable");
+        view.plan.members.iter().map(|member| member.name.clone()).collect()
     }
 
-    /// Everybody's pod is on this node from now on.
+    /// Moves all pods to one node.
     pub fn gather(&mut self, node: usize) {
         for pod in self.places.values_mut().filter_map(|place| place.pod.as_mut()) {
             pod.zone = node;
         }
     }
 
-    /// Its node is gone, and Kubernetes has noticed: the pod, too.
+    /// Removes a pod immediately, as after the deletion of its node.
     pub fn lose_pod(&mut self, name: &str) {
         if let Some(place) = self.places.get_mut(name) {
             place.pod = None;
         }
     }
 
-    /// Its volume is empty now, and its process has begun anew.
+    /// Erases a member's volume and restarts its process.
     pub fn wipe(&mut self, name: &str) {
         if let Some(place) = self.places.get_mut(name) {
             if let Some(claim) = &mut place.claim {
@@ -514,21 +514,25 @@ impl World {
         }
     }
 
-    /// Somebody has deleted its claim, which stays until its pod is gone.
+    /// Deletes a claim, which remains until its pod is gone.
     pub fn delete_claim(&mut self, name: &str) {
         if let Some(claim) = self.places.get_mut(name).and_then(|place| place.claim.as_mut()) {
             claim.is_deleting = true;
         }
     }
 
-    /// What a condition of the status says: whether it holds, why, and in words.
+    /// Returns the status, reason and message of a condition.
     pub fn condition(&self, kind: &str) -> (String, String, String) {
-        let found =
-            self.status.conditions.iter().find(|condition| condition.type_ == kind).expect("every condition is told");
+        let found = self
+            .status
+            .conditions
+            .iter()
+            .find(|condition| condition.type_ == kind)
+            .expect("the status has every condition");
         (found.status.clone(), found.reason.clone(), found.message.clone())
     }
 
-    /// Rounds with the operator.
+    /// Runs `count` rounds of the cluster and the operator. Returns the last plan.
     pub fn rounds(&mut self, count: usize) -> Plan {
         let mut planned = Plan::default();
         for _ in 0..count {
@@ -538,46 +542,46 @@ impl World {
         planned
     }
 
-    /// Somebody has taken the mark of a volume that is only kept off it.
+    /// Removes the annotation that marks a claim as retired.
     pub fn unretire(&mut self, name: &str) {
         if let Some(claim) = self.places.get_mut(name).and_then(|place| place.claim.as_mut()) {
             claim.is_retired = false;
         }
     }
 
-    /// Somebody has deleted its claim and its pod.
+    /// Removes a member's claim and pod.
     pub fn lose_volume(&mut self, name: &str) {
         self.places.remove(name);
     }
 
-    /// Whether all is as the spec wants it, and stays so.
+    /// Returns whether the cluster matches the spec and the plan is empty.
     pub fn is_settled(&self) -> bool {
         let observed = self.observe();
         let planned = plan(&observed);
-        let Some(told) = observed.store_view() else { return false };
+        let Some(view) = observed.store_view() else { return false };
         let wanted = usize::try_from(observed.cluster.spec.replicas).expect("small");
-        planned.is_empty() && planned.wait.is_none() && told.plan.settled && told.plan.members.len() == wanted
+        planned.is_empty() && planned.wait.is_none() && view.plan.settled && view.plan.members.len() == wanted
     }
 
-    /// Operates until all is settled.
-    pub fn settle(&mut self, most_rounds: usize) {
-        for _ in 0..most_rounds {
+    /// Runs rounds until the cluster has settled.
+    pub fn settle(&mut self, max_rounds: usize) {
+        for _ in 0..max_rounds {
             self.round();
             let planned = self.operate();
             if self.is_settled() {
                 return;
             }
             let observed = self.observe();
-            let told = observed.store_view().map(|told| told.plan.settled);
-            let says_why = !planned.is_empty() || planned.wait.is_some() || told == Some(true);
-            assert!(says_why, "it neither does anything nor says why: {planned:?}\n{}", self.log.join("\n"));
+            let store_settled = observed.store_view().map(|view| view.plan.settled);
+            let is_explained = !planned.is_empty() || planned.wait.is_some() || store_settled == Some(true);
+            assert!(is_explained, "the plan has neither a change nor a gate: {planned:?}\n{}", self.log.join("\n"));
         }
         let observed = self.observe();
         let planned = plan(&observed);
         panic!(
-            "it does not settle: {planned:#?}\n{}\n{:?}",
+            "the cluster did not settle: {planned:#?}\n{}\n{:?}",
             self.log.join("\n"),
-            observed.store_view().map(|told| &told.plan)
+            observed.store_view().map(|view| &view.plan)
         );
     }
 }

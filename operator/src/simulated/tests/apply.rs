@@ -15,7 +15,7 @@ fn data(object: &ConfigMap) -> Value {
 }
 
 #[tokio::test]
-async fn a_field_that_is_applied_no_more_goes_unless_another_manager_applies_it_too() {
+async fn omitted_field_is_removed_unless_another_manager_owns_it() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
     let (one, two) = (PatchParams::apply("one"), PatchParams::apply("two"));
@@ -42,13 +42,13 @@ async fn another_managers_field_is_a_conflict_unless_the_apply_is_forced() {
     maps.patch("a", &two, &config(&json!({"x": "1"}))).await.unwrap();
     let forced = maps.patch("a", &two.clone().force(), &config(&json!({"x": "2"}))).await.unwrap();
     assert_eq!(data(&forced), json!({"x": "2"}));
-    // It is two's now: one applies it no more, and it stays.
+    // Manager two owns the field now, so it stays when manager one omits it.
     let left = maps.patch("a", &one, &config(&json!({}))).await.unwrap();
     assert_eq!(data(&left), json!({"x": "2"}));
 }
 
 #[tokio::test]
-async fn a_person_who_edits_a_field_owns_it() {
+async fn edit_takes_ownership_of_a_field() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
     let one = PatchParams::apply("one");
@@ -61,7 +61,7 @@ async fn a_person_who_edits_a_field_owns_it() {
 }
 
 #[tokio::test]
-async fn applying_the_same_again_is_no_write_however_late() {
+async fn repeated_apply_changes_nothing() {
     let cluster = Cluster::new(1);
     let pods = Api::<Pod>::default_namespaced(cluster.client());
     let pod = Patch::Apply(json!({
@@ -75,18 +75,18 @@ async fn applying_the_same_again_is_no_write_however_late() {
         "status": {"phase": "Failed"},
     }));
     let params = PatchParams::apply("one").force();
-    let made = pods.patch("demo-1", &params, &pod).await.unwrap();
-    assert_eq!(made.status.as_ref().unwrap().phase.as_deref(), Some("Pending"));
-    assert_eq!(made.spec.as_ref().unwrap().restart_policy.as_deref(), Some("Always"), "defaults are filled in");
+    let created = pods.patch("demo-1", &params, &pod).await.unwrap();
+    assert_eq!(created.status.as_ref().unwrap().phase.as_deref(), Some("Pending"));
+    assert_eq!(created.spec.as_ref().unwrap().restart_policy.as_deref(), Some("Always"), "defaults are filled in");
     cluster.advance(60);
     let again = pods.patch("demo-1", &params, &pod).await.unwrap();
-    assert_eq!(again, made);
+    assert_eq!(again, created);
     let writes = cluster.writes();
     assert_eq!((writes[0].changed, writes[1].changed), (true, false));
 }
 
 #[tokio::test]
-async fn items_of_lists_are_told_apart_by_their_keys() {
+async fn list_items_are_merged_by_key() {
     let cluster = Cluster::new(1);
     let services = Api::<Service>::default_namespaced(cluster.client());
     let service = |ports: Value, selector: Value| {
@@ -97,8 +97,8 @@ async fn items_of_lists_are_told_apart_by_their_keys() {
     };
     let (one, two) = (PatchParams::apply("one"), PatchParams::apply("two"));
     let ports = json!([{"name": "client", "port": 7070}, {"name": "peer", "port": 7072}]);
-    let made = services.patch("demo", &one, &service(ports, json!({"app": "a", "old": "b"}))).await.unwrap();
-    let address = made.spec.unwrap().cluster_ip.unwrap();
+    let created = services.patch("demo", &one, &service(ports, json!({"app": "a", "old": "b"}))).await.unwrap();
+    let address = created.spec.unwrap().cluster_ip.unwrap();
     services.patch("demo", &two, &service(json!([{"name": "extra", "port": 9000}]), Value::Null)).await.unwrap();
     let changed = service(json!([{"name": "client", "port": 7070, "targetPort": 1}]), json!({"app": "a"}));
     let left = services.patch("demo", &one, &changed).await.unwrap().spec.unwrap();
@@ -109,7 +109,7 @@ async fn items_of_lists_are_told_apart_by_their_keys() {
 }
 
 #[tokio::test]
-async fn finalizers_and_owners_of_several_managers_stay_apart() {
+async fn finalizers_of_several_managers_are_merged() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
     let with = |finalizers: Value| {
@@ -125,7 +125,7 @@ async fn finalizers_and_owners_of_several_managers_stay_apart() {
 }
 
 #[tokio::test]
-async fn a_status_is_applied_apart_from_the_rest() {
+async fn status_is_applied_separately() {
     let cluster = Cluster::new(1);
     let api = Api::<StorageCluster>::default_namespaced(cluster.client());
     let object = |rest: Value| {
@@ -145,29 +145,33 @@ async fn a_status_is_applied_apart_from_the_rest() {
     assert_eq!((after.spec.replicas, after.status.unwrap().members.len()), (5, 2));
     let status = json!({"status": {"members": [{"name": "b"}]}});
     let after = api.patch_status("demo", &one, &object(status)).await.unwrap();
-    let said = after.status.unwrap();
-    assert_eq!((said.phase.as_str(), said.members.len()), ("", 1), "lists of a custom resource are whole");
+    let stored_status = after.status.unwrap();
+    assert_eq!(
+        (stored_status.phase.as_str(), stored_status.members.len()),
+        ("", 1),
+        "lists of a custom resource are atomic"
+    );
     assert_eq!((after.spec.replicas, after.metadata.generation), (5, Some(1)));
     assert_eq!(after.metadata.labels.unwrap()["a"], "b");
 }
 
 #[tokio::test]
-async fn an_apply_says_what_it_takes_the_object_for() {
+async fn apply_checks_preconditions_and_input() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
-    let made = maps.create(&PostParams::default(), &map("a", &json!({"x": "1"}))).await.unwrap();
+    let created = maps.create(&PostParams::default(), &map("a", &json!({"x": "1"}))).await.unwrap();
     let with = |metadata: Value| Patch::Apply(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}));
     let one = PatchParams::apply("one");
     let other_uid = maps.patch("a", &one, &with(json!({"name": "a", "uid": "another"}))).await;
     assert!(refusal(other_uid).is_conflict());
     let old = maps.patch("a", &one, &with(json!({"name": "a", "resourceVersion": "1"}))).await;
     assert!(refusal(old).is_conflict());
-    let gone = maps.patch("b", &one, &with(json!({"name": "b", "uid": made.metadata.uid}))).await;
+    let gone = maps.patch("b", &one, &with(json!({"name": "b", "uid": created.metadata.uid}))).await;
     assert!(refusal(gone).is_conflict());
-    let read_back = maps.patch("a", &one, &Patch::Apply(&made)).await;
+    let read_back = maps.patch("a", &one, &Patch::Apply(&created)).await;
     assert_eq!(refusal(read_back).code, 400, "managedFields can't be applied");
-    let nobody = maps.patch("a", &PatchParams::default(), &with(json!({"name": "a"}))).await;
-    assert_eq!(refusal(nobody).code, 400);
+    let no_manager = maps.patch("a", &PatchParams::default(), &with(json!({"name": "a"}))).await;
+    assert_eq!(refusal(no_manager).code, 400);
     let foreign = Patch::Apply(serde_json::to_value(stored("a")).unwrap());
     assert_eq!(refusal(maps.patch("a", &one, &foreign).await).code, 400);
 }

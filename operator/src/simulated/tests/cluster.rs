@@ -30,14 +30,14 @@ fn is_ready(cluster: &Cluster, name: &str) -> bool {
 }
 
 #[test]
-fn pods_are_spread_over_zones_get_their_volumes_and_become_ready_when_the_test_says_so() {
+fn pods_are_spread_bound_and_become_ready() {
     let cluster = Cluster::with_nodes(1, 4);
     for name in ["demo-1", "demo-2", "demo-3"] {
         member(&cluster, name);
     }
-    let looks = cluster.clone();
+    let handle = cluster.clone();
     // The check may look at the cluster itself.
-    cluster.set_ready(move |name| name != "demo-2" && looks.is_running("default", name));
+    cluster.set_ready(move |name| name != "demo-2" && handle.is_running("default", name));
     cluster.step();
     assert_eq!(condition(&get(&cluster, "demo-1"), "PodScheduled").0, "True");
     assert_eq!(get(&cluster, "demo-1").status.unwrap().phase.unwrap(), "Pending");
@@ -54,7 +54,7 @@ fn pods_are_spread_over_zones_get_their_volumes_and_become_ready_when_the_test_s
     cluster.set_ready(|_| true);
     cluster.settle();
     assert!(is_ready(&cluster, "demo-2"));
-    assert_eq!(cluster.writes(), [], "none of it is a client's write");
+    assert_eq!(cluster.writes(), [], "simulated components are not clients");
     let version = cluster.version();
     cluster.advance(600);
     cluster.settle();
@@ -62,7 +62,7 @@ fn pods_are_spread_over_zones_get_their_volumes_and_become_ready_when_the_test_s
 }
 
 #[tokio::test]
-async fn a_deleted_pod_ends_at_a_step_and_comes_back_to_its_volume() {
+async fn recreated_pod_returns_to_its_volume() {
     let cluster = Cluster::with_nodes(1, 3);
     member(&cluster, "demo-1");
     member(&cluster, "demo-2");
@@ -107,7 +107,7 @@ fn a_claim_in_use_stays_until_its_pod_is_gone() {
 }
 
 #[test]
-fn a_volume_grows_when_its_claim_asks_for_more() {
+fn volume_grows_with_its_claim() {
     let cluster = Cluster::with_nodes(1, 1);
     member(&cluster, "demo-1");
     cluster.settle();
@@ -119,7 +119,7 @@ fn a_volume_grows_when_its_claim_asks_for_more() {
 }
 
 #[test]
-fn pods_on_a_node_that_is_gone_stay_and_are_not_ready() {
+fn pods_on_a_failed_node_remain_but_are_not_ready() {
     let cluster = Cluster::with_nodes(1, 3);
     for name in ["demo-1", "demo-2", "demo-3"] {
         member(&cluster, name);
@@ -134,7 +134,7 @@ fn pods_on_a_node_that_is_gone_stay_and_are_not_ready() {
     assert!(!cluster.is_running("default", "demo-1") && cluster.is_running("default", "demo-2"));
     cluster.delete::<Pod>("default", "demo-1").unwrap();
     cluster.settle();
-    assert!(cluster.get::<Pod>("default", "demo-1").is_some(), "nobody has seen it end");
+    assert!(cluster.get::<Pod>("default", "demo-1").is_some(), "a dead node cannot confirm the deletion");
     cluster.remove::<Node>("", "node-1").unwrap();
     cluster.restore_node("node-2");
     cluster.settle();
@@ -149,7 +149,7 @@ fn pods_on_a_node_that_is_gone_stay_and_are_not_ready() {
 }
 
 #[test]
-fn a_pod_that_fits_nowhere_says_why_of_each_node() {
+fn unschedulable_pod_reports_a_reason_per_node() {
     let cluster = Cluster::with_nodes(1, 3);
     cluster.cordon("node-1", true).unwrap();
     cluster.kill_node("node-2");
@@ -177,7 +177,7 @@ fn a_pod_that_fits_nowhere_says_why_of_each_node() {
 }
 
 #[test]
-fn pods_that_must_be_spread_wait_for_a_place() {
+fn required_spread_leaves_extra_pods_pending() {
     let cluster = Cluster::with_nodes(1, 4);
     let selector = json!({"matchLabels": {"app.kubernetes.io/instance": "demo"}});
     let spread = |name: &str| {
@@ -205,7 +205,7 @@ fn pods_that_must_be_spread_wait_for_a_place() {
 }
 
 #[test]
-fn an_image_that_is_missing_keeps_a_pod_from_starting() {
+fn missing_image_keeps_a_pod_pending() {
     let cluster = Cluster::with_nodes(1, 1);
     cluster.set_image("annulus:1", false);
     member(&cluster, "demo-1");
@@ -226,7 +226,7 @@ fn an_image_that_is_missing_keeps_a_pod_from_starting() {
 }
 
 #[test]
-fn a_volume_that_is_lost_shows_in_its_claim_and_holds_the_next_pod() {
+fn lost_volume_marks_its_claim_and_blocks_scheduling() {
     let cluster = Cluster::with_nodes(1, 1);
     member(&cluster, "demo-1");
     cluster.settle();
@@ -244,7 +244,7 @@ fn a_volume_that_is_lost_shows_in_its_claim_and_holds_the_next_pod() {
 }
 
 #[test]
-fn a_volume_of_a_zone_moves_between_its_nodes() {
+fn zonal_volume_moves_between_nodes_of_its_zone() {
     let cluster = Cluster::new(1);
     for (name, zone) in [("node-1", "a"), ("node-2", "b"), ("node-3", "a")] {
         cluster.add_node(name, zone);
@@ -261,7 +261,7 @@ fn a_volume_of_a_zone_moves_between_its_nodes() {
 }
 
 #[test]
-fn what_has_lost_its_last_owner_is_collected() {
+fn objects_without_a_living_owner_are_collected() {
     let cluster = Cluster::new(1);
     let owners = ["a", "b"].map(|name| cluster.create(&map(name, &json!({}))).unwrap().metadata.uid.unwrap());
     let owned = |name: &str, uids: &[&String]| {

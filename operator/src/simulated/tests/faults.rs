@@ -10,7 +10,7 @@ use super::super::{Cluster, Fault, Rule, Verb};
 use super::{map, refusal, soon, stored};
 
 #[tokio::test]
-async fn a_refused_write_is_not_done() {
+async fn rejected_write_has_no_effect() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
     cluster.inject(Rule::new(Fault::internal_error()).writes().of::<ConfigMap>().times(1));
@@ -24,7 +24,7 @@ async fn a_refused_write_is_not_done() {
 }
 
 #[tokio::test]
-async fn a_write_whose_answer_is_lost_was_done() {
+async fn write_with_a_lost_response_takes_effect() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
     cluster.inject(Rule::new(Fault::LoseAnswer).writes().name("").times(1));
@@ -41,7 +41,7 @@ async fn a_write_whose_answer_is_lost_was_done() {
 }
 
 #[tokio::test]
-async fn a_stale_read_shows_how_things_were() {
+async fn stale_read_returns_an_older_version() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
     for x in ["1", "2", "3"] {
@@ -70,7 +70,7 @@ async fn a_stale_read_shows_how_things_were() {
 }
 
 #[tokio::test]
-async fn a_right_that_is_missing_and_a_missing_definition_are_told_apart() {
+async fn missing_permission_differs_from_missing_crd() {
     let cluster = Cluster::new(1);
     let client = cluster.client();
     let forbidden = cluster.inject(Rule::new(Fault::forbidden()).of::<Secret>());
@@ -83,13 +83,13 @@ async fn a_right_that_is_missing_and_a_missing_definition_are_told_apart() {
     secrets.list(&ListParams::default()).await.unwrap();
     let stores = Api::<StorageCluster>::all(client);
     let missing = refusal(stores.list(&ListParams::default()).await);
-    // The plain text of the real server is no `Status`, so that kube knows the code and no reason.
+    // The response is plain text instead of a `Status`, so kube reports a code without a reason.
     assert!(missing.code == 404 && !missing.is_not_found(), "{missing:?}");
     assert_eq!(cluster.faults_counted("missing"), 1);
 }
 
 #[tokio::test]
-async fn faults_by_chance_follow_from_the_seed() {
+async fn random_faults_depend_only_on_the_seed() {
     let run = async |seed| {
         let cluster = Cluster::new(seed);
         cluster.inject(Rule::new(Fault::internal_error()).verbs(&[Verb::List]).one_in(3));
@@ -109,7 +109,7 @@ async fn faults_by_chance_follow_from_the_seed() {
 }
 
 #[tokio::test]
-async fn a_cut_session_can_do_nothing_more_and_a_new_one_goes_on() {
+async fn cutting_a_session_does_not_affect_others() {
     let cluster = Cluster::new(1);
     let first = cluster.session();
     let client = first.client();
@@ -119,7 +119,7 @@ async fn a_cut_session_can_do_nothing_more_and_a_new_one_goes_on() {
     first.cut_after(2);
     maps.create(&PostParams::default(), &map("a", &json!({}))).await.unwrap();
     soon(events.next()).await.unwrap().unwrap();
-    // A write that changes nothing is none to crash after.
+    // A write that changes nothing does not count.
     let nothing = Patch::Merge(json!({}));
     maps.patch("a", &PatchParams::default(), &nothing).await.unwrap();
     assert!(!first.is_cut());

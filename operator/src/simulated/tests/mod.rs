@@ -1,4 +1,4 @@
-//! Each promise of the simulated server, asked of it through a real `kube::Client`.
+//! Tests of the simulated server through a real `kube::Client`.
 
 mod apply;
 mod cluster;
@@ -14,13 +14,13 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// Nothing here waits for longer, unless it is broken.
+/// Awaits a future with a timeout.
 async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(10), future).await.expect("it did not happen in ten seconds")
+    tokio::time::timeout(Duration::from_secs(10), future).await.expect("timed out after ten seconds")
 }
 
 fn from<K: DeserializeOwned>(value: Value) -> K {
-    serde_json::from_value(value).expect("the test's object is one")
+    serde_json::from_value(value).expect("the test object is valid")
 }
 
 fn map(name: &str, data: &Value) -> ConfigMap {
@@ -50,7 +50,7 @@ fn claim(name: &str) -> PersistentVolumeClaim {
     }))
 }
 
-/// The status that the server refused with.
+/// Extracts the status from an API error.
 fn refusal<T: std::fmt::Debug>(result: Result<T, kube::Error>) -> kube::core::Status {
     match result {
         Err(kube::Error::Api(status)) => *status,

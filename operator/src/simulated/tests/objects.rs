@@ -15,14 +15,14 @@ use super::super::Cluster;
 use super::{claim, from, map, pod, refusal, stored};
 
 #[tokio::test]
-async fn what_is_created_is_read_back_with_the_servers_metadata() {
+async fn created_object_gets_server_metadata() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
-    let made = maps.create(&PostParams::default(), &map("a", &json!({"x": "1"}))).await.unwrap();
-    assert_eq!(made.metadata.uid.as_deref(), Some("00000000-0000-4000-8000-000000000001"));
-    assert_eq!(made.metadata.namespace.as_deref(), Some("default"));
-    assert_eq!(made.metadata.creation_timestamp.clone().unwrap().0.to_string(), "2026-01-01T00:00:00Z");
-    assert_eq!(maps.get("a").await.unwrap(), made);
+    let created = maps.create(&PostParams::default(), &map("a", &json!({"x": "1"}))).await.unwrap();
+    assert_eq!(created.metadata.uid.as_deref(), Some("00000000-0000-4000-8000-000000000001"));
+    assert_eq!(created.metadata.namespace.as_deref(), Some("default"));
+    assert_eq!(created.metadata.creation_timestamp.clone().unwrap().0.to_string(), "2026-01-01T00:00:00Z");
+    assert_eq!(maps.get("a").await.unwrap(), created);
     let again = refusal(maps.create(&PostParams::default(), &map("a", &json!({}))).await);
     assert!(again.is_already_exists());
     assert!(refusal(maps.get("b").await).is_not_found());
@@ -34,7 +34,7 @@ async fn what_is_created_is_read_back_with_the_servers_metadata() {
 }
 
 #[tokio::test]
-async fn one_seed_makes_the_same_objects_twice() {
+async fn same_seed_produces_the_same_objects() {
     let run = async || {
         let cluster = Cluster::with_nodes(7, 3);
         let pods = Api::<Pod>::default_namespaced(cluster.client());
@@ -50,7 +50,7 @@ async fn one_seed_makes_the_same_objects_twice() {
 }
 
 #[tokio::test]
-async fn a_replace_of_an_older_version_is_a_conflict_and_one_that_changes_nothing_is_no_write() {
+async fn stale_replace_conflicts_and_identical_replace_is_a_no_op() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
     let first = maps.create(&PostParams::default(), &map("a", &json!({"x": "1"}))).await.unwrap();
@@ -69,11 +69,11 @@ async fn a_replace_of_an_older_version_is_a_conflict_and_one_that_changes_nothin
 }
 
 #[tokio::test]
-async fn the_status_is_written_only_as_a_subresource_and_the_spec_never_there() {
+async fn spec_and_status_are_written_separately() {
     let cluster = Cluster::new(1);
     let api = Api::<StorageCluster>::default_namespaced(cluster.client());
-    let mut made = api.create(&PostParams::default(), &stored("demo")).await.unwrap();
-    assert_eq!(made.metadata.generation, Some(1));
+    let mut created = api.create(&PostParams::default(), &stored("demo")).await.unwrap();
+    assert_eq!(created.metadata.generation, Some(1));
     let status = json!({"status": {"phase": "Running"}, "spec": {"replicas": 9}});
     let patched = api.patch_status("demo", &PatchParams::default(), &Patch::Merge(&status)).await.unwrap();
     assert_eq!(patched.status.as_ref().unwrap().phase, "Running");
@@ -82,14 +82,14 @@ async fn the_status_is_written_only_as_a_subresource_and_the_spec_never_there() 
     let patched = api.patch("demo", &PatchParams::default(), &Patch::Merge(&ignored)).await.unwrap();
     assert_eq!(patched.status.as_ref().unwrap().phase, "Running");
     assert_eq!((patched.spec.replicas, patched.metadata.generation), (5, Some(2)));
-    made.status = None;
-    made.metadata.resource_version = None;
-    let replaced = api.replace("demo", &PostParams::default(), &made).await.unwrap();
+    created.status = None;
+    created.metadata.resource_version = None;
+    let replaced = api.replace("demo", &PostParams::default(), &created).await.unwrap();
     assert_eq!(replaced.status.unwrap().phase, "Running");
 }
 
 #[tokio::test]
-async fn lists_choose_by_labels_and_names_and_go_on_page_by_page() {
+async fn lists_support_selectors_and_pagination() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::all(cluster.client());
     for (namespace, name, tier) in [("x", "a", "one"), ("x", "b", "two"), ("y", "c", "one")] {
@@ -109,7 +109,7 @@ async fn lists_choose_by_labels_and_names_and_go_on_page_by_page() {
     assert_eq!(page.items.len(), 2);
     cluster.delete::<ConfigMap>("y", "c").unwrap();
     let token = page.metadata.continue_.unwrap();
-    // Pages are of one version: what was deleted meanwhile is still on the next.
+    // All pages show the same version, so the deleted object still appears.
     assert_eq!(names(ListParams::default().limit(2).continue_token(&token)).await, ["c"]);
     cluster.forget_history();
     let expired = refusal(maps.list(&ListParams::default().limit(2).continue_token(&token)).await);
@@ -120,23 +120,23 @@ async fn lists_choose_by_labels_and_names_and_go_on_page_by_page() {
 }
 
 #[tokio::test]
-async fn a_delete_asks_for_the_uid_and_the_version_that_were_seen() {
+async fn delete_checks_preconditions() {
     let cluster = Cluster::new(1);
     let maps = Api::<ConfigMap>::default_namespaced(cluster.client());
-    let made = maps.create(&PostParams::default(), &map("a", &json!({}))).await.unwrap();
+    let created = maps.create(&PostParams::default(), &map("a", &json!({}))).await.unwrap();
     let params = |uid: &str, version: Option<String>| {
         DeleteParams::default().preconditions(Preconditions { uid: Some(uid.to_owned()), resource_version: version })
     };
     assert!(refusal(maps.delete("a", &params("another", None)).await).is_conflict());
-    let uid = made.metadata.uid.unwrap();
+    let uid = created.metadata.uid.unwrap();
     assert!(refusal(maps.delete("a", &params(&uid, Some("1".to_owned()))).await).is_conflict());
-    let gone = maps.delete("a", &params(&uid, made.metadata.resource_version)).await.unwrap();
+    let gone = maps.delete("a", &params(&uid, created.metadata.resource_version)).await.unwrap();
     assert!(gone.right().unwrap().is_success());
     assert!(refusal(maps.delete("a", &DeleteParams::default()).await).is_not_found());
 }
 
 #[tokio::test]
-async fn an_object_with_a_finalizer_goes_when_it_is_cleaned_up() {
+async fn finalizer_delays_deletion() {
     let cluster = Cluster::new(1);
     let api = Api::<StorageCluster>::default_namespaced(cluster.client());
     api.create(&PostParams::default(), &stored("demo")).await.unwrap();
@@ -167,7 +167,7 @@ async fn an_object_with_a_finalizer_goes_when_it_is_cleaned_up() {
 }
 
 #[tokio::test]
-async fn what_may_not_change_is_refused() {
+async fn immutable_fields_cannot_change() {
     let cluster = Cluster::with_nodes(1, 1);
     cluster.create(&claim("demo-1")).unwrap();
     cluster.create(&pod("demo-1")).unwrap();
@@ -193,10 +193,10 @@ async fn what_may_not_change_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_told_as_the_real_server_tells_it() {
+async fn unsupported_requests_get_the_real_servers_errors() {
     let cluster = Cluster::new(1);
     let client = cluster.client();
-    let request = http::Request::get("/apis/nobody.dev/v1/things").body(Vec::new()).unwrap();
+    let request = http::Request::get("/apis/unknown.dev/v1/things").body(Vec::new()).unwrap();
     let missing = refusal(client.request_text(request).await);
     assert_eq!((missing.code, missing.message.as_str()), (404, "404 page not found"));
     assert_eq!(client.apiserver_version().await.unwrap().minor, "33");
@@ -220,7 +220,7 @@ async fn a_dry_run_changes_nothing() {
 }
 
 #[tokio::test]
-async fn events_and_leases_are_written_as_kube_writes_them() {
+async fn events_and_leases_work_with_kube() {
     let cluster = Cluster::new(1);
     let client = cluster.client();
     let recorder = Recorder::new(client.clone(), Reporter::from("annulus-operator"));

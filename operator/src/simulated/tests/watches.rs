@@ -11,7 +11,7 @@ use serde_json::json;
 use super::super::{Cluster, WatchDelay, WatchEnd};
 use super::{map, soon};
 
-fn told(event: Result<Event<ConfigMap>, Error>) -> String {
+fn describe(event: Result<Event<ConfigMap>, Error>) -> String {
     match event {
         Ok(Event::Init) => "init".to_owned(),
         Ok(Event::InitDone) => "done".to_owned(),
@@ -24,17 +24,17 @@ fn told(event: Result<Event<ConfigMap>, Error>) -> String {
     }
 }
 
-/// The next things that a watcher is told.
+/// Returns the next `count` watch events.
 async fn next(stream: &mut (impl Stream<Item = Result<Event<ConfigMap>, Error>> + Unpin), count: usize) -> Vec<String> {
     let mut seen = Vec::new();
     while seen.len() < count {
-        seen.push(told(soon(stream.next()).await.unwrap()));
+        seen.push(describe(soon(stream.next()).await.unwrap()));
     }
     seen
 }
 
 async fn is_quiet(stream: &mut (impl Stream<Item = Result<Event<ConfigMap>, Error>> + Unpin)) -> bool {
-    // Everything runs on one thread: after a few turns nothing is left to come.
+    // Everything runs on one thread, so a pending event arrives within a few yields.
     for _ in 0..50 {
         if futures_util::poll!(stream.next()).is_ready() {
             return false;
@@ -49,7 +49,7 @@ fn add(cluster: &Cluster, name: &str) {
 }
 
 #[tokio::test]
-async fn a_watcher_is_told_what_there_is_and_then_each_change() {
+async fn watcher_gets_existing_objects_and_then_changes() {
     let cluster = Cluster::new(1);
     add(&cluster, "a");
     for config in [Config::default(), Config::default().streaming_lists(), Config::default().any_semantic()] {
@@ -67,7 +67,7 @@ async fn a_watcher_is_told_what_there_is_and_then_each_change() {
 }
 
 #[tokio::test]
-async fn an_object_that_comes_to_match_is_new_and_one_that_no_longer_does_is_gone() {
+async fn label_changes_add_and_delete_objects_in_a_watch() {
     let cluster = Cluster::new(1);
     add(&cluster, "a");
     let labels = |value: serde_json::Value| json!({"metadata": {"labels": {"tier": value}}});
@@ -81,7 +81,7 @@ async fn an_object_that_comes_to_match_is_new_and_one_that_no_longer_does_is_gon
 }
 
 #[tokio::test]
-async fn a_watch_that_ends_is_taken_up_where_it_was() {
+async fn interrupted_watch_resumes() {
     let cluster = Cluster::new(1);
     let mut events = pin!(watcher(Api::<ConfigMap>::all(cluster.client()), Config::default()));
     assert_eq!(next(&mut events, 2).await, ["init", "done"]);
@@ -93,7 +93,7 @@ async fn a_watch_that_ends_is_taken_up_where_it_was() {
     add(&cluster, "b");
     assert_eq!(next(&mut events, 2).await, ["broken", "apply b"]);
     assert_eq!(cluster.faults_counted("end-watches"), 2);
-    // The watch's own time runs out.
+    // The watch times out.
     cluster.advance(290);
     add(&cluster, "c");
     assert_eq!(next(&mut events, 1).await, ["apply c"]);
@@ -117,7 +117,7 @@ async fn a_watcher_that_is_too_far_behind_lists_again() {
 }
 
 #[tokio::test]
-async fn a_bookmark_moves_a_quiet_watcher_past_what_is_forgotten() {
+async fn bookmark_lets_an_idle_watcher_survive_compaction() {
     let cluster = Cluster::new(1);
     let elsewhere = Api::<ConfigMap>::namespaced(cluster.client(), "quiet");
     let mut events = pin!(watcher(elsewhere, Config::default()));
@@ -128,11 +128,11 @@ async fn a_bookmark_moves_a_quiet_watcher_past_what_is_forgotten() {
     assert!(is_quiet(&mut events).await);
     cluster.forget_history();
     cluster.end_watches(WatchEnd::Closed);
-    assert!(is_quiet(&mut events).await, "it goes on from the bookmark");
+    assert!(is_quiet(&mut events).await, "the watch resumes from the bookmark");
 }
 
 #[tokio::test]
-async fn changes_can_be_told_late() {
+async fn watch_events_can_be_delayed() {
     let cluster = Cluster::new(1);
     let mut events = pin!(watcher(Api::<ConfigMap>::all(cluster.client()), Config::default()));
     assert_eq!(next(&mut events, 2).await, ["init", "done"]);
@@ -148,7 +148,7 @@ async fn changes_can_be_told_late() {
 }
 
 #[tokio::test]
-async fn a_raw_watch_shows_bookmarks_and_metadata_alone() {
+async fn raw_watch_supports_bookmarks_and_metadata_only() {
     let cluster = Cluster::new(1);
     add(&cluster, "a");
     let api = Api::<PartialObjectMeta<ConfigMap>>::default_namespaced(cluster.client());

@@ -43,7 +43,7 @@ pub enum Reason {
 
 /// A reason with its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Hindrance {
+pub(super) struct Blocker {
     pub(super) reason: Reason,
     /// The cause and the remedy. It never contains a token or a key.
     pub(super) message: String,
@@ -55,17 +55,17 @@ impl Reason {
         format!("{self:?}")
     }
 
-    /// Whether it usually ends without an action of the user.
+    /// Returns whether the reason usually disappears without a user action.
     pub(super) fn is_temporary(self) -> bool {
         self >= Self::NotMade || matches!(self, Self::RequestFailed | Self::CertificatePending)
     }
 
-    pub(super) fn because(self, message: impl Into<String>) -> Hindrance {
-        Hindrance { reason: self, message: message.into() }
+    pub(super) fn because(self, message: impl Into<String>) -> Blocker {
+        Blocker { reason: self, message: message.into() }
     }
 }
 
-/// The first of these names, for a message.
+/// Joins the names for a message, and shortens a long list.
 pub(super) fn listed(names: &[String]) -> String {
     const MAX_NAMES: usize = 8;
     match names.split_at_checked(MAX_NAMES) {
