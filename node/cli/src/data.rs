@@ -10,13 +10,14 @@ use annulus_client::{DeleteOptions, Entry, GetOptions, PutOptions, Result as Cli
 use serde_json::{Map, Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{Delete, Get, Put, Scan, Writing};
+use crate::args::{Delete, Get, OutputOptions, Put, Scan};
+use crate::bulk::delete_prefix;
 use crate::exit::Failure;
 use crate::input::{self, Ttl};
-use crate::output::{self, Format, insert_bytes, on_a_line, span};
-use crate::several::delete_prefix;
+use crate::output::{self, Format, escape_line, insert_bytes, span};
+use crate::troubleshooting;
 
-/// Puts a value.
+/// Runs `annulus put`.
 pub(crate) async fn put(put: Put) -> Result<(), Failure> {
     let value = input::value(put.value, put.file.as_deref(), put.max_value)?;
     let key = &*input::name(&put.key);
@@ -24,15 +25,15 @@ pub(crate) async fn put(put: Put) -> Result<(), Failure> {
         ttl: if let Some(Ttl::After(ttl)) = put.ttl { Some(ttl) } else { None },
         keep_ttl: put.ttl == Some(Ttl::Keep),
         condition: put.condition.condition(),
-        idempotency_key: put.repetition.idempotency_key,
-        idempotency_age: put.repetition.idempotency_age,
+        idempotency_key: put.idempotency.idempotency_key,
+        idempotency_age: put.idempotency.idempotency_age,
         fence: put.fence,
         deadline: None,
     };
     let client = put.connect.client()?;
     let written = unless_interrupted(client.put_with(key, value, &options)).await?;
     let what = if written.created { "created" } else { "replaced" };
-    say(&put.write, &format!("{what} `{}`, version {}", output::name(key), written.version));
+    print_status(&put.write, &format!("{what} `{}`, version {}", output::name(key), written.version));
     if put.write.output == Format::Json {
         let rest = [("version", json!(written.version.0)), ("created", json!(written.created))];
         let mut object = object(key, rest);
@@ -42,7 +43,7 @@ pub(crate) async fn put(put: Put) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a value to stdout, and nothing else: on a terminal, where nobody counts bytes, with a line's end.
+/// Writes the raw value to stdout. Adds a missing final newline only on a terminal.
 pub(crate) async fn get(get: Get) -> Result<(), Failure> {
     let key = &*input::name(&get.key);
     let options = GetOptions { consistency: Some(get.consistency.into()), deadline: None };
@@ -65,7 +66,7 @@ pub(crate) async fn get(get: Get) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-/// Deletes a key.
+/// Runs `annulus delete`.
 pub(crate) async fn delete(delete: Delete) -> Result<(), Failure> {
     if delete.prefix {
         return delete_prefix(delete).await;
@@ -73,8 +74,8 @@ pub(crate) async fn delete(delete: Delete) -> Result<(), Failure> {
     let key = &*input::name(&delete.key);
     let options = DeleteOptions {
         condition: delete.condition.condition(),
-        idempotency_key: delete.repetition.idempotency_key,
-        idempotency_age: delete.repetition.idempotency_age,
+        idempotency_key: delete.idempotency.idempotency_key,
+        idempotency_age: delete.idempotency.idempotency_age,
         fence: delete.fence,
         deadline: None,
     };
@@ -82,14 +83,14 @@ pub(crate) async fn delete(delete: Delete) -> Result<(), Failure> {
     if !unless_interrupted(client.delete_with(key, &options)).await? {
         return Err(absent(key, &delete.key));
     }
-    say(&delete.write, &format!("deleted `{}`", output::name(key)));
+    print_status(&delete.write, &format!("deleted `{}`", output::name(key)));
     if delete.write.output == Format::Json {
         print(&object(key, [("deleted", json!(true))]))?;
     }
     Ok(())
 }
 
-/// Lists keys.
+/// Runs `annulus scan`.
 pub(crate) async fn scan(scan: Scan) -> Result<(), Failure> {
     let mut left = scan.limit.unwrap_or(u64::MAX);
     let page = u32::try_from(left).unwrap_or(u32::MAX).min(scan.page);
@@ -112,7 +113,7 @@ pub(crate) async fn scan(scan: Scan) -> Result<(), Failure> {
             writeln!(out, "{}", line(entry, scan.output))?;
             left -= 1;
         }
-        // A reader that looks on sees page after page.
+        // Show each page as soon as it arrives.
         out.flush()?;
     }
     Ok(())
@@ -127,11 +128,11 @@ fn line(entry: &Entry, format: Format) -> String {
         }
         return Value::Object(object).to_string();
     }
-    let value = entry.value.as_ref().map(|value| format!("\t{}", on_a_line(value)));
+    let value = entry.value.as_ref().map(|value| format!("\t{}", escape_line(value)));
     output::name(&entry.key) + &value.unwrap_or_default()
 }
 
-/// Exit code of a command that a signal has ended before it was done.
+/// Exit code of a command that was interrupted by a signal.
 pub(crate) const INTERRUPTED: u8 = 130;
 
 /// Waits for Ctrl-C, or for SIGTERM.
@@ -146,9 +147,9 @@ pub(crate) async fn signalled() {
     }
 }
 
-/// Runs a write to its end. Interrupted, it is not known whether it happened: the request may be under way already.
+/// Awaits a write. After a signal, returns an unknown outcome, because the request may already be in flight.
 pub(crate) async fn unless_interrupted<T>(write: impl Future<Output = ClientResult<T>>) -> Result<T, Failure> {
-    let failed = |error| Failure::system("signals can't be received", &error);
+    let failed = |error| Failure::system("signal handlers can't be installed", &error);
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     tokio::select! {
@@ -160,8 +161,9 @@ pub(crate) async fn unless_interrupted<T>(write: impl Future<Output = ClientResu
 
 fn interrupted() -> Failure {
     Failure::OutcomeUnknown(
-        "outcome unknown: interrupted. The write may have happened; read the key to find out.".into(),
+        "outcome unknown: interrupted. The write may have been applied; read the key to check.".into(),
     )
+    .see(troubleshooting::OUTCOME_UNKNOWN)
 }
 
 fn absent(key: &[u8], argument: &OsStr) -> Failure {
@@ -169,14 +171,14 @@ fn absent(key: &[u8], argument: &OsStr) -> Failure {
     if key != argument.as_bytes() {
         let literal = output::name(argument.as_bytes());
         message.push_str(&format!(
-            "\n  `%` and two digits stand for a byte, as in the output of `scan`. If `%` is part of the name, write `{literal}`."
+            "\n  `%` followed by two hex digits encodes a byte, as in the output of `scan`. If `%` is part of the name, write `{literal}`."
         ));
     }
     Failure::Refused(message)
 }
 
-/// Tells a person what was done; a program asks for it with --verbose.
-pub(crate) fn say(writing: &Writing, what: &str) {
+/// Prints a status message to stderr, with `--verbose` or for text output on a terminal.
+pub(crate) fn print_status(writing: &OutputOptions, what: &str) {
     if writing.verbose || (writing.output == Format::Text && io::stderr().is_terminal()) {
         eprintln!("{what}");
     }

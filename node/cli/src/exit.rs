@@ -1,16 +1,16 @@
-//! How a command ends: its exit code, and what it says on stderr.
+//! Exit codes and error messages.
 //!
 //! | code | meaning |
 //! | --- | --- |
-//! | 0 | done |
-//! | 1 | refused: not found, conflict, condition failed, or anything else that the store will not do |
-//! | 2 | usage: nothing was sent |
-//! | 3 | unknown: the write may have happened, or `status` could not find out whether partitions have leaders |
-//! | 4 | unavailable: nothing was changed, and it may work later |
+//! | 0 | success |
+//! | 1 | rejected: not found, conflict, failed condition, or any other refusal |
+//! | 2 | usage error: nothing was sent |
+//! | 3 | outcome unknown: the write may have been applied, or `status` could not determine whether partitions have leaders |
+//! | 4 | unavailable: nothing was changed, and a retry may succeed |
 //!
-//! With `--conflict-exit-code` and `--lost-exit-code`, conditions that fail and lost locks have codes of their own instead of 1.
+//! `--conflict-exit-code` and `--lost-exit-code` replace 1 for failed conditions and lost locks.
 //!
-//! `lock` and `elect` end with the code of the command that they run, 128 and the number of the signal if one ended it.
+//! `lock` and `elect` exit with the code of their command, or with 128 + N if signal N terminated it.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};
@@ -19,11 +19,12 @@ use std::process::ExitCode;
 use annulus_client::{Error, Problem};
 
 use crate::args::ExitCodes;
+use crate::troubleshooting;
 
-/// Why a command did not do what it should.
+/// Error of a command. The variant determines the exit code.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The store, or what a command met, says no.
+    /// The store rejected the request, or a local operation failed.
     #[error("{0}")]
     Refused(String),
     /// A condition does not hold, or another client holds the lock.
@@ -35,27 +36,49 @@ pub(crate) enum Failure {
     /// The command line, or a file that it names, is wrong. Nothing was sent.
     #[error("{0}")]
     Usage(String),
-    /// A write may have happened.
+    /// A write may have been applied.
     #[error("{0}")]
     OutcomeUnknown(String),
-    /// There is nobody to do it now.
+    /// The store cannot serve the request now.
     #[error("{0}")]
     Unavailable(String),
-    /// A command that was run, or the signal that ends it, has this exit code, and has said why.
-    #[error("the command ended with exit code {0}")]
+    /// Exit with this code and print nothing, for example to pass on a child's exit code.
+    #[error("the command exited with code {0}")]
     Code(u8),
-    /// Whoever read our output has read enough (`annulus scan | head`): no failure at all.
+    /// The reader closed stdout (`annulus scan | head`). This counts as success.
     #[error("the output was closed")]
     OutputClosed,
 }
 
 impl Failure {
-    /// Something that this machine should have done: a file, a runtime.
+    /// Wraps a local I/O error.
     pub(crate) fn system(what: impl Display, error: &io::Error) -> Self {
         Self::Refused(format!("{what}: {error}"))
     }
 
-    /// Says what went wrong on stderr; returns the exit code that says it too.
+    /// Appends a link to an entry of docs/troubleshooting.md.
+    pub(crate) fn see(mut self, entry: &str) -> Self {
+        match &mut self {
+            Self::Refused(message)
+            | Self::Conflict(message)
+            | Self::LockLost(message)
+            | Self::Usage(message)
+            | Self::OutcomeUnknown(message)
+            | Self::Unavailable(message) => *message = format!("{message}\n  {}", troubleshooting::link(entry)),
+            Self::Code(_) | Self::OutputClosed => {}
+        }
+        self
+    }
+
+    /// Appends a link to the entry that explains `error`, if there is one.
+    pub(crate) fn see_error(self, error: &Error) -> Self {
+        match troubleshooting::entry(error) {
+            Some(entry) => self.see(entry),
+            None => self,
+        }
+    }
+
+    /// Prints the message to stderr, and returns the exit code.
     pub(crate) fn report(&self, codes: ExitCodes) -> ExitCode {
         let code = match self {
             Self::Refused(_) => 1,
@@ -67,7 +90,7 @@ impl Failure {
             Self::Code(code) => return ExitCode::from(*code),
             Self::OutputClosed => return ExitCode::SUCCESS,
         };
-        // Where stderr can't be written (its file is on a full disk), the exit code still says it.
+        // If stderr cannot be written, for example on a full disk, the exit code still reports the failure.
         let _ = writeln!(io::stderr(), "annulus: {self}");
         ExitCode::from(code)
     }
@@ -85,7 +108,7 @@ impl From<io::Error> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        match &error {
+        let failure = match &error {
             Error::InvalidOption { what: "endpoint", reason, .. } if reason.starts_with("plain HTTP") => {
                 Self::Usage(format!(
                     "{error}\n  For plain HTTP, leave out --ca, --token-file and --cert, and unset their variables, such as ANNULUS_CA."
@@ -103,49 +126,50 @@ impl From<Error> for Failure {
             Error::ConditionFailed { .. } => Self::Conflict(error.to_string()),
             Error::Conflict(_) | Error::Refused(_) => Self::Refused(error.to_string()),
             Error::TxnConflict { .. } => {
-                Self::Refused(format!("{error}\n  Nothing was changed. Try again; --timeout lets it try for longer."))
+                Self::Refused(format!("{error}\n  Nothing was changed. Try again, or increase --timeout."))
             }
             Error::LockHeld(_) => Self::Conflict(error.to_string()),
             Error::LockNotHeld(_) => Self::LockLost(error.to_string()),
             Error::StaleToken(_) => Self::LockLost(format!(
-                "{error}\n  Nothing was changed: the lock is not held with this token any more, or a newer holder was here."
+                "{error}\n  Nothing was changed: this token no longer holds the lock, or a newer holder has already written."
             )),
             Error::OutcomeUnknown { .. } => Self::OutcomeUnknown(format!(
-                "{error}\n  Read the key to find out whether the write has happened. `annulus put --help` explains how to repeat a \
+                "{error}\n  Read the key to check whether the write was applied. `annulus put --help` explains how to retry a \
                  write safely."
             )),
             Error::Unavailable { .. } if error.is_disk_full() => Self::Unavailable(format!(
                 "{error}\n  A disk is full. Delete keys, remove other files, or enlarge the volume. `annulus status` lists the disks."
             )),
             Error::Unavailable { overloaded: true, .. } => {
-                Self::Unavailable(format!("{error}\n  The store has too much to do. Try again later."))
+                Self::Unavailable(format!("{error}\n  The store is overloaded. Try again later."))
             }
             Error::Unavailable { .. } if error.is_wrong_port() => Self::Unavailable(format!(
-                "{error}\n  Nothing was changed. Name a client port (7070 by default) with --endpoint or ANNULUS_ENDPOINT."
+                "{error}\n  Nothing was changed. Set --endpoint or ANNULUS_ENDPOINT to a client port (7070 by default)."
             )),
             Error::Unavailable { .. } if error.has_no_leader() => Self::Unavailable(format!(
                 "{error}\n  Nothing was changed. `annulus status` lists the members: start those that are not alive, then try \
                  again."
             )),
             Error::Unavailable { .. } if !error.is_unreachable() => {
-                Self::Unavailable(format!("{error}\n  Nothing was changed. Try again; --timeout waits longer."))
+                Self::Unavailable(format!("{error}\n  Nothing was changed. Try again, or increase --timeout."))
             }
             Error::Unavailable { .. } => Self::Unavailable(format!(
-                "{error}\n  Nothing was changed. Is the store running? `annulus dev` starts one on this machine; \
-                 --endpoint or ANNULUS_ENDPOINT names another."
+                "{error}\n  Nothing was changed. Is the store running? Start a local one with `annulus dev`, or set \
+                 --endpoint or ANNULUS_ENDPOINT."
             )),
             Error::AnswerTooLong { .. } => Self::Refused(error.to_string()),
             Error::UnexpectedAnswer { .. } => Self::Unavailable(format!(
-                "{error}\n  Does the endpoint belong to an Annulus node, and is it its client port (7070 by default)?"
+                "{error}\n  Check that the endpoint is the client port of an Annulus member (7070 by default)."
             )),
-        }
+        };
+        failure.see_error(&error)
     }
 }
 
 fn access_remedy(problem: &Problem) -> &'static str {
     match problem.kind() {
         "unauthenticated" => {
-            "Name a valid token with --token-file or ANNULUS_TOKEN_FILE, or a certificate with --cert and --cert-key."
+            "Pass a valid token with --token-file or ANNULUS_TOKEN_FILE, or a certificate with --cert and --cert-key."
         }
         "forbidden" if problem.detail.contains("`system:operator`") => {
             "The admin certificate has no rights on keys and locks. Use the token or the certificate of a user."
@@ -154,7 +178,7 @@ fn access_remedy(problem: &Problem) -> &'static str {
             "An administrator can list the rules with `annulus access list`, and add one with `annulus access apply`."
         }
         "tls-disabled" => "Use neither https:// nor --ca, --token-file, --cert or their variables.",
-        _ => "Use an https:// endpoint, and name the store's CA with --ca or ANNULUS_CA.",
+        _ => "Use an https:// endpoint, and pass the store's CA with --ca or ANNULUS_CA.",
     }
 }
 
@@ -169,5 +193,5 @@ fn tls_remedy(reason: &str) -> &'static str {
         ("does not use TLS", "For plain HTTP, use neither https:// nor --ca, --token-file, --cert or their variables."),
     ];
     let found = remedies.into_iter().find(|(cause, _)| reason.contains(cause));
-    found.map_or("--ca or ANNULUS_CA names the store's CA.", |(_, remedy)| remedy)
+    found.map_or("Pass the store's CA with --ca or ANNULUS_CA.", |(_, remedy)| remedy)
 }

@@ -4,7 +4,8 @@
 //! {"key":"session/7","value":"x","version":12,"ttl_ms":29500}
 //! ```
 //!
-//! It works with any number of keys, because it keeps only a page in memory. Each page is one moment of the store, and the whole export is not.
+//! Only one page is kept in memory, so the number of keys is unlimited. Each page is a consistent snapshot, but the
+//! export as a whole is not.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -22,12 +23,12 @@ use crate::exit::Failure;
 use crate::input;
 use crate::output::{self, insert_bytes, keys};
 
-/// Keys of a page. Large values make pages shorter.
+/// Maximum keys per page. Large values make pages shorter.
 const PAGE: u32 = 1000;
 /// Longest line: a value of 8 MiB and its key, each byte written as `\u00XX`.
 pub(crate) const MAX_LINE_BYTES: u64 = 50 << 20;
-/// How a line begins.
-const BEGINNINGS: [&[u8]; 2] = [b"{\"key\":\"", b"{\"key_base64\":\""];
+/// Every line of an export starts with one of these.
+const LINE_PREFIXES: [&[u8]; 2] = [b"{\"key\":\"", b"{\"key_base64\":\""];
 
 /// Writes keys as lines of JSON.
 pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
@@ -37,7 +38,7 @@ pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
     let mut target = match path {
         None => Target::Stdout,
         Some(path) if resume => Target::continued(path, &prefix)?,
-        // A device such as /dev/null is no earlier export.
+        // A device such as /dev/null is not an earlier export.
         Some(path) if path.is_file() => {
             return Err(Failure::Usage(format!(
                 "`{}` exists. Add --resume to continue that export, or choose another name.",
@@ -49,7 +50,7 @@ pub(crate) async fn export(arguments: args::Export) -> Result<(), Failure> {
     let scan = Scan { prefix: prefix.into(), limit: Some(PAGE), values: true, ..Scan::default() };
     let mut pages = connect.client()?.pages(scan);
     if let Target::Continued(_, Some(last)) = &target {
-        eprintln!("annulus: continues after `{}`", output::name(last));
+        eprintln!("annulus: resuming after `{}`", output::name(last));
         pages = pages.start_at(last);
     }
     let mut count = 0;
@@ -87,7 +88,7 @@ fn line(entry: &Entry) -> Value {
     Value::Object(object)
 }
 
-/// Where an export goes.
+/// Destination of an export.
 enum Target<'a> {
     Stdout,
     /// A file that does not exist yet.
@@ -96,7 +97,7 @@ enum Target<'a> {
     Continued(File, Option<Vec<u8>>),
 }
 
-/// Where lines are written, and the key of the last line that is there already.
+/// The writer, and the last key that the file already contains.
 type Opened<'a> = (Box<dyn Write + 'a>, Option<&'a [u8]>);
 
 impl<'a> Target<'a> {
@@ -137,12 +138,12 @@ fn complete(file: &mut File) -> io::Result<Option<Vec<u8>>> {
         text.clear();
         let read = reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut text)?;
         let Some(complete) = text.strip_suffix(b"\n") else { break };
-        let key = serde_json::from_slice::<Line>(without_mark(complete)).ok().and_then(|line| line.key());
+        let key = serde_json::from_slice::<Line>(strip_bom(complete)).ok().and_then(|line| line.key());
         last = Some(key.ok_or_else(not_an_export)?);
         end += read as u64;
     }
-    let rest = without_mark(&text);
-    if !BEGINNINGS.iter().any(|beginning| rest.starts_with(beginning) || beginning.starts_with(rest)) {
+    let rest = strip_bom(&text);
+    if !LINE_PREFIXES.iter().any(|beginning| rest.starts_with(beginning) || beginning.starts_with(rest)) {
         return Err(not_an_export());
     }
     file.set_len(end)?;
@@ -155,7 +156,7 @@ fn not_an_export() -> io::Error {
 }
 
 /// Text without the byte order mark that some editors write.
-pub(crate) fn without_mark(text: &[u8]) -> &[u8] {
+pub(crate) fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }
 
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_export_of_these_keys_stays_as_it_is() {
+    fn resuming_leaves_an_unrelated_file_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notes");
         for text in ["notes", "notes\n", "{\"important\":\"config\"}", COMPLETE] {

@@ -1,4 +1,4 @@
-//! `annulus history`: the last changes of the map, newest first, and the ring as one of them left it.
+//! `annulus history`: recent map changes, newest first, or the ring at a past epoch.
 
 use std::io::{self, BufWriter, Write};
 
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_that_stand_as_one_show_both_ends() {
+    fn merged_changes_show_their_epoch_range() {
         let event = |first_epoch, at: Option<&str>, fence| HistoryEvent {
             epoch: 40,
             first_epoch,

@@ -23,7 +23,7 @@ use tokio::sync::mpsc::{Receiver, channel};
 use crate::args;
 use crate::data::{INTERRUPTED, signalled};
 use crate::exit::Failure;
-use crate::export::{Line, MAX_LINE_BYTES, without_mark};
+use crate::export::{Line, MAX_LINE_BYTES, strip_bom};
 use crate::output::keys;
 
 /// Number of keys that are written at the same time.
@@ -65,7 +65,7 @@ pub(crate) async fn import(arguments: args::Import) -> Result<(), Failure> {
     }
 }
 
-/// Reads lines in a thread of its own, because reading a terminal or a pipe can't be interrupted.
+/// Reads lines on a separate thread, because a read from a terminal or a pipe cannot be interrupted.
 fn read(path: &Path) -> Result<Receiver<io::Result<Vec<u8>>>, Failure> {
     let failed = |error: io::Error| Failure::Usage(format!("`{}` can't be read: {error}", path.display()));
     let input: Box<dyn Read + Send> = match path.as_os_str().as_encoded_bytes() {
@@ -92,7 +92,7 @@ fn read(path: &Path) -> Result<Receiver<io::Result<Vec<u8>>>, Failure> {
 
 type Writing = Pin<Box<dyn Future<Output = (u64, Result<bool, Failure>)>>>;
 
-/// An import, and how far it is.
+/// An import in progress.
 struct Import {
     client: Client,
     connect: args::Connect,
@@ -106,9 +106,9 @@ struct Import {
     skipped: u64,
 }
 
-/// Why an import has stopped.
+/// Cause of a failed import.
 enum Stopped {
-    /// A line or the file is wrong. The failure says where to continue.
+    /// The input is invalid. The message already names the line to resume at.
     Line(Failure),
     Store(Failure),
 }
@@ -143,9 +143,9 @@ impl Import {
         Ok(())
     }
 
-    /// Begins to write the key of a line.
+    /// Parses a line and starts its write.
     async fn begin(&mut self, number: u64, text: &[u8]) -> Result<(), Stopped> {
-        let text = if number == 1 { without_mark(text) } else { text }.trim_ascii();
+        let text = if number == 1 { strip_bom(text) } else { text }.trim_ascii();
         if text.is_empty() {
             return Ok(());
         }
@@ -191,7 +191,7 @@ impl fmt::Display for Import {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Imported {}", keys(self.written))?;
         if self.skipped > 0 {
-            write!(f, ", and left {} as they were", self.skipped)?;
+            write!(f, ", and skipped {} that already existed", self.skipped)?;
         }
         Ok(())
     }
@@ -199,7 +199,7 @@ impl fmt::Display for Import {
 
 type Parsed = (Vec<u8>, Vec<u8>, Option<Duration>);
 
-/// Reads a line. The error begins behind the number of the line.
+/// Parses a line. The error text is meant to follow the line number.
 fn parse(text: &[u8]) -> Result<Parsed, String> {
     if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
         return Err(": the file is UTF-16; save it as UTF-8".to_owned());

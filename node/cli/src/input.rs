@@ -1,4 +1,4 @@
-//! Reading what the command line names: keys, values, durations, sizes.
+//! Parsers for arguments: keys, values, durations and sizes.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -15,8 +15,8 @@ use crate::args::KeyValue;
 use crate::exit::Failure;
 use crate::output;
 
-/// The name of a key or a lock, or the beginning of names, from an argument. It is taken as it is, unless it is how our output writes
-/// another name: `a%0Ab` is a line break between two letters, and `100%25` is `100%`.
+/// Parses a key, lock name or prefix. The argument is literal, unless it is exactly what [`output::name`] prints for
+/// another name. For example, `a%0Ab` contains a line break, and `100%25` is `100%`.
 pub(crate) fn name(argument: &OsStr) -> Vec<u8> {
     decoded(argument.as_bytes(), str::to_owned)
 }
@@ -26,7 +26,8 @@ fn name_in_pair(text: &str) -> Vec<u8> {
     decoded(text.as_bytes(), |written| written.replace('=', "%3D"))
 }
 
-/// The name that our output writes as this text, possibly `changed`, or else the text itself.
+/// Percent-decodes `text` if it is the printed form of the result, with or without `changed` applied. Otherwise returns
+/// it unchanged.
 fn decoded(text: &[u8], changed: impl Fn(&str) -> String) -> Vec<u8> {
     let name = percent_decoded(text);
     let written = output::name(&name);
@@ -86,7 +87,7 @@ fn read(from: &mut dyn Read, what: &str, max: u64) -> Result<Vec<u8>, Failure> {
 fn too_large(what: &str, bytes: Option<u64>, max: u64) -> Failure {
     let has = bytes.map_or_else(|| format!("more than {max}"), |bytes| bytes.to_string());
     Failure::Usage(format!(
-        "{what} has {has} bytes, and a value may have {max}. Nothing was sent.\n  If the store is configured for larger \
+        "{what} has {has} bytes, but the limit is {max}. Nothing was sent.\n  If the store is configured for larger \
          values, raise --max-value (up to 8MiB)."
     ))
 }
@@ -123,7 +124,7 @@ pub(crate) fn key_number(text: &str) -> Result<(Vec<u8>, i64), String> {
 /// Units of time, in milliseconds.
 const TIME_UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
-/// Reads a time since something, such as `90s`. It can be zero.
+/// Parses an elapsed time, such as `90s`. Zero is allowed.
 pub(crate) fn age(text: &str) -> Result<Duration, String> {
     let ms = with_unit(text, &TIME_UNITS);
     ms.map(Duration::from_millis)
@@ -144,12 +145,12 @@ pub(crate) fn replicas(text: &str) -> Result<u32, String> {
     replicas.ok_or_else(|| "write a number from 1 to 7, such as 3".to_owned())
 }
 
-/// What a put does with the expiry time of its key.
+/// Value of `put --ttl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ttl {
     /// The key expires after this long.
     After(Duration),
-    /// The expiry time stays.
+    /// The current expiry time is preserved.
     Keep,
 }
 
@@ -158,7 +159,7 @@ pub(crate) fn ttl(text: &str) -> Result<Ttl, String> {
     if text == "keep" { Ok(Ttl::Keep) } else { key_ttl(text, "keep").map(Ttl::After) }
 }
 
-/// The remaining time that keys get; `None`: they do not expire.
+/// Value of `touch --ttl`. `None` removes the expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NewTtl(pub(crate) Option<Duration>);
 
@@ -167,7 +168,7 @@ pub(crate) fn new_ttl(text: &str) -> Result<NewTtl, String> {
     if text == "never" { Ok(NewTtl(None)) } else { key_ttl(text, "never").map(|ttl| NewTtl(Some(ttl))) }
 }
 
-/// Reads the remaining time of a key. `other` is the word that is accepted instead.
+/// Parses a TTL. `other` is the alternative keyword to mention in errors.
 fn key_ttl(text: &str, other: &str) -> Result<Duration, String> {
     match duration(text) {
         Ok(ttl) if ttl > Duration::from_millis(MAX_TTL_MS) => {
@@ -223,7 +224,7 @@ mod tests {
             assert_eq!((&*pair.key, &*pair.value), (bytes, &b"a=b"[..]));
             assert_eq!(key_version(&format!("{written}=7")), Ok((bytes.to_vec(), 7)));
         }
-        // What our output never writes is taken as it is.
+        // Text that is not in the printed form is literal.
         for text in ["100%", "http%3A%2F%2Fa", "a%0ab", "%zz", "%2", "a%2Db", "a\nb", "-x"] {
             assert_eq!(name(OsStr::new(text)), text.as_bytes());
         }
@@ -255,7 +256,7 @@ mod tests {
         assert!(usage(folder.path()).contains("can't be read"));
         std::fs::write(&path, "four").unwrap();
         assert!(usage(&path).contains("4 bytes"));
-        // It tells no size of its own, and never ends.
+        // This file reports no size and never ends.
         assert!(usage(Path::new("/dev/zero")).contains("more than 3 bytes"));
         assert_eq!(value(Some("-5".into()), None, 3).unwrap(), b"-5");
         assert!(matches!(value(None, None, 3), Err(Failure::Usage(_))));

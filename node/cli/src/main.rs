@@ -1,16 +1,14 @@
-//! `annulus`, the one binary: it starts stores (`dev`, `node`), brings one to an application's localhost (`sidecar`), talks to them (`put`, `get`, `delete`, `scan`, `touch`, `export`,
-//! `import`, `txn`, `txns`, `ring`, `status`, `bench`), runs commands under their locks (`lock`, `elect`, `locks`), and changes who their members are
-//! (`members`, `plan`, `history`). `certs`, `access` and `security` protect a store.
-//! Installed as `kubectl-annulus` it is a plugin of kubectl, with the verbs that are at `kube`
-//! otherwise.
+//! The `annulus` binary. docs/cli.md lists its commands.
 //!
-//! Values go to stdout as they are, everything said about them to stderr. How a command ended is told by its exit code
-//! (see [`exit`]); what went wrong, where, and what to do about it stands on stderr.
+//! [`args`] defines the arguments and help texts, and [`run`] dispatches each command to its module. Installed as
+//! `kubectl-annulus`, the binary is a kubectl plugin with the subcommands of `annulus kube`.
+//!
+//! Results go to stdout. Progress, warnings and errors go to stderr. [`exit`] defines the exit codes.
 
 #![warn(clippy::print_stderr)]
 
-/// Writes a line to stderr, as the macro of the standard library does. That one panics when the reader of stderr has ended
-/// (`annulus dev 2>&1 | tee log`, Ctrl-C), and a panic would end a command that holds a lock or runs a store.
+/// Like the standard `eprintln!`, but ignores errors. The standard macro panics if stderr is closed (`annulus dev 2>&1
+/// | tee log`, then Ctrl-C), which would abort a command that holds a lock or runs a store.
 macro_rules! eprintln {
     ($($message:tt)*) => {{
         use std::io::Write as _;
@@ -21,6 +19,7 @@ macro_rules! eprintln {
 mod access;
 mod args;
 mod bench;
+mod bulk;
 mod certs;
 mod data;
 mod dev;
@@ -32,7 +31,7 @@ mod input;
 #[cfg(feature = "kube")]
 mod kube;
 #[cfg(any(test, not(feature = "kube")))]
-mod kube_left_out;
+mod kube_disabled;
 mod lock;
 mod manifest;
 mod manual;
@@ -45,10 +44,10 @@ mod progress;
 mod recover;
 mod ring;
 mod security;
-mod several;
 mod sidecar;
 mod staged_file;
 mod status;
+mod troubleshooting;
 mod txn;
 
 use std::io::Write;
@@ -57,9 +56,9 @@ use std::process::ExitCode;
 use args::{Cli, Command};
 use exit::Failure;
 #[cfg(not(feature = "kube"))]
-use kube_left_out as kube;
+use kube_disabled as kube;
 
-/// The C library's allocator keeps what an overload took: a member stayed at eight times its ordinary size.
+/// The C library's allocator does not return memory after an overload: a member stayed at eight times its normal size.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -82,7 +81,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Get(get) => block_on(data::get(get)),
         Command::Delete(delete) => block_on(data::delete(delete)),
         Command::Scan(scan) => block_on(data::scan(scan)),
-        Command::Touch(touch) => block_on(several::touch(touch)),
+        Command::Touch(touch) => block_on(bulk::touch(touch)),
         Command::Export(export) => block_on(export::export(export)),
         Command::Import(import) => block_on(import::import(import)),
         Command::Lock(lock) => block_on(lock::lock(lock)),
@@ -106,12 +105,12 @@ fn run(command: Command) -> Result<(), Failure> {
     }
 }
 
-/// Runs a command's future on a runtime of its own: one thread is enough for whoever waits for answers.
+/// Runs a command on a single-threaded runtime, which is enough for I/O-bound work.
 fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::system("the runtime could not be started", &error))?;
     let ended = runtime.block_on(command);
-    // The look-up of a name may hang for half a minute, and nobody wants to know any more.
+    // Do not wait for a pending DNS lookup, which can hang for half a minute.
     runtime.shutdown_background();
     ended
 }

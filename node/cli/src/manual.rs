@@ -1,4 +1,4 @@
-//! Man pages and completion scripts, made from the grammar.
+//! Generates man pages and completion scripts from the clap definition.
 
 use std::fs;
 use std::io;

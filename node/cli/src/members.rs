@@ -1,7 +1,7 @@
-//! `annulus members`: who the members are, and changes of them and of the number of replicas.
+//! `annulus members`: lists and changes the members and the number of replicas.
 //!
-//! `add` and `remove` read who the members are, state who they should be, and begin again when somebody else changed them
-//! in between. What they state is stated for that very epoch of the map, so nobody else's change is ever undone.
+//! `add` and `remove` read the member list, edit it, and write it back with the epoch that they read. They start over
+//! if the map has changed, so they never undo a concurrent change.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::time::Duration;
@@ -12,30 +12,30 @@ use annulus_client::{Client, ClusterId, Error, MemberId, MemberState, Problem, s
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::args::{self, Change, MembersVerb};
+use crate::args::{self, Change, MembersCommand};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::plan::{name_of, replicas_text};
-use crate::progress::Follow;
+use crate::progress::PlanWatcher;
+use crate::troubleshooting;
 
-/// What the store says while an earlier change is being agreed on.
+/// Problem type while an earlier change is being committed.
 const IN_PROGRESS: &str = "change-in-progress";
-/// The wait before a change is tried again.
-const MOMENT: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Lists the members or changes them.
 pub(crate) async fn run(arguments: args::Members) -> Result<(), Failure> {
-    match arguments.verb {
+    match arguments.command {
         None => list(&arguments).await,
-        Some(MembersVerb::Add(add)) => self::add(add).await,
-        Some(MembersVerb::Drain(named)) => each(&named, What::Drain).await,
-        Some(MembersVerb::Undrain(named)) => each(&named, What::Undrain).await,
-        Some(MembersVerb::Remove(remove)) if remove.now => {
-            each(&args::Named { members: remove.members, change: remove.change }, What::Remove).await
+        Some(MembersCommand::Add(add)) => self::add(add).await,
+        Some(MembersCommand::Drain(named)) => change_each(&named, Action::Drain).await,
+        Some(MembersCommand::Undrain(named)) => change_each(&named, Action::Undrain).await,
+        Some(MembersCommand::Remove(remove)) if remove.now => {
+            change_each(&args::MemberNames { members: remove.members, change: remove.change }, Action::Remove).await
         }
-        Some(MembersVerb::Remove(remove)) => self::remove(remove).await,
-        Some(MembersVerb::Replicas(replicas)) => self::replicas(replicas).await,
-        Some(MembersVerb::Recover(recover)) => crate::recover::run(&recover).await,
+        Some(MembersCommand::Remove(remove)) => self::remove(remove).await,
+        Some(MembersCommand::Replicas(replicas)) => self::replicas(replicas).await,
+        Some(MembersCommand::Recover(recover)) => crate::recover::run(&recover).await,
     }
 }
 
@@ -53,7 +53,7 @@ async fn list(arguments: &args::Members) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-/// The members in the order in which people look for them: node-2 before node-10.
+/// Returns the members in natural order: node-2 before node-10.
 fn by_name(plan: &Plan) -> Vec<&PlannedMember> {
     let mut members: Vec<&PlannedMember> = plan.members.iter().collect();
     members.sort_by_key(|member| (member.name.len(), &member.name));
@@ -70,7 +70,7 @@ fn table(plan: &Plan) -> Vec<String> {
             state_text(member.state).to_owned(),
             member.replicas.to_string(),
             member.leads.to_string(),
-            heard(member.heard_ms),
+            last_contact(member.heard_ms),
             member.client_address.clone(),
             member.admin_address.clone(),
             member.peer_address.clone(),
@@ -80,8 +80,8 @@ fn table(plan: &Plan) -> Vec<String> {
     output::table(&head, &[3, 5, 6, 7], &rows.collect::<Vec<_>>())
 }
 
-/// How long ago something was heard.
-fn heard(ms: Option<u64>) -> String {
+/// Formats the time since the last contact.
+fn last_contact(ms: Option<u64>) -> String {
     match ms {
         None => "never".to_owned(),
         Some(ms @ 0..1000) => format!("{ms} ms"),
@@ -90,41 +90,41 @@ fn heard(ms: Option<u64>) -> String {
     }
 }
 
-/// Lets nodes become members.
+/// Adds nodes as members.
 async fn add(add: args::Add) -> Result<(), Failure> {
     let client = add.change.connect.client()?;
     let cluster = client.ring().await?.cluster;
     let mut new = Vec::new();
     for address in &add.nodes {
-        let status = client.nodes().status(address).await.map_err(|error| not_asked(address, error))?;
+        let status = client.nodes().status(address).await.map_err(|error| status_failure(address, error))?;
         new.push(spec(address, status, cluster, add.weight)?);
     }
     let plan = admin(&client, &add.change).await?.plan().await?;
     for (known, new) in namesakes(&plan, &new) {
-        let answers = client.nodes().status(&known.admin_address).await.is_ok_and(|status| status.id == known.id);
-        if answers {
-            return Err(Failure::Refused(taken(known, new)));
+        let is_running = client.nodes().status(&known.admin_address).await.is_ok_and(|status| status.id == known.id);
+        if is_running {
+            return Err(Failure::Refused(name_clash(known, new)));
         }
     }
-    let wanted = |plan: &Plan| Ok(with(plan, &new));
-    state(&client, &add.change, wanted).await
+    let wanted = |plan: &Plan| Ok(with_added(plan, &new));
+    update_members(&client, &add.change, wanted).await
 }
 
-/// Members whose places new ones would take, by their name.
+/// Pairs each new node with the existing member of the same name, which it would replace.
 fn namesakes<'a>(plan: &'a Plan, new: &'a [MemberSpec]) -> impl Iterator<Item = (&'a PlannedMember, &'a MemberSpec)> {
     let pairs = staying(plan).flat_map(|known| new.iter().map(move |new| (known, new)));
     pairs.filter(|(known, new)| known.name == new.name && known.id.to_string() != new.id)
 }
 
-fn taken(known: &PlannedMember, new: &MemberSpec) -> String {
+fn name_clash(known: &PlannedMember, new: &MemberSpec) -> String {
     format!(
-        "{} ({}) at {} is a member and answers, and the node at {} ({}) has the same name. Nothing was changed.\n  Stop the \
-         old one if the new one is to take its place, or start the new one under another name (--name).",
+        "{} ({}) at {} is a running member, and the node at {} ({}) has the same name. Nothing was changed.\n  Stop the \
+         old member to replace it, or start the new node with another name (--name).",
         known.name, known.id, known.admin_address, new.admin_address, new.id
     )
 }
 
-/// A node that says who it is, as a member of this cluster.
+/// Converts a node's status to a member spec. Rejects a node of another cluster.
 fn spec(address: &str, status: Status, cluster: ClusterId, weight: Option<u32>) -> Result<MemberSpec, Failure> {
     if let Some(other) = status.cluster.filter(|other| *other != cluster) {
         return Err(Failure::Refused(format!(
@@ -137,7 +137,7 @@ fn spec(address: &str, status: Status, cluster: ClusterId, weight: Option<u32>) 
         (status.client_address, status.peer_address, status.admin_address)
     else {
         return Err(Failure::Refused(format!(
-            "the node at {address} ({}) does not tell its addresses: it runs an older version. Nothing was changed.",
+            "the node at {address} ({}) does not report its addresses: it runs an older version. Nothing was changed.",
             status.name
         )));
     };
@@ -152,35 +152,36 @@ fn spec(address: &str, status: Status, cluster: ClusterId, weight: Option<u32>) 
     })
 }
 
-fn not_asked(address: &str, error: Error) -> Failure {
+fn status_failure(address: &str, error: Error) -> Failure {
     let hint = "Is the node running, and is that its admin port (7170 by default)? Nothing was changed.";
     match Failure::from(error.clone()) {
         failure if error.is_denied() || error.is_tls_failure() => failure,
-        Failure::Usage(told) => Failure::Usage(told),
-        _ => Failure::Unavailable(format!("the node at {address} can't be asked who it is: {error}\n  {hint}")),
+        Failure::Usage(message) => Failure::Usage(message),
+        _ => Failure::Unavailable(format!("the status of the node at {address} can't be read: {error}\n  {hint}"))
+            .see(troubleshooting::CANNOT_CONNECT),
     }
 }
 
-/// The members that stay, and these. Who has the id or the name of a new one gives way to it.
-fn with(plan: &Plan, new: &[MemberSpec]) -> Vec<MemberSpec> {
+/// Returns the remaining members plus `new`. A new member replaces one with the same id or name.
+fn with_added(plan: &Plan, new: &[MemberSpec]) -> Vec<MemberSpec> {
     let replaced = |member: &MemberSpec| new.iter().any(|new| new.id == member.id || new.name == member.name);
     let kept = staying(plan).map(PlannedMember::spec).filter(|member| !replaced(member));
     kept.chain(new.iter().cloned()).collect()
 }
 
-/// The members that are not on their way out: one that is leaving and is named again would stay.
+/// Returns the members that are not leaving. Listing a leaving member again would cancel its removal.
 fn staying(plan: &Plan) -> impl Iterator<Item = &PlannedMember> {
     plan.members.iter().filter(|member| member.state != MemberState::Leaving)
 }
 
-/// Lets members leave.
+/// Removes members after their replicas have moved.
 async fn remove(remove: args::Remove) -> Result<(), Failure> {
     let client = remove.change.connect.client()?;
     let wanted = |plan: &Plan| without(plan, &remove.members);
-    state(&client, &remove.change, wanted).await
+    update_members(&client, &remove.change, wanted).await
 }
 
-/// The members that stay when these go.
+/// Returns the member list without `gone`.
 fn without(plan: &Plan, gone: &[String]) -> Result<Vec<MemberSpec>, Failure> {
     let is = |member: &PlannedMember, named: &String| member.name == *named || member.id.to_string() == *named;
     if let Some(unknown) = gone.iter().find(|named| !plan.members.iter().any(|member| is(member, named))) {
@@ -193,14 +194,14 @@ fn without(plan: &Plan, gone: &[String]) -> Result<Vec<MemberSpec>, Failure> {
     let stays = |member: &&PlannedMember| !gone.iter().any(|named| is(member, named));
     let staying: Vec<MemberSpec> = staying(plan).filter(stays).map(PlannedMember::spec).collect();
     if staying.is_empty() {
-        return Err(Failure::Refused("nobody would stay to hold the data. Nothing was changed.".to_owned()));
+        return Err(Failure::Refused("no member would remain to hold the data. Nothing was changed.".to_owned()));
     }
     Ok(staying)
 }
 
-/// States who the members should be, from who they are; begins again when that has changed meanwhile, and when it is not
-/// known whether the change was made: if it was, there is nothing left to change.
-async fn state(
+/// Updates the member list with a read-modify-write. Retries after a concurrent change, and after an unknown outcome
+/// because the update is idempotent.
+async fn update_members(
     client: &Client,
     change: &Change,
     wanted: impl Fn(&Plan) -> Result<Vec<MemberSpec>, Failure>,
@@ -214,75 +215,77 @@ async fn state(
             Ok(changed) => break (plan, changed),
             Err(error) => error,
         };
-        let again = matches!(&error, Error::OutcomeUnknown { .. }) || passes(&error, &["map-changed", IN_PROGRESS]);
+        let again =
+            matches!(&error, Error::OutcomeUnknown { .. }) || is_conflict(&error, &["map-changed", IN_PROGRESS]);
         if !again || Instant::now() >= deadline {
             return Err(refused(error));
         }
-        sleep(MOMENT).await;
+        sleep(RETRY_DELAY).await;
     };
     let after = if changed.joined.is_empty() { plan } else { admin.plan().await.unwrap_or(plan) };
-    tell(change, &json!(changed), &told(&changed, &after))?;
+    print_result(change, &json!(changed), &describe(&changed, &after))?;
     wait(admin, change, changed.epoch).await
 }
 
-/// What a change comes to, in words.
-fn told(changed: &Changed, plan: &Plan) -> String {
+/// Formats the result of a change.
+fn describe(changed: &Changed, plan: &Plan) -> String {
     let name = |id: &MemberId| name_of(plan, *id);
     let lists = [("joining", &changed.joined), ("leaving", &changed.leaving), ("updated", &changed.updated)];
     let lists = lists.into_iter().filter(|(_, ids)| !ids.is_empty());
-    let lists: Vec<String> =
-        lists.map(|(what, ids)| format!("{what}: {}", ids.iter().map(name).collect::<Vec<_>>().join(", "))).collect();
+    let lists: Vec<String> = lists
+        .map(|(action, ids)| format!("{action}: {}", ids.iter().map(name).collect::<Vec<_>>().join(", ")))
+        .collect();
     if lists.is_empty() {
         return format!("nothing to change (epoch {})", changed.epoch);
     }
     format!("{} (epoch {})", lists.join("; "), changed.epoch)
 }
 
-/// Whether nothing was changed for one of these reasons, which pass by themselves.
-fn passes(error: &Error, kinds: &[&str]) -> bool {
+/// Returns whether the error is a conflict of one of these kinds.
+fn is_conflict(error: &Error, kinds: &[&str]) -> bool {
     matches!(error, Error::Conflict(problem) if kinds.contains(&problem.kind()))
 }
 
-/// A change of one member after the other.
+/// A change that is applied to one member at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum What {
+enum Action {
     Drain,
     Undrain,
     Remove,
 }
 
-async fn each(named: &args::Named, what: What) -> Result<(), Failure> {
+async fn change_each(named: &args::MemberNames, action: Action) -> Result<(), Failure> {
     let client = named.change.connect.client()?;
     let admin = admin(&client, &named.change).await?;
     let mut newest = 0;
     let mut done: Vec<&str> = Vec::new();
     for member in &named.members {
-        let changed = in_turn(&named.change, async || match what {
-            What::Drain => admin.drain(member).await,
-            What::Undrain => admin.undrain(member).await,
-            What::Remove => admin.remove(member).await,
+        let changed = retry_while_busy(&named.change, async || match action {
+            Action::Drain => admin.drain(member).await,
+            Action::Undrain => admin.undrain(member).await,
+            Action::Remove => admin.remove(member).await,
         });
         let changed = changed.await;
-        let word = match what {
-            What::Drain => "draining",
-            What::Undrain => "active",
-            What::Remove => "removed",
+        let word = match action {
+            Action::Drain => "draining",
+            Action::Undrain => "active",
+            Action::Remove => "removed",
         };
         let epoch = changed.map_err(|error| after(&done, word, refused(error)))?;
         done.push(member);
         let json = json!({ "member": member, "state": word, "epoch": epoch });
-        tell(&named.change, &json, &format!("{member}: {word} (epoch {epoch})"))?;
+        print_result(&named.change, &json, &format!("{member}: {word} (epoch {epoch})"))?;
         newest = newest.max(epoch);
     }
     wait(admin, &named.change, newest).await
 }
 
-/// Repeats a change while another one is in progress.
-async fn in_turn(change: &Change, make: impl AsyncFn() -> Result<u64, Error>) -> Result<u64, Error> {
+/// Retries a change while another one is in progress.
+async fn retry_while_busy(change: &Change, make: impl AsyncFn() -> Result<u64, Error>) -> Result<u64, Error> {
     let deadline = Instant::now() + change.connect.timeout;
     loop {
         match make().await {
-            Err(error) if passes(&error, &[IN_PROGRESS]) && Instant::now() < deadline => sleep(MOMENT).await,
+            Err(error) if is_conflict(&error, &[IN_PROGRESS]) && Instant::now() < deadline => sleep(RETRY_DELAY).await,
             changed => return changed,
         }
     }
@@ -293,30 +296,32 @@ async fn replicas(replicas: args::Replicas) -> Result<(), Failure> {
     let args::Replicas { count, change } = replicas;
     let client = change.connect.client()?;
     let admin = admin(&client, &change).await?;
-    let epoch = in_turn(&change, async || admin.set_replication_factor(count, None).await).await.map_err(refused)?;
+    let epoch =
+        retry_while_busy(&change, async || admin.set_replication_factor(count, None).await).await.map_err(refused)?;
     let text = format!("each key gets {} (epoch {epoch})", replicas_text(count));
-    tell(&change, &json!({ "replication_factor": count, "epoch": epoch }), &text)?;
+    print_result(&change, &json!({ "replication_factor": count, "epoch": epoch }), &text)?;
     if let Some(risk) = risk(count) {
         eprintln!("Warning: {risk} Use 3 replicas to avoid this.");
     }
     wait(admin, &change, epoch).await
 }
 
-/// What can happen with so few replicas.
+/// Returns a warning for fewer than three replicas.
 fn risk(replicas: u32) -> Option<&'static str> {
     match replicas {
-        1 => Some("with 1 replica, the loss of a disk is the loss of its keys."),
+        1 => Some("with 1 replica, the loss of a disk destroys the keys on it."),
         2 => Some("with 2 replicas, some keys can't be written while a member is down."),
         _ => None,
     }
 }
 
-/// A failure that came after others had been changed: each is a change of its own.
+/// Adds the members that were already changed to an error, because each member is a separate change.
 fn after(done: &[&str], word: &str, failure: Failure) -> Failure {
     match failure {
-        Failure::Refused(told) if !done.is_empty() => {
-            Failure::Refused(format!("{told}\n  That is of this member alone: {} before it: {word}.", done.join(", ")))
-        }
+        Failure::Refused(message) if !done.is_empty() => Failure::Refused(format!(
+            "only some members were changed. Already {word}: {}. For the next member:\n  {message}",
+            done.join(", ")
+        )),
         failure => failure,
     }
 }
@@ -325,8 +330,8 @@ async fn admin(client: &Client, change: &Change) -> Result<Admin, Failure> {
     Ok(client.admin().await?.with_fence(change.operator_fence))
 }
 
-/// Says what was done: to a program on stdout, to a person on stderr.
-fn tell(change: &Change, json: &Value, words: &str) -> Result<(), Failure> {
+/// Prints the result, as JSON to stdout or as text to stderr.
+fn print_result(change: &Change, json: &Value, words: &str) -> Result<(), Failure> {
     match change.output {
         Format::Json => writeln!(io::stdout().lock(), "{json}")?,
         Format::Text => eprintln!("{words}"),
@@ -337,7 +342,7 @@ fn tell(change: &Change, json: &Value, words: &str) -> Result<(), Failure> {
 async fn wait(admin: Admin, change: &Change, epoch: u64) -> Result<(), Failure> {
     if change.wait {
         let began = Instant::now();
-        let plan = Follow::new(admin, epoch).wait().await?;
+        let plan = PlanWatcher::new(admin, epoch).wait().await?;
         let took: Duration = began.elapsed();
         if change.output == Format::Text || io::stderr().is_terminal() {
             eprintln!("settled after {:.1} s (epoch {})", took.as_secs_f64(), plan.epoch);
@@ -346,14 +351,13 @@ async fn wait(admin: Admin, change: &Change, epoch: u64) -> Result<(), Failure> 
     Ok(())
 }
 
-/// How a change of the members failed: all that the store tells of it, and what to do.
+/// Converts the error of a membership change to a failure with details and a remedy.
 pub(crate) fn refused(error: Error) -> Failure {
     match &error {
-        Error::Conflict(problem) | Error::Refused(problem) => Failure::Refused(explained(problem)),
+        Error::Conflict(problem) | Error::Refused(problem) => Failure::Refused(explained(problem)).see_error(&error),
         Error::OutcomeUnknown { .. } => Failure::OutcomeUnknown(format!(
-            "{error}\n  The change may have been made: `annulus members` tells. It is safe to give the command again: what is \
-             so already stays so."
-        )),
+            "{error}\n  The change may have been made. Check with `annulus members`, or run the command again, which is safe."
+        )).see_error(&error),
         _ => error.into(),
     }
 }
@@ -374,13 +378,13 @@ fn explained(problem: &Problem) -> String {
     let highest = problem.other.get("highest").map(ToString::to_string).unwrap_or_default();
     let hint = match problem.kind() {
         "stale-fence" => format!(
-            "Another operator has taken over with fence {highest}; --operator-fence takes that or a higher one."
+            "Another operator has taken over with fence {highest}; --operator-fence must be at least that number."
         ),
         "member-holds-replicas" => "Without --now its replicas move away first, and then it is removed.".to_owned(),
         "format-level" => "`annulus history` shows when the level rises.".to_owned(),
         "quorum-at-risk" => "Start the members that `annulus status` lists as not alive. If their data is lost, run `annulus members recover`.".to_owned(),
         IN_PROGRESS => "Try again in a moment.".to_owned(),
-        "map-changed" => "Somebody else changes the members too; try again.".to_owned(),
+        "map-changed" => "Another client is changing the members; try again.".to_owned(),
         "unknown-member" => "`annulus members` lists them.".to_owned(),
         _ => return text + "\n  Nothing was changed.",
     };
@@ -421,24 +425,24 @@ mod tests {
     }
 
     #[test]
-    fn members_are_listed_by_name_with_what_they_hold_and_when_they_were_heard() {
+    fn members_are_listed_by_name_with_replicas_and_last_contact() {
         let lines = table(&plan());
         let words: Vec<&str> = lines[1].split_whitespace().collect();
         let expected = ["node-1", "0000000000000001", "-", "101", "draining", "64", "32", "never", "h:1", "h:3", "h:2"];
         assert_eq!(words, expected);
         assert!(lines[4].starts_with("node-10"), "{lines:?}");
         assert_eq!(
-            (heard(Some(7)).as_str(), heard(Some(61_000)).as_str(), heard(Some(200_000)).as_str()),
+            (last_contact(Some(7)).as_str(), last_contact(Some(61_000)).as_str(), last_contact(Some(200_000)).as_str()),
             ("7 ms", "61 s", "3 min")
         );
     }
 
     #[test]
-    fn an_added_node_replaces_the_one_of_its_name_and_one_that_is_leaving_goes_on_leaving() {
+    fn add_replaces_a_member_of_the_same_name_and_omits_leaving_ones() {
         let cluster = CLUSTER.parse().unwrap();
         let new = spec("n:3", status(|_| {}), cluster, None).unwrap();
         assert_eq!((new.weight, new.zone.as_str(), new.peer_address.as_str()), (200, "a", "n:2"));
-        let members = with(&plan(), &[new]);
+        let members = with_added(&plan(), &[new]);
         assert_eq!(names(&members), ["node-10", "node-1", "node-3"]);
         assert_eq!(members[2].id, "000000000000000b");
         assert_eq!(spec("n:3", status(|_| {}), cluster, Some(300)).unwrap().weight, 300);
@@ -447,14 +451,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_the_name_of_a_member_that_stays_is_told_apart_from_that_one() {
+    fn a_name_clash_reports_both_ids() {
         let new = spec("n:3", status(|_| {}), CLUSTER.parse().unwrap(), None).unwrap();
         let (plan, new) = (plan(), [new]);
         let (known, new) = namesakes(&plan, &new).next().unwrap();
-        let text = taken(known, new);
+        let text = name_clash(known, new);
         assert!(text.contains(&known.id.to_string()) && text.contains("000000000000000b"), "{text}");
-        let told = after(&["node-1"], "draining", Failure::Refused("refused".to_owned())).to_string();
-        assert!(told.contains("node-1 before it: draining"), "{told}");
+        let message = after(&["node-1"], "draining", Failure::Refused("refused".to_owned())).to_string();
+        assert!(message.contains("Already draining: node-1"), "{message}");
     }
 
     #[test]
@@ -467,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn members_leave_by_name_or_id_but_no_stranger_and_not_all_of_them() {
+    fn remove_takes_names_or_ids_and_rejects_unknown_or_all_members() {
         assert_eq!(names(&without(&plan(), &["node-3".into()]).unwrap()), ["node-10", "node-1"]);
         assert_eq!(
             names(&without(&plan(), &["000000000000000a".into(), "node-2".into()]).unwrap()),
@@ -476,11 +480,11 @@ mod tests {
         let text = without(&plan(), &["node-4".into()]).unwrap_err().to_string();
         assert!(text.contains("`node-4`") && text.contains("node-1, node-2, node-3, node-10"), "{text}");
         let all = ["node-1", "node-2", "node-3", "node-10"].map(str::to_owned);
-        assert!(without(&plan(), &all).unwrap_err().to_string().contains("nobody would stay"));
+        assert!(without(&plan(), &all).unwrap_err().to_string().contains("no member would remain"));
     }
 
     #[test]
-    fn a_refusal_tells_the_partitions_and_what_to_do() {
+    fn a_rejection_lists_the_partitions_and_a_remedy() {
         let problem = |kind: &str, more: Value| {
             let mut problem = json!({"type": format!("https://annulus.dev/problems/{kind}"), "detail": "no"});
             problem.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -495,11 +499,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_is_told_by_name() {
+    fn a_change_is_described_with_member_names() {
         let id = |number| MemberId::new(number).unwrap();
         let changed = Changed { epoch: 14, joined: vec![id(3), id(99)], leaving: vec![id(1)], updated: Vec::new() };
-        assert_eq!(told(&changed, &plan()), "joining: node-3, 0000000000000063; leaving: node-1 (epoch 14)");
+        assert_eq!(describe(&changed, &plan()), "joining: node-3, 0000000000000063; leaving: node-1 (epoch 14)");
         let nothing = Changed { epoch: 13, joined: Vec::new(), leaving: Vec::new(), updated: Vec::new() };
-        assert_eq!(told(&nothing, &plan()), "nothing to change (epoch 13)");
+        assert_eq!(describe(&nothing, &plan()), "nothing to change (epoch 13)");
     }
 }

@@ -1,4 +1,4 @@
-//! `annulus node`: one member, until it is told to end.
+//! `annulus node`: runs one member.
 
 use std::fmt::Display;
 use std::io;
@@ -21,21 +21,21 @@ use crate::output::Format;
 
 /// Runs a member until SIGTERM or SIGINT.
 pub(crate) fn run(arguments: args::Node) -> Result<(), Failure> {
-    let config =
-        Config::load(arguments.config.as_deref(), flags(&arguments)?).map_err(|error| Failure::Usage(told(&error)))?;
+    let config = Config::load(arguments.config.as_deref(), flags(&arguments)?)
+        .map_err(|error| Failure::Usage(error_chain(&error)))?;
     if arguments.print_config {
         let yaml = serde_yaml::to_string(&config).map_err(|error| Failure::Refused(error.to_string()))?;
         print!("{yaml}");
         return Ok(());
     }
-    annulus_node::logging::init(&config.log).map_err(|error| Failure::Usage(told(&error)))?;
-    let end = End::listen().map_err(|error| Failure::system("signals can't be listened for", &error))?;
+    annulus_node::logging::init(&config.log).map_err(|error| Failure::Usage(error_chain(&error)))?;
+    let shutdown = Shutdown::listen().map_err(|error| Failure::system("signal handlers can't be installed", &error))?;
     if arguments.exit_with_stdin {
         end_with_stdin();
     }
-    annulus_node::node::run(config, end.told()).map_err(|error| {
-        tracing::error!(error = told(&error), "the member did not start");
-        Failure::Refused(told(&error))
+    annulus_node::node::run(config, shutdown.requested()).map_err(|error| {
+        tracing::error!(error = error_chain(&error), "the member did not start");
+        Failure::Refused(error_chain(&error))
     })
 }
 
@@ -73,36 +73,36 @@ fn parsed<T: FromStr<Err: Display>>(flag: &str, text: Option<&str>) -> Result<Op
     text.map(parse).transpose()
 }
 
-/// An error with what lies behind it.
-fn told(error: &dyn std::error::Error) -> String {
-    let mut told = error.to_string();
+/// Formats an error with its sources.
+fn error_chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
-        told.push_str(": ");
-        told.push_str(&cause.to_string());
+        text.push_str(": ");
+        text.push_str(&cause.to_string());
         source = cause.source();
     }
-    told
+    text
 }
 
-/// How the process is asked to end: by SIGTERM (Kubernetes, `annulus dev`) or SIGINT (Ctrl-C).
+/// Shutdown request by SIGTERM (Kubernetes, `annulus dev`) or SIGINT (Ctrl-C).
 ///
-/// They are listened for from the beginning, by a thread of their own: the first process of a container does not end by a
-/// signal that it has no handler for, and a start may take long.
+/// A separate thread handles the signals from the start. Startup can take long, and PID 1 in a container ignores
+/// signals that have no handler.
 #[derive(Debug)]
-struct End {
-    told: oneshot::Receiver<()>,
+struct Shutdown {
+    receiver: oneshot::Receiver<()>,
     is_serving: Arc<AtomicBool>,
 }
 
-impl End {
+impl Shutdown {
     fn listen() -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_io().build()?;
         let (mut terminate, mut interrupt) = {
             let _entered = runtime.enter();
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
         };
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let is_serving = Arc::new(AtomicBool::new(false));
         let waited_for = Arc::clone(&is_serving);
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
@@ -113,31 +113,31 @@ impl End {
                 }
             });
             if !waited_for.load(Ordering::SeqCst) {
-                // Nothing was served or acknowledged yet, and what is on disk is whole at any time.
-                tracing::info!(signal, "told to end while it starts: it ends at once");
+                // Nothing has been served or acknowledged yet, and the data on disk is always consistent.
+                tracing::info!(signal, "signal received during startup: exiting immediately");
                 process::exit(0);
             }
-            tracing::info!(signal, "told to end: it hands its leaders over, then lets open requests end");
-            // The node may have ended by itself.
-            let _ = tell.send(());
+            tracing::info!(signal, "shutting down: transferring leadership, then finishing open requests");
+            // The node may have already stopped.
+            let _ = sender.send(());
         })?;
-        Ok(Self { told, is_serving })
+        Ok(Self { receiver, is_serving })
     }
 
-    /// Ends when the process is asked to end.
-    async fn told(self) {
+    /// Waits for a shutdown signal.
+    async fn requested(self) {
         self.is_serving.store(true, Ordering::SeqCst);
-        // The thread lives until it has told.
-        let _ = self.told.await;
+        // The thread keeps the sender until a signal arrives.
+        let _ = self.receiver.await;
     }
 }
 
-/// Asks this process to end, as SIGTERM does, when stdin closes: whoever started it is gone then, even by SIGKILL.
+/// Sends SIGTERM to this process when stdin closes. This detects the parent's exit, even by SIGKILL.
 fn end_with_stdin() {
     thread::spawn(|| {
-        // An error ends stdin as well as its end does.
+        // Treat an error like end of file.
         let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
-        // Asking oneself cannot fail.
+        // Signalling the own process cannot fail.
         let _ = kill_process(getpid(), Signal::TERM);
     });
 }

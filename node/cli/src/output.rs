@@ -1,4 +1,4 @@
-//! Writing to people and to programs.
+//! Formatting of text and JSON output.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -9,24 +9,24 @@ use anstyle::{AnsiColor, Style};
 use clap::ValueEnum;
 use serde_json::{Map, Value};
 
-/// How a command writes what it found.
+/// Values of `--output` and `--log-format`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Default)]
 pub(crate) enum Format {
-    /// For people; values as they are.
+    /// Human-readable text
     #[default]
     Text,
-    /// For programs.
+    /// JSON, for scripts
     Json,
 }
 
-/// Whether stdout may be coloured: a terminal, and nobody asked for plain text.
+/// Returns whether to use colours: stdout is a terminal, `NO_COLOR` is not set, and `TERM` is not `dumb`.
 pub(crate) fn colour() -> bool {
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let dumb = std::env::var_os("TERM").is_some_and(|value| value == "dumb");
     io::stdout().is_terminal() && !plain && !dumb
 }
 
-/// The colour of the member at this place. Six that are told apart on dark and light ground, then again from the first.
+/// Returns the colour of the member at this index. Cycles through six colours that work on dark and light backgrounds.
 pub(crate) fn member_style(place: usize) -> Style {
     let colours =
         [AnsiColor::Blue, AnsiColor::Yellow, AnsiColor::Magenta, AnsiColor::Green, AnsiColor::Cyan, AnsiColor::Red];
@@ -39,9 +39,8 @@ pub(crate) fn insert_bytes(object: &mut Map<String, Value>, name: &str, bytes: &
     object.insert(text.field(name), Value::String(text.text));
 }
 
-/// Bytes on a line of text: what is printable UTF-8 stands as it is; anything else, and `%`, is percent-encoded, so that
-/// a line stays a line and the bytes can be had back.
-pub(crate) fn on_a_line(bytes: &[u8]) -> String {
+/// Formats bytes as one line, reversibly. Percent-encodes `%`, control characters and invalid UTF-8.
+pub(crate) fn escape_line(bytes: &[u8]) -> String {
     let mut line = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -57,12 +56,12 @@ pub(crate) fn on_a_line(bytes: &[u8]) -> String {
     line
 }
 
-/// The name of a key or a lock on a line. Every verb that takes a name accepts it in this form (see [`crate::input::name`]), so a dash at
-/// its beginning is encoded, too: it would be taken for an option.
+/// Formats a key or lock name so that every command accepts it (see [`crate::input::name`]). Also encodes a leading
+/// dash, which would be parsed as an option.
 pub(crate) fn name(bytes: &[u8]) -> String {
     match bytes.strip_prefix(b"-") {
-        Some(rest) => format!("%2D{}", on_a_line(rest)),
-        None => on_a_line(bytes),
+        Some(rest) => format!("%2D{}", escape_line(rest)),
+        None => escape_line(bytes),
     }
 }
 
@@ -70,12 +69,12 @@ fn push_encoded(line: &mut String, byte: u8) {
     line.push_str(&format!("%{byte:02X}"));
 }
 
-/// A number of keys for people.
+/// Formats a count as `1 key` or `N keys`.
 pub(crate) fn keys(count: u64) -> String {
     if count == 1 { "1 key".to_owned() } else { format!("{count} keys") }
 }
 
-/// A span of time, as exactly as a person wants to know it.
+/// Formats a duration in one rounded unit.
 pub(crate) fn span(span: Duration) -> String {
     match span.as_secs() {
         0..10 => format!("{:.1} s", span.as_secs_f64()),
@@ -99,7 +98,7 @@ pub(crate) fn shell_word(path: &Path) -> String {
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Lines of cells, each column as wide as its widest cell. Columns named in `right` are numbers.
+/// Formats a table, each column as wide as its widest cell. The columns in `right` are right-aligned.
 pub(crate) fn table(head: &[&str], right: &[usize], rows: &[Vec<String>]) -> Vec<String> {
     let head: Vec<String> = head.iter().map(|cell| (*cell).to_owned()).collect();
     let width = |column: usize| {
@@ -124,8 +123,8 @@ mod tests {
 
     #[test]
     fn a_key_on_a_line_is_readable_and_never_breaks_the_line() {
-        assert_eq!(on_a_line("users/grün 1".as_bytes()), "users/grün 1");
-        assert_eq!(on_a_line(b"a\nb\t100%\xff\x1b[31m"), "a%0Ab%09100%25%FF%1B[31m");
+        assert_eq!(escape_line("users/grün 1".as_bytes()), "users/grün 1");
+        assert_eq!(escape_line(b"a\nb\t100%\xff\x1b[31m"), "a%0Ab%09100%25%FF%1B[31m");
     }
 
     #[test]

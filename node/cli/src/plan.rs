@@ -1,4 +1,4 @@
-//! `annulus plan`: which replicas still move, from where to where, how far they are, and what they wait for.
+//! `annulus plan`: pending replica moves with their source, target, progress and gate.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
@@ -10,12 +10,12 @@ use tokio::time::sleep;
 
 use crate::exit::Failure;
 use crate::output::{self, Format};
-use crate::progress::{LOOK, Live};
+use crate::progress::{Live, POLL_INTERVAL};
 use crate::{args, ring};
 
-/// Moves that are listed for people; a program gets all that the store tells.
+/// Maximum number of moves in text output. JSON output has all that the store returns.
 pub(crate) const LISTED: usize = 20;
-/// The gate of moves that wait for their turn.
+/// Gate of moves that wait for a free slot.
 const MOVE_SLOTS: &str = "move-slots";
 /// Moves that are listed below the picture.
 const LISTED_BELOW: usize = 6;
@@ -39,15 +39,15 @@ pub(crate) async fn run(arguments: args::Plan) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-/// Shows the plan until nothing is left of it: with the ring on a terminal, else a line each time it has changed.
+/// Refreshes the plan until it has settled. Shows the ring on a terminal, and otherwise prints one line per change.
 async fn watch(arguments: &args::Plan, client: &Client) -> Result<(), Failure> {
     let admin = client.admin().await?;
     let live = Live::new();
-    let seen = live.seen() && arguments.output == Format::Text;
+    let is_interactive = live.is_interactive() && arguments.output == Format::Text;
     let mut last = None;
     loop {
         let plan = admin.plan().await?;
-        if seen {
+        if is_interactive {
             let mut lines = ring::text(&*client.fresh_ring().await?, true, output::colour());
             lines.push(String::new());
             lines.extend(text(&plan, LISTED_BELOW));
@@ -65,7 +65,7 @@ async fn watch(arguments: &args::Plan, client: &Client) -> Result<(), Failure> {
             return Ok(());
         }
         last = Some(plan);
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -74,7 +74,7 @@ fn write_json(out: &mut dyn Write, plan: &Plan) -> io::Result<()> {
     writeln!(out)
 }
 
-/// The plan as lines: what is left in all, the first moves, and what they wait for.
+/// Formats the summary, the first `listed` moves, and their gates.
 pub(crate) fn text(plan: &Plan, listed: usize) -> Vec<String> {
     let mut lines = vec![summary(plan)];
     if plan.moves.is_empty() {
@@ -116,7 +116,7 @@ pub(crate) fn replicas_text(count: u32) -> String {
     if count == 1 { "1 replica".to_owned() } else { format!("{count} replicas") }
 }
 
-/// How much of a replica has arrived.
+/// Formats the copy progress of a move.
 fn copied(moving: &PlannedMove) -> String {
     match (moving.bytes_sent, moving.bytes) {
         (0, 0) => "-".to_owned(),
@@ -124,9 +124,9 @@ fn copied(moving: &PlannedMove) -> String {
     }
 }
 
-/// What moves wait for, in words, each with how many of those that are listed do.
+/// Returns one line per gate, with the number of listed moves that it blocks.
 fn gates(plan: &Plan) -> Vec<String> {
-    // What holds up the first moves comes first, and then how many wait for their turn.
+    // Sort `move-slots` last, because the other gates are the real cause.
     let mut counts: BTreeMap<(bool, &str, &str), u64> = BTreeMap::new();
     for gate in plan.moves.iter().filter_map(|moving| moving.gate.as_ref()) {
         *counts.entry((gate.name == MOVE_SLOTS, &gate.name, &gate.message)).or_default() += 1;
@@ -138,20 +138,20 @@ fn gates(plan: &Plan) -> Vec<String> {
     counts.into_iter().map(words).collect()
 }
 
-/// The plan in a line.
+/// Summarizes the plan in one line.
 pub(crate) fn summary(plan: &Plan) -> String {
     if plan.settled {
-        return format!("settled: everything is where it should be (epoch {})", plan.epoch);
+        return format!("settled: all replicas are in place (epoch {})", plan.epoch);
     }
     let moves = match plan.moves_left {
         1 => "1 move left".to_owned(),
         moves => format!("{moves} moves left"),
     };
-    format!("{moves}, {} under way: {} (epoch {})", plan.moves_under_way, outlook(plan), plan.epoch)
+    format!("{moves}, {} in progress: {} (epoch {})", plan.moves_under_way, progress_text(plan), plan.epoch)
 }
 
-/// What is still to come, in words: bytes and time, or what everything waits for.
-pub(crate) fn outlook(plan: &Plan) -> String {
+/// Describes the remaining bytes and time, or the reason why nothing moves.
+pub(crate) fn progress_text(plan: &Plan) -> String {
     if plan.settled {
         return "settled".to_owned();
     }
@@ -161,15 +161,15 @@ pub(crate) fn outlook(plan: &Plan) -> String {
         let waiting = plan.members.iter().filter(unsettled);
         let waiting: Vec<String> =
             waiting.map(|member| format!("{} is {}", name_of(plan, member.id), state_text(member.state))).collect();
-        return if waiting.is_empty() { "the last step".to_owned() } else { waiting.join(", ") };
+        return if waiting.is_empty() { "finishing".to_owned() } else { waiting.join(", ") };
     }
     if plan.moves_under_way == 0 {
         let gates = gates(plan);
-        // Moves that only wait for others say nothing when none is under way.
+        // `move-slots` explains nothing while no move is running.
         let others = plan.moves.iter().filter_map(|moving| moving.gate.as_ref()).any(|gate| gate.name != MOVE_SLOTS);
         return match gates.into_iter().next() {
             Some(gate) if others => gate,
-            Some(_) => "they begin in a moment".to_owned(),
+            Some(_) => "about to start".to_owned(),
             None => format!("{} to copy", BinaryBytes(plan.bytes_left)),
         };
     }
@@ -189,8 +189,7 @@ fn seconds_text(seconds: u64) -> String {
     }
 }
 
-/// The name of a member, or its id when it is no member any more; both while another has the same name, whose place it
-/// takes.
+/// Returns a member's name, or its id if it has been removed. Returns both while it shares its name with a replacement.
 pub(crate) fn name_of(plan: &Plan, id: MemberId) -> String {
     let Some(member) = plan.members.iter().find(|member| member.id == id) else { return id.to_string() };
     match plan.members.iter().filter(|other| other.name == member.name).count() {
@@ -199,8 +198,8 @@ pub(crate) fn name_of(plan: &Plan, id: MemberId) -> String {
     }
 }
 
-/// Whether the second plan is closer to its end than the first, in anything.
-pub(crate) fn is_further(before: &Plan, now: &Plan) -> bool {
+/// Returns whether there was any progress between two plans.
+pub(crate) fn has_progressed(before: &Plan, now: &Plan) -> bool {
     let steps = |plan: &Plan| {
         let moves = plan.moves.iter().map(|moving| (moving.group, moving.step.name(), moving.bytes_sent));
         moves.collect::<Vec<_>>()
@@ -244,9 +243,9 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_names_members_bytes_time_and_what_is_waited_for() {
+    fn a_plan_shows_members_bytes_time_and_gates() {
         let lines = text(&plan(|_| {}), 2);
-        assert_eq!(lines[0], "30 moves left, 1 under way: 2.00 KiB to copy at 1.00 KiB/s, about 2 s left (epoch 13)");
+        assert_eq!(lines[0], "30 moves left, 1 in progress: 2.00 KiB to copy at 1.00 KiB/s, about 2 s left (epoch 13)");
         let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         assert_eq!(words(&lines[3]), ["6", "node-1", "node-2", "copying", "512", "B", "of", "1.00", "KiB"]);
         assert_eq!(words(&lines[4]), ["map", "-", "0000000000000009", "waiting", "-", "move-slots"]);
@@ -255,37 +254,37 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_takes_the_place_of_its_namesake_is_told_from_it() {
+    fn members_with_the_same_name_are_shown_with_their_ids() {
         let replaced = plan(|plan| plan["members"][1]["name"] = json!("node-1"));
         let lines = text(&replaced, 1);
         assert!(lines[3].contains("node-1 (0000000000000001)  node-1 (0000000000000002)"), "{}", lines[3]);
     }
 
     #[test]
-    fn a_plan_on_which_nothing_moves_says_why() {
+    fn a_blocked_plan_shows_the_reason() {
         let idle = |plan: &mut serde_json::Value| plan["moves_under_way"] = json!(0);
-        assert_eq!(outlook(&plan(idle)), "they begin in a moment");
+        assert_eq!(progress_text(&plan(idle)), "about to start");
         let gated = plan(|plan| {
             idle(plan);
             plan["moves"][2]["gate"] =
                 json!({"name": "no-quorum", "member": null, "message": "too few replicas respond"});
         });
-        assert_eq!(outlook(&gated), "1 move waits: too few replicas respond");
+        assert_eq!(progress_text(&gated), "1 move waits: too few replicas respond");
         let last = plan(|plan| (plan["moves_left"], plan["moves"]) = (json!(0), json!([])));
-        assert_eq!(outlook(&last), "node-1 is leaving, node-2 is joining");
+        assert_eq!(progress_text(&last), "node-1 is leaving, node-2 is joining");
         let settled = plan(|plan| (plan["settled"], plan["moves"]) = (json!(true), json!([])));
-        assert_eq!(text(&settled, 9), ["settled: everything is where it should be (epoch 13)"]);
+        assert_eq!(text(&settled, 9), ["settled: all replicas are in place (epoch 13)"]);
     }
 
     #[test]
-    fn any_step_counts_as_progress_and_standing_still_does_not() {
+    fn only_real_changes_count_as_progress() {
         let before = plan(|_| {});
-        assert!(!is_further(&before, &before));
-        assert!(!is_further(&before, &plan(|plan| plan["members"][0]["heard_ms"] = json!(900))));
-        assert!(!is_further(&before, &plan(|plan| plan["seconds_left"] = json!(3))));
-        assert!(is_further(&before, &plan(|plan| plan["moves"][0]["bytes_sent"] = json!(600))));
-        assert!(is_further(&before, &plan(|plan| plan["moves"][0]["step"] = json!("switching"))));
-        assert!(is_further(&before, &plan(|plan| plan["members"][1]["state"] = json!("active"))));
-        assert!(is_further(&before, &plan(|plan| plan["epoch"] = json!(14))));
+        assert!(!has_progressed(&before, &before));
+        assert!(!has_progressed(&before, &plan(|plan| plan["members"][0]["heard_ms"] = json!(900))));
+        assert!(!has_progressed(&before, &plan(|plan| plan["seconds_left"] = json!(3))));
+        assert!(has_progressed(&before, &plan(|plan| plan["moves"][0]["bytes_sent"] = json!(600))));
+        assert!(has_progressed(&before, &plan(|plan| plan["moves"][0]["step"] = json!("switching"))));
+        assert!(has_progressed(&before, &plan(|plan| plan["members"][1]["state"] = json!("active"))));
+        assert!(has_progressed(&before, &plan(|plan| plan["epoch"] = json!(14))));
     }
 }

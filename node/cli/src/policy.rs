@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::args::Connect;
 use crate::exit::Failure;
+use crate::troubleshooting;
 
 const POLL: Duration = Duration::from_millis(50);
 /// A wait is reported after this time.
@@ -28,7 +29,7 @@ pub(crate) struct Editor {
     admin: Admin,
     /// Names and admin addresses.
     members: Vec<(String, String)>,
-    /// Limit of one change, and of the wait after it.
+    /// Timeout of one change, and of the wait after it.
     timeout: Duration,
 }
 
@@ -63,7 +64,8 @@ impl Editor {
         let stored = self.store(edit, &mut doubt).await.map_err(|failure| match doubt {
             Some(reason) => Failure::OutcomeUnknown(format!(
                 "outcome unknown: {reason}\n  The policy may have been changed. It is safe to repeat the command."
-            )),
+            ))
+            .see(troubleshooting::OUTCOME_UNKNOWN),
             None => failure,
         })?;
         let waits =
@@ -96,8 +98,9 @@ impl Editor {
             };
             if began.elapsed() >= self.timeout {
                 return Err(Failure::Unavailable(format!(
-                    "{reason}\n  Repeat the command to continue; --timeout waits longer."
-                )));
+                    "{reason}\n  Repeat the command to continue; increase --timeout to wait longer."
+                ))
+                .see(troubleshooting::FIRST_STEPS));
             }
             if began.elapsed() >= NOTICE_AFTER && reason != reported {
                 eprintln!("annulus: waiting: {reason}");

@@ -1,4 +1,4 @@
-//! How far a change of the members has come, for who waits for it: a bar or a picture on a terminal, some lines elsewhere.
+//! Progress display for membership changes: a bar or a picture on a terminal, and plain lines otherwise.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -10,31 +10,32 @@ use tokio::time::{Instant, sleep};
 
 use crate::exit::Failure;
 use crate::plan;
+use crate::troubleshooting;
 
-/// How often the plan is looked at.
-pub(crate) const LOOK: Duration = Duration::from_millis(250);
-/// How often the progress is reported where there is no terminal.
+/// Interval at which the plan is polled.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval of progress lines without a terminal.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// Who waits gives up after this long in which nothing has come any further.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// A wait fails after this time without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Text on a terminal that replaces what it showed before.
+/// Terminal output that is redrawn in place.
 #[derive(Debug)]
 pub(crate) struct Live {
     bar: ProgressBar,
-    seen: bool,
+    is_interactive: bool,
 }
 
 impl Live {
     pub(crate) fn new() -> Self {
         let style = ProgressStyle::with_template("{msg}").unwrap_or_else(|_| ProgressStyle::default_spinner());
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout()).with_style(style);
-        Self { bar, seen: io::stdout().is_terminal() }
+        Self { bar, is_interactive: io::stdout().is_terminal() }
     }
 
-    /// Whether somebody can see it.
-    pub(crate) fn seen(&self) -> bool {
-        self.seen
+    /// Returns whether stdout is a terminal.
+    pub(crate) fn is_interactive(&self) -> bool {
+        self.is_interactive
     }
 
     /// Shows these lines in place of the last ones.
@@ -43,38 +44,38 @@ impl Live {
         self.bar.tick();
     }
 
-    /// The last lines stay.
+    /// Stops redrawing, and leaves the last lines visible.
     pub(crate) fn end(&self) {
         self.bar.abandon();
     }
 }
 
-/// Looks at the plan until nothing is left of it.
+/// Polls the plan and shows its progress.
 #[derive(Debug)]
-pub(crate) struct Follow {
+pub(crate) struct PlanWatcher {
     admin: Admin,
-    /// The epoch of the change that is waited for: a plan of an older one says nothing about it.
+    /// Epoch of the awaited change. Older plans are ignored.
     epoch: u64,
     most_moves: u64,
     bar: ProgressBar,
     last: Option<Plan>,
-    /// When something came further last.
-    further: Instant,
+    last_progress: Instant,
 }
 
-impl Follow {
+impl PlanWatcher {
     pub(crate) fn new(admin: Admin, epoch: u64) -> Self {
         let bar = if io::stderr().is_terminal() { ProgressBar::new(0) } else { ProgressBar::hidden() };
         let style = ProgressStyle::with_template("{bar:30} {pos}/{len} moves  {msg}");
         let bar = bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-        Self { admin, epoch, most_moves: 0, bar, last: None, further: Instant::now() }
+        Self { admin, epoch, most_moves: 0, bar, last: None, last_progress: Instant::now() }
     }
 
-    /// Looks at the plan once and shows how far it is; `None`: nobody could tell one that knows of the change.
-    pub(crate) async fn look(&mut self) -> Result<Option<Plan>, Error> {
+    /// Fetches the plan and updates the bar. Returns `None` if the store is unavailable or the plan predates the
+    /// change.
+    pub(crate) async fn poll(&mut self) -> Result<Option<Plan>, Error> {
         let plan = match self.admin.plan().await {
             Ok(plan) => plan,
-            // A leader is lost now and then.
+            // Expected during a leader election.
             Err(Error::Unavailable { reason, .. }) => {
                 self.bar.set_message(reason);
                 return Ok(None);
@@ -84,52 +85,52 @@ impl Follow {
         if plan.epoch < self.epoch {
             return Ok(None);
         }
-        self.take(&plan);
+        self.update(&plan);
         Ok(Some(plan))
     }
 
-    fn take(&mut self, plan: &Plan) {
+    fn update(&mut self, plan: &Plan) {
         self.most_moves = self.most_moves.max(plan.moves_left);
         self.bar.set_length(self.most_moves);
         self.bar.set_position(self.most_moves - plan.moves_left);
-        self.bar.set_message(plan::outlook(plan));
-        if self.last.as_ref().is_none_or(|last| plan::is_further(last, plan)) {
-            self.further = Instant::now();
+        self.bar.set_message(plan::progress_text(plan));
+        if self.last.as_ref().is_none_or(|last| plan::has_progressed(last, plan)) {
+            self.last_progress = Instant::now();
         }
         self.last = Some(plan.clone());
     }
 
-    /// For how long nothing has come any further.
+    /// Returns the time since the last progress.
     pub(crate) fn stalled(&self) -> Duration {
-        self.further.elapsed()
+        self.last_progress.elapsed()
     }
 
-    /// Takes the bar away.
+    /// Removes the bar.
     pub(crate) fn end(&self) {
         self.bar.finish_and_clear();
     }
 
     /// Writes a line above the bar.
-    pub(crate) fn say(&self, line: &str) {
-        self.aside(|| eprintln!("{line}"));
+    pub(crate) fn println(&self, line: &str) {
+        self.suspend(|| eprintln!("{line}"));
     }
 
-    /// Writes something while the bar is not in the way.
-    pub(crate) fn aside(&self, write: impl FnOnce()) {
+    /// Hides the bar while `write` runs.
+    pub(crate) fn suspend(&self, write: impl FnOnce()) {
         self.bar.suspend(write);
     }
 
-    /// What is still to come, in words.
-    pub(crate) fn outlook(&self) -> String {
-        self.last.as_ref().map_or_else(|| "no member tells its plan".to_owned(), plan::outlook)
+    /// Describes the remaining work.
+    pub(crate) fn progress_text(&self) -> String {
+        self.last.as_ref().map_or_else(|| "no member has returned its plan".to_owned(), plan::progress_text)
     }
 
-    /// Waits until everything is where it should be. Without a terminal, it reports the progress in lines.
+    /// Waits until the plan has settled. Without a terminal, prints progress lines.
     pub(crate) async fn wait(mut self) -> Result<Plan, Failure> {
         let mut reported: Option<Instant> = None;
         let settled = loop {
-            let looked = self.look().await;
-            if let Ok(Some(plan)) = &looked
+            let polled = self.poll().await;
+            if let Ok(Some(plan)) = &polled
                 && !plan.settled
                 && self.bar.is_hidden()
                 && reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY)
@@ -137,10 +138,10 @@ impl Follow {
                 eprintln!("{}", plan::summary(plan));
                 reported = Some(Instant::now());
             }
-            match looked {
+            match polled {
                 Ok(Some(plan)) if plan.settled => break Ok(plan),
-                Ok(_) if self.stalled() > PATIENCE => break Err(self.gave_up()),
-                Ok(_) => sleep(LOOK).await,
+                Ok(_) if self.stalled() > STALL_TIMEOUT => break Err(self.stall_failure()),
+                Ok(_) => sleep(POLL_INTERVAL).await,
                 Err(error) => break Err(error.into()),
             }
         };
@@ -148,12 +149,13 @@ impl Follow {
         settled
     }
 
-    fn gave_up(&self) -> Failure {
-        let left = self.outlook();
+    fn stall_failure(&self) -> Failure {
+        let left = self.progress_text();
         Failure::Unavailable(format!(
-            "nothing has come any further for {} s: {left}.\n  The change itself was made, and the store goes on with it: \
-             `annulus plan` tells how far it is.",
-            PATIENCE.as_secs()
+            "no progress for {} s: {left}.\n  The change was accepted, and the store continues to apply it. \
+             `annulus plan` shows the progress.",
+            STALL_TIMEOUT.as_secs()
         ))
+        .see(troubleshooting::FIRST_STEPS)
     }
 }

@@ -15,6 +15,7 @@ use crate::args::{self, Confirm};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::plan::replicas_text;
+use crate::troubleshooting;
 
 /// Longer than all steps of a recovery may take.
 pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,18 +58,19 @@ pub(crate) async fn run(arguments: &args::Recover) -> Result<(), Failure> {
     report(&preview, &recovered, &next, arguments.confirm.output)
 }
 
-/// The member with the newest map. All are asked at once, because most of them may never respond.
+/// Finds the member with the newest map. Queries all members concurrently, because most may never respond.
 async fn coordinator(client: &Client) -> Result<Admin, Failure> {
     let ring = client.ring().await.map_err(|error| match error {
         Error::Unavailable { .. } => Failure::Unavailable(format!(
-            "{error}\n  Nothing was changed. With --endpoint, name a member that is running and still has its data."
-        )),
+            "{error}\n  Nothing was changed. Set --endpoint to a member that is running and still has its data."
+        ))
+        .see_error(&error),
         error => error.into(),
     })?;
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for member in &ring.members {
         let (nodes, id, address) = (client.nodes(), member.id, member.admin_address.clone());
-        asked.spawn(async move {
+        requests.spawn(async move {
             let address = address?;
             match nodes.status(&address).await {
                 Ok(status) => (status.id == id).then_some(Ok((status.epoch, address))),
@@ -76,7 +78,7 @@ async fn coordinator(client: &Client) -> Result<Admin, Failure> {
             }
         });
     }
-    let results: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
+    let results: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
     let Some((_, address)) = results.iter().flatten().max() else {
         if let Some(Err(rejected)) = results.first() {
             return Err(rejected.clone().into());
@@ -84,7 +86,8 @@ async fn coordinator(client: &Client) -> Result<Admin, Failure> {
         return Err(Failure::Unavailable(
             "no member responds at its admin address; run the command on the machine of a member. Nothing was changed."
                 .to_owned(),
-        ));
+        )
+        .see(troubleshooting::CANNOT_CONNECT));
     };
     Ok(client.admin_at([address.as_str()])?)
 }
@@ -92,6 +95,7 @@ async fn coordinator(client: &Client) -> Result<Admin, Failure> {
 /// The failure of a recovery that may have started.
 pub(crate) fn interrupted(reason: &str) -> Failure {
     Failure::OutcomeUnknown(format!("{reason}\n  Run this command again. It shows whether the recovery has finished."))
+        .see("recovery-interrupted")
 }
 
 /// Shows what is left, and asks the user. Returns `None` if there is nothing more to do. `consequence` is about the lost members' data.
@@ -114,7 +118,7 @@ pub(crate) fn confirm(
     let lost: Vec<&Member> = preview.members.iter().filter(|member| member.lost.is_some()).collect();
     let names: BTreeSet<&str> = lost.iter().map(|member| member.name.as_str()).collect();
     let expected = if names.is_empty() { NO_MEMBERS.to_owned() } else { Vec::from_iter(names).join(",") };
-    let answer = options.give_up.clone().map_or_else(|| ask(&expected), Ok)?;
+    let answer = options.give_up.clone().map_or_else(|| prompt(&expected), Ok)?;
     if words(&answer) != words(&expected) {
         return Err(Failure::Refused(format!(
             "the confirmation must name the lost members: {expected}. Nothing was changed."
@@ -127,7 +131,7 @@ fn words(text: &str) -> BTreeSet<&str> {
     text.split(',').flat_map(str::split_whitespace).collect()
 }
 
-fn ask(expected: &str) -> Result<String, Failure> {
+fn prompt(expected: &str) -> Result<String, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage(format!(
             "without a terminal, confirm with `--give-up {expected}`. Nothing was changed."

@@ -1,9 +1,9 @@
 //! `annulus ring`: the ring as a picture, and a line for each member.
 //!
-//! The picture is the ring itself: a circle cut into the partitions, clockwise from the top, each in the colour (without
-//! colours: the letter) of the member that leads it. Where a replica is on its way to another member, the inner half of the
-//! band is shaded in that member's colour (without colours: `*`). A partition without a leader is `·`, and `?` if the member that
-//! was asked does not know the leader.
+//! The picture is a circle divided into partitions, clockwise from the top. Each partition has the colour of its
+//! leader, or the leader's letter without colours. While a replica moves, the inner half of the band is shaded in the
+//! target member's colour, or shows `*`. A partition without a leader is `·`. It is `?` if the queried member does not
+//! know the leader.
 
 use std::f64::consts::TAU;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -20,14 +20,14 @@ use crate::progress::Live;
 /// Lines of the picture. A character is about twice as high as wide.
 const HEIGHT: usize = 19;
 const WIDTH: usize = 2 * HEIGHT;
-/// The hole's radius, as a part of the ring's.
+/// Radius of the hole, relative to the ring's radius.
 const HOLE: f64 = 0.66;
-/// Where the inner half of the band ends.
+/// Outer radius of the band's inner half.
 const MIDDLE: f64 = 0.83;
-/// How often the ring is looked at while it is watched.
-const LOOK: Duration = Duration::from_millis(500);
+/// Refresh interval of `--watch`.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A character of the picture. Members stand by their place among [`by_name`].
+/// One character of the picture. Members are identified by their index in [`by_name`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cell {
     Outside,
@@ -35,7 +35,7 @@ enum Cell {
     /// The partition may have a leader.
     Unknown,
     Led(usize),
-    /// A replica moves to this member; `None`: one is given up.
+    /// A replica is moving to this member. `None` if a replica is being removed.
     Moving(Option<usize>),
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn run(arguments: args::Ring) -> Result<(), Failure> {
     show(&ring, arguments.output, arguments.picture)
 }
 
-/// Writes a ring: for people with its picture, if stdout is a terminal or they ask for it.
+/// Prints a ring. Text output includes the picture on a terminal, or if `picture` is set.
 pub(crate) fn show(ring: &Ring, format: Format, picture: bool) -> Result<(), Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     match format {
@@ -66,20 +66,20 @@ pub(crate) fn show(ring: &Ring, format: Format, picture: bool) -> Result<(), Fai
     Ok(out.flush()?)
 }
 
-/// Shows the ring again and again, until the process is ended. Where nobody looks on: each time it has changed.
+/// Refreshes the ring until the process is interrupted. Without a terminal, prints only changes.
 async fn watch(arguments: &args::Ring, client: &annulus_client::Client) -> Result<(), Failure> {
     let live = Live::new();
-    let seen = live.seen() && arguments.output == Format::Text;
+    let is_interactive = live.is_interactive() && arguments.output == Format::Text;
     let mut last = None;
     loop {
         let ring = client.fresh_ring().await?;
-        if seen {
+        if is_interactive {
             live.show(&text(&ring, true, output::colour()));
         } else if last.as_ref() != Some(&ring) {
             show(&ring, arguments.output, arguments.picture)?;
             last = Some(ring);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -102,15 +102,15 @@ pub(crate) fn text(ring: &Ring, picture: bool, colour: bool) -> Vec<String> {
         moves if picture => {
             let sign = if colour { "░" } else { "*" };
             text.push(format!(
-                "  {sign}  {moves} of the replicas are on their way: shaded in the colour of who receives them"
+                "  {sign}  {moves} of the replicas are moving (shaded in the colour of the target member)"
             ));
         }
-        moves => text.push(format!("{moves} of the replicas are on their way")),
+        moves => text.push(format!("{moves} of the replicas are moving")),
     }
     text
 }
 
-/// The letter that stands for the member at this place: A to Z, a to z, then all over.
+/// Returns the letter of the member at this index, cycling through A to Z and a to z.
 fn letter(place: usize) -> char {
     let letters = ('A'..='Z').chain('a'..='z').collect::<Vec<_>>();
     letters[place % letters.len()]
@@ -139,7 +139,7 @@ fn coloured(place: usize, character: char) -> String {
     format!("{style}{character}{style:#}")
 }
 
-/// The picture: who leads each partition, and which ones have a replica on its way.
+/// Computes the cells of the picture.
 fn draw(ring: &Ring) -> Vec<Vec<Cell>> {
     let members = by_name(ring);
     let place = |id: MemberId| members.iter().position(|member| member.id == id);
@@ -169,7 +169,7 @@ fn draw(ring: &Ring) -> Vec<Vec<Cell>> {
     (0..HEIGHT).map(|row| (0..WIDTH).map(|column| cell(row, column)).collect()).collect()
 }
 
-/// A head and a line for each member: name, zone, state, what it holds and leads, where it is.
+/// Formats the member table.
 fn lines(ring: &Ring) -> Vec<String> {
     let partitions = ring.assignments().len();
     let members = by_name(ring);
@@ -192,7 +192,7 @@ fn lines(ring: &Ring) -> Vec<String> {
     lines
 }
 
-/// The members in the order in which people look for them; the ring's own is by id.
+/// Returns the members sorted by name. The ring itself sorts them by id.
 pub(crate) fn by_name(ring: &Ring) -> Vec<&Member> {
     let mut members: Vec<&Member> = ring.members.iter().collect();
     // Shorter first, so that node-2 comes before node-10.
@@ -200,13 +200,13 @@ pub(crate) fn by_name(ring: &Ring) -> Vec<&Member> {
     members
 }
 
-/// Which part of all replicas these are, in percent.
+/// Returns `replicas` as a percentage of all replicas.
 fn share(replicas: usize, ring: &Ring) -> f64 {
     let all: usize = ring.assignments().iter().map(|assignment| assignment.replicas.len()).sum();
     100.0 * replicas as f64 / all.max(1) as f64
 }
 
-/// How many partitions a member leads.
+/// Returns the number of partitions that a member leads.
 pub(crate) fn led(ring: &Ring, member: &Member) -> usize {
     ring.assignments().iter().filter(|assignment| assignment.leader == Some(member.id)).count()
 }
@@ -257,7 +257,7 @@ mod tests {
         assert!(!still.concat().contains('*'), "{still:?}");
         let moving = text(&moving(1, "0000000000000001"), true, false);
         assert!(moving.last().unwrap().contains("1 of the replicas"), "{moving:?}");
-        // Partition 1 is the lower right quarter, and its leader stays to be seen.
+        // Partition 1 is the lower right quarter. Its leader remains visible.
         let quarter = |line: &String| line.chars().skip(2 + WIDTH / 2).collect::<String>();
         let below: String = moving[HEIGHT / 2 + 1..HEIGHT].iter().map(quarter).collect();
         assert!(below.contains('*') && below.contains('B'), "{below}");
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_that_moves_the_map_group_or_to_somebody_unknown_is_drawn_all_the_same() {
+    fn moves_of_the_map_group_or_to_an_unknown_member_are_drawn() {
         assert!(text(&moving(3, "00000000000000ff"), true, true).concat().contains('░'));
         let mut ring = serde_json::to_value(ring()).unwrap();
         ring["moves"] = json!([{"group": 0, "partition": null, "from": null, "to": null, "cancelled": true}]);
@@ -274,14 +274,14 @@ mod tests {
     }
 
     #[test]
-    fn without_colours_there_is_no_escape_and_with_them_no_letter() {
+    fn the_picture_uses_either_letters_or_colours() {
         assert_eq!(paint(&[Cell::Led(0), Cell::Outside, Cell::Leaderless, Cell::Outside], false), "A ·");
         let painted = paint(&[Cell::Led(0), Cell::Leaderless], true);
         assert!(painted.contains('█') && painted.contains('\x1b') && !painted.contains('A'));
     }
 
     #[test]
-    fn a_member_has_a_line_with_what_it_holds_and_leads() {
+    fn each_member_has_a_row_with_its_replicas_and_leaders() {
         let lines = lines(&ring());
         assert!(lines[0].contains("(4 partitions, 2 copies, epoch 7)"), "{lines:?}");
         assert_eq!(

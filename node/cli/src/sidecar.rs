@@ -1,4 +1,4 @@
-//! `annulus sidecar`: the store on an application's localhost, until it is told to end.
+//! `annulus sidecar`: serves the store on an application's localhost until SIGTERM or SIGINT.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -17,32 +17,32 @@ use crate::args::Credentials;
 use crate::exit::Failure;
 use crate::input;
 use crate::output::Format;
+use crate::troubleshooting;
 
-/// How long `--check` waits for the sidecar.
-const CHECK_PATIENCE: Duration = Duration::from_secs(10);
-/// How often it asks.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "It ends by SIGTERM or SIGINT: open requests may end (5 s), then every lock that was taken through it is given up (5 s)."
+    after_help = "On SIGTERM or SIGINT, the sidecar waits up to 5 s for open requests. It then takes up to 5 s to release \
+     all locks that were acquired through it."
 )]
 pub(crate) struct Arguments {
-    /// Where the application finds the store: a loopback address
+    /// Loopback address on which to serve the application
     #[arg(long, env = "ANNULUS_SIDECAR_LISTEN", default_value = "127.0.0.1:7070", value_name = "ADDRESS:PORT")]
     #[arg(value_parser = address)]
     listen: SocketAddr,
-    /// A Unix socket where it finds the store besides
+    /// Also serve the application on this Unix socket
     #[arg(long, env = "ANNULUS_SIDECAR_UNIX_SOCKET", value_name = "PATH")]
     unix_socket: Option<PathBuf>,
-    /// Client addresses (HOST:PORT or https://HOST:PORT) of some nodes of the store, separated by commas; one is enough
+    /// Client addresses (HOST:PORT or https://HOST:PORT) of one or more members, separated by commas
     #[arg(long, short, env = "ANNULUS_ENDPOINT", value_delimiter = ',', required_unless_present = "check")]
     #[arg(value_name = "HOST:PORT,…")]
     endpoint: Vec<String>,
     #[command(flatten)]
     credentials: Credentials,
-    /// Where /healthz, /readyz, /metrics and /sidecar/locks are for others (`[::]:PORT`: on every address, of both kinds); it takes no
-    /// requests for the store
+    /// Address for /healthz, /readyz, /metrics and /sidecar/locks. It does not serve the store. `[::]:PORT` listens on
+    /// all IPv4 and IPv6 addresses
     #[arg(long, env = "ANNULUS_SIDECAR_STATUS_LISTEN", value_name = "ADDRESS:PORT", value_parser = address)]
     status_listen: Option<SocketAddr>,
     /// Certificate (PEM) with which --status-listen also accepts https. Reloaded when it changes
@@ -52,30 +52,30 @@ pub(crate) struct Arguments {
     /// Private key (PEM) of --metrics-tls-cert
     #[arg(long, env = "ANNULUS_SIDECAR_METRICS_TLS_KEY", value_name = "FILE", requires = "metrics_tls_cert")]
     metrics_tls_key: Option<PathBuf>,
-    /// The file by which the locks outlive a crash of this process
+    /// State file that lets locks survive a crash of the sidecar
     #[arg(long, env = "ANNULUS_SIDECAR_STATE", value_name = "FILE")]
     state: Option<PathBuf>,
-    /// How much memory requests and answers may take at once, such as 32MiB; whoever comes then is told to come back [default:
-    /// half of what the container may have, or 64MiB if that has no limit]
+    /// Memory limit for requests and responses in flight, such as 32MiB. Above it, new requests are rejected and can be
+    /// retried [default: half of the container's memory limit, or 64MiB if it has none]
     #[arg(long, env = "ANNULUS_SIDECAR_MEMORY", value_name = "SIZE", value_parser = memory)]
     memory: Option<usize>,
-    /// By which name locks are held for which the application names no owner [default: the name of this machine]
+    /// Owner name for locks if the application sets none [default: the host name]
     #[arg(long, env = "ANNULUS_SIDECAR_OWNER", value_name = "NAME", value_parser = owner)]
     owner: Option<String>,
-    /// How to write the log
+    /// Log format
     #[arg(long, env = "ANNULUS_LOG_FORMAT", value_enum, default_value = "text", value_name = "FORMAT")]
     log_format: Format,
-    /// What to log, such as info or warn
+    /// Log level, such as info or warn
     #[arg(long, env = "ANNULUS_LOG_LEVEL", default_value = "info", value_name = "LEVEL")]
     log_level: String,
-    /// Run none, but wait until the one at --listen answers, for 10 s at most
+    /// Do not start a sidecar; wait up to 10 s until the one at --listen responds
     #[arg(long)]
     check: bool,
 }
 
 fn memory(text: &str) -> Result<usize, String> {
     let size = usize::try_from(input::size(text)?).ok();
-    size.filter(|size| *size >= MIN_MEMORY).ok_or_else(|| format!("it must be {}MiB at least", MIN_MEMORY >> 20))
+    size.filter(|size| *size >= MIN_MEMORY).ok_or_else(|| format!("it must be at least {}MiB", MIN_MEMORY >> 20))
 }
 
 fn owner(text: &str) -> Result<String, String> {
@@ -99,14 +99,16 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Format::Json => LogFormat::Json,
     };
     annulus_node::logging::init(&Log { format, level }).map_err(|error| Failure::Usage(error.to_string()))?;
-    // Listened for from the beginning: the first process of a container does not end by a signal without a handler.
-    let listened = |kind| signal(kind).map_err(|error| Failure::system("signals can't be listened for", &error));
-    let (mut terminate, mut interrupt) = (listened(SignalKind::terminate())?, listened(SignalKind::interrupt())?);
+    // Install the handlers early: PID 1 in a container ignores signals that have no handler.
+    let handler = |kind| signal(kind).map_err(|error| Failure::system("signal handlers can't be installed", &error));
+    let (mut terminate, mut interrupt) = (handler(SignalKind::terminate())?, handler(SignalKind::interrupt())?);
     let listen = arguments.listen;
     let is_own =
         |endpoint: &String| endpoint.trim().trim_start_matches("http://").trim_end_matches('/').parse() == Ok(listen);
     if arguments.endpoint.iter().any(is_own) {
-        return Err(Failure::Usage(format!("--endpoint {listen} is this sidecar itself; name nodes of the store")));
+        return Err(Failure::Usage(format!(
+            "--endpoint {listen} is this sidecar itself; use the addresses of members"
+        )));
     }
     // Only the timeout of a request limits its attempts.
     let client = arguments.credentials.builder(&arguments.endpoint).max_attempts(u32::MAX).build()?;
@@ -128,43 +130,48 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     if let Some(tls) = tls {
         sidecar.set_status_tls(tls);
     }
-    tracing::info!(address = %sidecar.address(), endpoint = arguments.endpoint.join(","), "the store is on this address");
-    let told = async {
+    tracing::info!(address = %sidecar.address(), endpoint = arguments.endpoint.join(","), "serving the store");
+    let shutdown = async {
         let signal = tokio::select! {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        tracing::info!(signal, "told to end: it lets open requests end, then gives up its locks");
+        tracing::info!(signal, "shutting down: finishing open requests, then releasing locks");
     };
-    match sidecar.run(told).await {
+    match sidecar.run(shutdown).await {
         Ended::Told => {
-            tracing::info!("ended");
+            tracing::info!("stopped");
             Ok(())
         }
         Ended::OtherStore => Err(Failure::Unavailable(
-            "another store is at the addresses of this sidecar's: the locks of the old one are lost; start the sidecar again for the new one"
+            "the endpoints now belong to another store, and the locks in the old store are lost; restart the \
+             sidecar to use the new store"
                 .to_owned(),
-        )),
+        )
+        .see("wrong-cluster")),
     }
 }
 
-/// Reads an address; a port alone is one of 127.0.0.1.
+/// Parses an address. A bare port means 127.0.0.1.
 fn address(text: &str) -> Result<SocketAddr, &'static str> {
     let port = text.parse().map(|port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     port.or_else(|_| text.parse()).map_err(|_| "write an IP address and a port, such as 127.0.0.1:7070")
 }
 
-/// Waits until the sidecar at this address answers.
+/// Waits until the sidecar at this address responds.
 async fn check(listen: SocketAddr) -> Result<(), Failure> {
     let nodes = Client::builder([listen.to_string()]).build()?.nodes();
-    let until = Instant::now() + CHECK_PATIENCE;
+    let until = Instant::now() + CHECK_TIMEOUT;
     loop {
-        let asked = nodes.healthy(&listen.to_string()).await;
-        match asked {
-            // Also one that is too busy to say more.
+        let response = nodes.healthy(&listen.to_string()).await;
+        match response {
+            // An overloaded sidecar counts as running.
             Ok(_) => return Ok(()),
             Err(_) if Instant::now() < until => tokio::time::sleep(CHECK_INTERVAL).await,
-            Err(error) => return Err(Failure::Unavailable(format!("no sidecar answers at {listen}: {error}"))),
+            Err(error) => {
+                return Err(Failure::Unavailable(format!("no sidecar responds at {listen}: {error}"))
+                    .see(troubleshooting::CANNOT_CONNECT));
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A file that is written completely before it gets its name, so that no reader sees a part of a key or a token.
+//! Atomic file writes, so that readers never see a partial key or token.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ pub(crate) const PRIVATE: u32 = 0o600;
 /// Mode of certificates.
 pub(crate) const PUBLIC: u32 = 0o644;
 
-/// The content is removed if this is dropped before it has its name.
+/// A temporary file that is deleted on drop unless it was committed.
 #[derive(Debug)]
 pub(crate) struct StagedFile {
     temporary: PathBuf,
@@ -33,7 +33,7 @@ impl StagedFile {
         Ok(staged)
     }
 
-    /// Gives it its name, and replaces an existing file.
+    /// Renames the file to its final path, replacing any existing file.
     pub(crate) fn commit(self) -> Result<(), Failure> {
         fs::rename(&self.temporary, &self.path).map_err(|error| self.failure(&error))
     }

@@ -1,4 +1,4 @@
-//! `annulus status`: whether the store can be written to, and how each member is.
+//! `annulus status`: whether the store accepts writes, and the health of each member.
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
@@ -13,27 +13,26 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::security::Reports;
+use crate::troubleshooting;
 use crate::{args, plan, ring};
 
-/// A disk is reported from this percentage on, as by the condition `DiskPressure` of a StorageCluster.
+/// Disk usage at which a warning is printed. Matches the `DiskPressure` condition of a StorageCluster.
 const DISK_PRESSURE_PERCENT: u64 = 80;
-/// How long the members may take to notice that a leader was lost, and to elect another one: some election timeouts.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
-/// The pause between two looks at the leaders meanwhile.
+/// Time allowed for members to detect a lost leader and elect a new one: several election timeouts.
+const ELECTION_WAIT: Duration = Duration::from_secs(3);
 const ELECTION_POLL: Duration = Duration::from_millis(100);
 
-/// How long a member that is not ready is asked again. It is not ready for some milliseconds whenever a partition gets another leader, as at
-/// the end of a change of the members.
-const READY_PATIENCE: Duration = Duration::from_secs(1);
-/// The pause before it is asked again.
+/// Time for which a member that is not ready is polled. A member is not ready for a few milliseconds after each leader
+/// change, for example at the end of a membership change.
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_POLL: Duration = Duration::from_millis(50);
 
-/// How a member answered.
+/// Results of a member's health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Health {
     alive: bool,
     ready: bool,
-    /// `None`: it does not report it.
+    /// `None` if the member does not report disk usage.
     disk: Option<Disk>,
 }
 
@@ -44,13 +43,13 @@ impl Health {
     }
 }
 
-/// Shows how the store is.
+/// Runs `annulus status`.
 pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     let mut ring = Ring::clone(&*client.ring().await?);
     let nodes = client.nodes();
-    let (health, security) = tokio::join!(ask(&nodes, &ring), Reports::collect(&nodes, &ring));
-    replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_PATIENCE)).await;
+    let (health, security) = tokio::join!(check_health(&nodes, &ring), Reports::collect(&nodes, &ring));
+    replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_WAIT)).await;
     learn_leaders(&nodes, &mut ring, &health).await;
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
@@ -58,31 +57,31 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
         Format::Text => write_text(&mut out, &ring, &health, &security)?,
     }
     out.flush()?;
-    judge(&ring)
+    check_leaders(&ring).map_err(|failure| failure.see(troubleshooting::NO_LEADER))
 }
 
 /// Fails if partitions have no leader, or may have none.
-fn judge(ring: &Ring) -> Result<(), Failure> {
+fn check_leaders(ring: &Ring) -> Result<(), Failure> {
     match (ring.leaderless(), ring.unknown_leaders()) {
         (0, 0) => Ok(()),
-        (0, 1) => Err(Failure::OutcomeUnknown("no member knows whether 1 partition has a leader; ask again".into())),
+        (0, 1) => Err(Failure::OutcomeUnknown("no member knows whether 1 partition has a leader; try again".into())),
         (0, n) => {
-            Err(Failure::OutcomeUnknown(format!("no member knows whether {n} partitions have a leader; ask again")))
+            Err(Failure::OutcomeUnknown(format!("no member knows whether {n} partitions have a leader; try again")))
         }
         (1, _) => Err(Failure::Unavailable("1 partition has no leader: keys there can't be written now".into())),
         (n, _) => Err(Failure::Unavailable(format!("{n} partitions have no leader: keys there can't be written now"))),
     }
 }
 
-/// Waits until the store no longer names leaders that did not respond, because members notice a lost leader only after an election
-/// timeout. A leader that the store still names after that can't be reached from here, but by the other members.
-async fn replace_lost_leaders(client: &Client, ring: &mut Ring, health: &[Health], patience: Duration) {
-    let until = Instant::now() + patience;
+/// Waits until the ring lists no unresponsive leader, because members detect a lost leader only after an election
+/// timeout. A leader that is still listed after that is reachable by the other members, but not from here.
+async fn replace_lost_leaders(client: &Client, ring: &mut Ring, health: &[Health], limit: Duration) {
+    let until = Instant::now() + limit;
     while has_lost_leader(ring, health) && Instant::now() < until {
         sleep(ELECTION_POLL).await;
         match timeout_at(until, client.fresh_ring()).await {
             Ok(Ok(fresh)) if fresh.members == ring.members => *ring = Ring::clone(&fresh),
-            // What is known about the members is for the older ring.
+            // `health` describes the members of the older ring.
             Ok(Ok(_)) => return,
             _ => {}
         }
@@ -97,29 +96,30 @@ fn has_lost_leader(ring: &Ring, health: &[Health]) -> bool {
     is_reachable && lost.any(|(member, _)| ring::led(ring, member) > 0)
 }
 
-/// Asks the members that are alive about leaders that the first one does not know: it may be cut off, or have just started.
+/// Queries the live members for leaders that the first member does not know. That member may be partitioned or newly
+/// started.
 async fn learn_leaders(nodes: &Nodes, ring: &mut Ring, health: &[Health]) {
     if ring.leaderless() + ring.unknown_leaders() == 0 {
         return;
     }
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (member, _) in ring::by_name(ring).into_iter().zip(health).filter(|(_, health)| health.alive) {
         let (nodes, id, address) = (nodes.clone(), member.id, member.client_address.clone());
-        asked.spawn(async move { (id, nodes.ring(&address).await) });
+        requests.spawn(async move { (id, nodes.ring(&address).await) });
     }
-    while let Some(answered) = asked.join_next().await {
-        if let Ok((member, Ok(known))) = answered {
+    while let Some(joined) = requests.join_next().await {
+        if let Ok((member, Ok(known))) = joined {
             ring.learn_leaders(&known, member);
         }
     }
 }
 
-/// Asks all members at once, and lists the answers by name; one that does not answer is not alive.
-async fn ask(nodes: &Nodes, ring: &Ring) -> Vec<Health> {
-    let mut asked = JoinSet::new();
+/// Checks all members concurrently. Results are ordered by member name. An unresponsive member counts as not alive.
+async fn check_health(nodes: &Nodes, ring: &Ring) -> Vec<Health> {
+    let mut requests = JoinSet::new();
     for (place, member) in ring::by_name(ring).into_iter().enumerate() {
         let (nodes, address) = (nodes.clone(), member.client_address.clone());
-        asked.spawn(async move {
+        requests.spawn(async move {
             let alive = nodes.healthy(&address).await.unwrap_or(false);
             let ready = alive && is_ready(&nodes, &address).await;
             let disk = if alive { nodes.disk(&address).await.unwrap_or_default() } else { None };
@@ -127,16 +127,16 @@ async fn ask(nodes: &Nodes, ring: &Ring) -> Vec<Health> {
         });
     }
     let mut health = vec![Health { alive: false, ready: false, disk: None }; ring.members.len()];
-    while let Some(answered) = asked.join_next().await {
-        if let Ok((place, answer)) = answered {
-            health[place] = answer;
+    while let Some(joined) = requests.join_next().await {
+        if let Ok((place, result)) = joined {
+            health[place] = result;
         }
     }
     health
 }
 
 async fn is_ready(nodes: &Nodes, address: &str) -> bool {
-    let until = Instant::now() + READY_PATIENCE;
+    let until = Instant::now() + READY_TIMEOUT;
     loop {
         match nodes.ready(address).await {
             Ok(true) => return true,
@@ -239,7 +239,7 @@ mod tests {
 
     const ID: &str = "0000000000000001";
 
-    /// One member that holds a partition for each of these: its leader, and whether there is none.
+    /// Returns a ring with one member, and one partition for each `(leader, leaderless)` pair.
     fn ring(leaders: &[(Option<&str>, Option<bool>)]) -> Ring {
         let assignments = leaders.iter().enumerate().map(|(partition, (leader, leaderless))| {
             json!({"partition": partition, "replicas": [ID], "leader": leader, "leaderless": leaderless})
@@ -310,13 +310,13 @@ mod tests {
             assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));
-            let ended = match judge(&ring) {
+            let exit_code = match check_leaders(&ring) {
                 Ok(()) => 0,
                 Err(Failure::OutcomeUnknown(_)) => 3,
                 Err(Failure::Unavailable(_)) => 4,
                 Err(other) => panic!("{other}"),
             };
-            assert_eq!(ended, code, "{leaders:?}");
+            assert_eq!(exit_code, code, "{leaders:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `annulus dev` with real members: starts, survives, ends, refuses.
+//! `annulus dev` with real members: startup, restarts, shutdown and errors.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// Nothing here should take longer, however slow the machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Generous enough for slow machines.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn annulus() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
@@ -21,12 +21,12 @@ fn annulus() -> Command {
     command
 }
 
-/// A first port whose three ranges are free; no two tests get the same.
+/// Returns a base port whose three ranges are free. Each call returns a different one.
 fn client_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
         let turn = NEXT.fetch_add(1, Ordering::Relaxed);
-        // Below the ports that the system gives to outgoing connections; hundreds apart, as the ranges are.
+        // Below the ephemeral port range, in steps that fit all three ranges.
         let port = 11_000 + 300 * ((u16::try_from(std::process::id() % 60).unwrap() + turn) % 60);
         let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
         if [0, 100, 200].into_iter().all(|offset| (0..3).all(|member| free(port + offset + member))) {
@@ -41,19 +41,19 @@ struct Dev {
 }
 
 impl Dev {
-    /// Starts a store and waits until it says that it is up.
+    /// Starts a store and waits for its startup message.
     async fn start(data: &Path, port: u16, more: &[&str]) -> Self {
         let mut command = annulus();
         command.arg("dev").arg("--data").arg(data).arg("--client-port").arg(port.to_string()).args(more);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let first = timeout(PATIENCE, lines.next_line()).await.expect("it takes too long").unwrap();
+        let first = timeout(TIMEOUT, lines.next_line()).await.expect("timed out").unwrap();
         if first.is_none() {
-            let mut said = String::new();
-            child.stderr.take().unwrap().read_to_string(&mut said).await.unwrap();
-            panic!("it ended: {said}");
+            let mut stderr = String::new();
+            child.stderr.take().unwrap().read_to_string(&mut stderr).await.unwrap();
+            panic!("dev exited: {stderr}");
         }
-        // Nobody reads on, and nothing comes that would fill the pipe.
+        // The remaining output is not read. It is too short to fill the pipe.
         assert!(first.unwrap().contains("Annulus is up"));
         Self { child, endpoint: format!("127.0.0.1:{port}") }
     }
@@ -65,7 +65,7 @@ impl Dev {
 
     async fn end(mut self, signal: Signal) -> Option<i32> {
         kill_process(pid(self.child.id().unwrap()), signal).unwrap();
-        timeout(PATIENCE, self.child.wait()).await.expect("it does not end").unwrap().code()
+        timeout(TIMEOUT, self.child.wait()).await.expect("the process did not exit").unwrap().code()
     }
 }
 
@@ -82,14 +82,14 @@ fn pids(data: &Path) -> Vec<Option<u32>> {
     members.iter().map(|member| member["pid"].as_u64().map(|pid| u32::try_from(pid).unwrap())).collect()
 }
 
-/// Waits until a condition holds that no event tells of.
+/// Polls until a condition is true.
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let wait = async {
         while !holds() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("waited too long: {what}"));
+    timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("waited too long: {what}"));
 }
 
 async fn refused(data: &Path, port: u16, more: &[&str]) -> String {
@@ -101,13 +101,13 @@ async fn refused(data: &Path, port: u16, more: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn a_store_keeps_what_was_put_through_a_killed_member_and_a_restart() {
+async fn data_survives_a_killed_member_and_a_restart() {
     let data = tempfile::tempdir().unwrap();
     let (path, port) = (data.path(), client_port());
     let dev = Dev::start(path, port, &[]).await;
     assert_eq!(dev.run(&["put", "k", "v"]).await.0, Some(0));
-    let told = dev_json(path).unwrap();
-    for (number, member) in (0..).zip(told["members"].as_array().unwrap()) {
+    let dev_file = dev_json(path).unwrap();
+    for (number, member) in (0..).zip(dev_file["members"].as_array().unwrap()) {
         assert_eq!(member["name"], format!("node-{}", number + 1));
         assert_eq!(member["id"].as_str().unwrap().len(), 16);
         for (what, offset) in [("client_address", 0), ("admin_address", 100), ("peer_address", 200)] {
@@ -124,7 +124,7 @@ async fn a_store_keeps_what_was_put_through_a_killed_member_and_a_restart() {
 
     let last = pids(path);
     assert_eq!(dev.end(Signal::INT).await, Some(0));
-    assert!(last.iter().all(|member| test_kill_process(pid(member.unwrap())).is_err()), "all have ended");
+    assert!(last.iter().all(|member| test_kill_process(pid(member.unwrap())).is_err()), "all members have exited");
     assert_eq!(dev_json(path), None);
 
     let dev = Dev::start(path, port, &[]).await;
@@ -133,7 +133,7 @@ async fn a_store_keeps_what_was_put_through_a_killed_member_and_a_restart() {
 }
 
 #[tokio::test]
-async fn members_end_with_a_dev_that_is_killed_and_the_next_one_starts() {
+async fn members_exit_when_dev_is_killed_and_the_store_restarts() {
     let data = tempfile::tempdir().unwrap();
     let (path, port) = (data.path(), client_port());
     let dev = Dev::start(path, port, &["--members", "1"]).await;
@@ -144,7 +144,7 @@ async fn members_end_with_a_dev_that_is_killed_and_the_next_one_starts() {
     assert_eq!(dev.end(Signal::TERM).await, Some(0));
 }
 
-/// The ring as `annulus ring` prints it names these client ports.
+/// Returns the sorted client addresses from `annulus ring`.
 async fn client_ports(dev: &Dev) -> Vec<String> {
     let ring: Value = serde_json::from_str(&dev.run(&["ring", "-o", "json"]).await.1).unwrap();
     let members = ring["members"].as_array().unwrap().iter();
@@ -154,7 +154,7 @@ async fn client_ports(dev: &Dev) -> Vec<String> {
     addresses
 }
 
-/// First each member gets the port that the next one had, then all get ports that none had.
+/// First each member takes the next member's old port. Then all move to unused ports.
 #[tokio::test]
 async fn a_store_with_data_moves_to_other_ports() {
     let data = tempfile::tempdir().unwrap();
@@ -167,7 +167,7 @@ async fn a_store_with_data_moves_to_other_ports() {
         assert_eq!(dev.run(&["get", "k"]).await, (Some(0), "v".to_owned()));
         assert_eq!(dev.run(&["put", "moved", "x"]).await.0, Some(0));
         let expected: Vec<String> = (0..3).map(|member| format!("127.0.0.1:{}", first + member)).collect();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while client_ports(&dev).await != expected {
             assert!(Instant::now() < deadline, "the ring has the old addresses");
         }
@@ -176,17 +176,17 @@ async fn a_store_with_data_moves_to_other_ports() {
 }
 
 #[tokio::test]
-async fn a_member_stays_dead_when_it_should() {
+async fn no_restart_leaves_a_killed_member_stopped() {
     let data = tempfile::tempdir().unwrap();
     let dev = Dev::start(data.path(), client_port(), &["--no-restart"]).await;
     kill_process(pid(pids(data.path())[2].unwrap()), Signal::KILL).unwrap();
-    until("dev.json says so", || pids(data.path())[2].is_none()).await;
+    until("dev.json has no pid for the member", || pids(data.path())[2].is_none()).await;
     assert_eq!(dev.run(&["put", "k", "v"]).await.0, Some(0));
     assert_eq!(dev.end(Signal::TERM).await, Some(0));
 }
 
 #[tokio::test]
-async fn a_cluster_in_a_file_is_run_and_scaled_with_it() {
+async fn editing_the_cluster_file_scales_the_store() {
     let data = tempfile::tempdir().unwrap();
     let file = tempfile::tempdir().unwrap();
     let file = file.path().join("cluster.yaml");
@@ -201,9 +201,9 @@ async fn a_cluster_in_a_file_is_run_and_scaled_with_it() {
     };
     write("1");
     let dev = Dev::start(data.path(), client_port(), &["-f", file.to_str().unwrap()]).await;
-    let (_, told) = dev.run(&["status", "-o", "json"]).await;
-    let told: Value = serde_json::from_str(&told).unwrap();
-    assert_eq!((&told["partitions"], told["members"].as_array().unwrap().len()), (&Value::from(16), 1));
+    let (_, status) = dev.run(&["status", "-o", "json"]).await;
+    let status: Value = serde_json::from_str(&status).unwrap();
+    assert_eq!((&status["partitions"], status["members"].as_array().unwrap().len()), (&Value::from(16), 1));
     assert_eq!(dev.run(&["put", "k", "v"]).await.0, Some(0));
     assert_eq!(dev.run(&["put", "k", &"v".repeat(2000)]).await.0, Some(1));
 
@@ -216,7 +216,7 @@ async fn a_cluster_in_a_file_is_run_and_scaled_with_it() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_is_refused_with_its_name() {
+async fn startup_errors_name_their_cause() {
     let data = tempfile::tempdir().unwrap();
     let other = tempfile::tempdir().unwrap();
     let (path, port) = (data.path(), client_port());
@@ -231,7 +231,7 @@ async fn what_does_not_fit_is_refused_with_its_name() {
     let volume = path.join("node-1").join("data");
     std::fs::remove_dir_all(&volume).unwrap();
     let text = refused(path, port, &["--members", "1"]).await;
-    assert!(text.contains("but this store was made with member"), "{text}");
+    assert!(text.contains("but this store was created with member"), "{text}");
     // A volume that can't be used.
     std::fs::remove_dir_all(&volume).unwrap();
     std::fs::write(&volume, "not a folder").unwrap();

@@ -1,4 +1,4 @@
-//! `annulus kube …` and `kubectl annulus …` against an API server that is made up.
+//! `annulus kube …` and `kubectl annulus …` against a fake API server.
 
 #![cfg(feature = "kube")]
 
@@ -29,8 +29,8 @@ mod stale_status;
 #[path = "kube/waiting.rs"]
 mod waiting;
 
-/// Nothing here should take longer, however slow the machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Generous enough for slow machines.
+const TIMEOUT: Duration = Duration::from_secs(60);
 const CLUSTERS: &str = "/apis/annulus.dev/v1alpha1/namespaces/shop/storageclusters";
 
 type Handler = dyn Fn(&Method, &str, &Value) -> (u16, Value) + Send + Sync;
@@ -42,10 +42,10 @@ struct Fake {
     seen: Arc<Seen>,
 }
 
-/// What an API server was asked for.
+/// Requests that the API server has received.
 #[derive(Default)]
 struct Seen {
-    /// What was changed: path and patch.
+    /// Path and body of each PATCH.
     patches: Mutex<Vec<(String, Value)>>,
     /// `Authorization` of the last request.
     credentials: Mutex<String>,
@@ -60,7 +60,7 @@ impl Fake {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let (handler, seen) = (Arc::clone(&handler), Arc::clone(&kept));
-                let service = service_fn(move |request| answer(Arc::clone(&handler), Arc::clone(&seen), request));
+                let service = service_fn(move |request| reply(Arc::clone(&handler), Arc::clone(&seen), request));
                 tokio::spawn(
                     hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
                 );
@@ -87,7 +87,7 @@ impl Fake {
         self.run_in(&[], arguments).await
     }
 
-    /// Runs a verb with these variables in the environment.
+    /// Runs a subcommand with these environment variables.
     async fn run_in(&self, variables: &[(&str, &str)], arguments: &[&str]) -> (i32, String, String) {
         let mut line = vec!["kube"];
         line.extend(arguments);
@@ -96,7 +96,7 @@ impl Fake {
 
     async fn run_as(&self, program: PathBuf, variables: &[(&str, &str)], arguments: &[&str]) -> (i32, String, String) {
         let output = self.command(program, variables).args(arguments).kill_on_drop(true).output();
-        let Output { status, stdout, stderr } = timeout(PATIENCE, output).await.expect("it takes too long").unwrap();
+        let Output { status, stdout, stderr } = timeout(TIMEOUT, output).await.expect("timed out").unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         (status.code().unwrap(), text(stdout), text(stderr))
     }
@@ -113,7 +113,7 @@ impl Fake {
     }
 }
 
-async fn answer(
+async fn reply(
     handler: Arc<Handler>,
     seen: Arc<Seen>,
     request: Request<Incoming>,
@@ -127,9 +127,9 @@ async fn answer(
         seen.patches.lock().unwrap().push((head.uri.path().to_owned(), body.clone()));
     }
     let path = head.uri.path_and_query().unwrap().as_str();
-    let (status, answer) = handler(&head.method, path, &body);
-    // Text stands for itself: logs are no JSON.
-    let text = answer.as_str().map_or_else(|| answer.to_string(), str::to_owned);
+    let (status, reply) = handler(&head.method, path, &body);
+    // Strings are sent raw, because logs are not JSON.
+    let text = reply.as_str().map_or_else(|| reply.to_string(), str::to_owned);
     Ok(Response::builder().status(status).body(Full::from(text)).unwrap())
 }
 
@@ -163,7 +163,7 @@ fn cluster(name: &str, available: &str) -> Value {
     })
 }
 
-/// Answers about the clusters of these names.
+/// Returns a handler that serves the clusters with these names.
 fn clusters(names: &'static [&'static str]) -> impl Fn(&Method, &str, &Value) -> (u16, Value) {
     move |_, path, _| {
         let path = path.split('?').next().unwrap();
@@ -193,7 +193,7 @@ async fn the_only_cluster_is_shown_and_the_plugin_shows_the_same() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_or_not_clear_or_not_allowed_is_told() {
+async fn missing_ambiguous_and_forbidden_clusters_are_reported() {
     let several = Fake::start(clusters(&["b", "a"])).await;
     let (code, _, stderr) = several.run(&["status"]).await;
     assert!(code == 2 && stderr.contains("2 StorageClusters in namespace `shop`: a, b"), "{code} {stderr}");
@@ -221,7 +221,7 @@ async fn what_is_not_there_or_not_clear_or_not_allowed_is_told() {
 }
 
 #[tokio::test]
-async fn a_drain_is_an_annotation_that_is_written_only_to_what_was_read() {
+async fn drain_patches_an_annotation_with_the_resource_version() {
     let first = Mutex::new(true);
     let clusters = clusters(&["other", "demo"]);
     let fake = Fake::start(move |method, path, body| match *method {
@@ -255,7 +255,7 @@ async fn a_pause_is_a_field_of_the_spec() {
 }
 
 #[tokio::test]
-async fn a_report_holds_what_could_be_read_and_names_what_could_not() {
+async fn a_report_contains_readable_sources_and_lists_the_others() {
     let clusters = clusters(&["demo"]);
     let fake = Fake::start(move |method, path, body| {
         let pod = |name: &str, restarts: u32| {
@@ -276,7 +276,7 @@ async fn a_report_holds_what_could_be_read_and_names_what_could_not() {
             "/api/v1/pods" => refusal(403, "pods is forbidden at the cluster scope", None),
             path if path.ends_with("/storageaccesses") => list(&[security::access("shop", "orders", "demo", "InEffect")]),
             _ if path.contains("/policy") && of_pod.is_some() => panic!("the policy has hashes of tokens"),
-            _ if path.contains("/secrets") => panic!("Secrets are not to be read"),
+            _ if path.contains("/secrets") => panic!("Secrets must not be read"),
             _ if path.starts_with(CLUSTERS) => clusters(method, path, body),
             "/api/v1/namespaces/shop/pods/demo-a/log" if path.contains("previous=true") => (200, json!("the one before\n")),
             "/api/v1/namespaces/shop/pods/demo-a/log" => (200, json!("the last words\n")),
@@ -313,11 +313,11 @@ async fn a_report_holds_what_could_be_read_and_names_what_could_not() {
     assert!(files["storagecluster.yaml"].contains("mapEpoch: 41") && files["pods.yaml"].contains("demo-b"));
     assert!(files["contents.txt"].contains("members/demo-c/: it has no pod"), "{}", files["contents.txt"]);
     let (code, _, stderr) = fake.run(&["report", "--to", "r.tar"]).await;
-    assert!(code == 2 && stderr.contains("is there already"), "{code} {stderr}");
+    assert!(code == 2 && stderr.contains("already exists"), "{code} {stderr}");
 }
 
 #[tokio::test]
-async fn sidecars_are_listed_with_the_locks_that_each_of_them_tells() {
+async fn sidecars_are_listed_with_their_lock_counts() {
     let fake = Fake::start(|_, path, _| {
         let pod = |name: &str, port: &str| {
             json!({"metadata": {"name": name, "labels": {"annulus.dev/sidecar": "demo"},
@@ -353,7 +353,7 @@ async fn sidecars_are_listed_with_the_locks_that_each_of_them_tells() {
         lines[..3],
         ["pod node version cluster ready locks", "web-1 worker-a 0.4.0 demo NO -", "web-2 worker-a 0.5.0 demo NO 1"]
     );
-    assert!(lines[4].contains("web-1 does not tell its locks"), "{shown}");
+    assert!(lines[4].contains("web-1 does not report its locks"), "{shown}");
     assert_eq!(lines[6], "These pods ask for a sidecar and run without one:");
     assert!(lines[8].starts_with("web-3 worker-a demo no operator responded"), "{shown}");
     let (_, json, _) = fake.run(&["sidecars", "-o", "json"]).await;

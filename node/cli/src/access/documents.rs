@@ -45,7 +45,7 @@ struct Spec {
     allow: Vec<Grant>,
 }
 
-/// Reads a file that has at least one rule. Documents without a kind count, too.
+/// Parses a file that must contain at least one rule. A document without a kind is read as a StorageAccess.
 pub(super) fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>) -> Result<Rules, Mistake> {
     let documents = Documents::parse(text)?;
     let mut found = objects(&documents);
@@ -67,7 +67,7 @@ pub(super) fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>
     rules(found, default_name)
 }
 
-/// The rules for one StorageCluster in its file.
+/// Returns the rules in `documents` that apply to `cluster`.
 pub(crate) fn of_cluster(documents: &Documents<'_>, cluster: &str) -> Result<Rules, Mistake> {
     let mut found = objects(documents);
     found.retain(|object| kind(*object) == Some(KIND) && is_for(*object, cluster));

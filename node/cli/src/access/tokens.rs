@@ -22,12 +22,12 @@ pub(super) async fn run(command: Tokens) -> Result<(), Failure> {
     }
 }
 
-/// A line with a new token of 256 random bits. Its prefix lets scanners for secrets find it.
+/// Generates a token of 256 random bits, followed by a newline. The prefix lets secret scanners detect it.
 pub(crate) fn generate() -> String {
     format!("annulus_{:032x}{:032x}\n", rand::random::<u128>(), rand::random::<u128>())
 }
 
-/// The start of the hash.
+/// Returns the first eight characters of the token's hash.
 fn id(token: &Token) -> String {
     format!("{:.8}", token.sha256)
 }
@@ -51,7 +51,7 @@ async fn create(CreateToken { user, file, lifetime, overlap, connect }: &CreateT
     Ok(())
 }
 
-/// Adds a token, limits the other ones of its user, and removes those that have expired.
+/// Adds a token. Shortens the lifetime of the user's other tokens, and removes the expired ones.
 fn add(tokens: &mut Vec<Token>, new: &Token, others_expire_at: Option<i64>, now_s: i64) {
     tokens.retain(|token| token != new && (token.user != new.user || token.expires_at.is_none_or(|at| at > now_s)));
     for other in tokens.iter_mut().filter(|token| token.user == new.user) {

@@ -13,19 +13,19 @@ pub(crate) struct Credentials {
     /// Trust the CAs in this PEM file [default with https://: the system's root certificates]
     #[arg(long, env = "ANNULUS_CA", value_name = "FILE", help_heading = HEADING)]
     ca: Option<PathBuf>,
-    /// Authenticate with the token in this file; it is read again when it changes
+    /// Authenticate with the token in this file, which is reloaded when it changes
     #[arg(long, env = "ANNULUS_TOKEN_FILE", value_name = "FILE", help_heading = HEADING)]
     token_file: Option<PathBuf>,
     /// Authenticate with the certificate in this PEM file
     #[arg(long, env = "ANNULUS_CERT", value_name = "FILE", requires = "cert_key", help_heading = HEADING)]
     cert: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key for --cert
     #[arg(long, env = "ANNULUS_CERT_KEY", value_name = "FILE", requires = "cert", help_heading = HEADING)]
     cert_key: Option<PathBuf>,
 }
 
 impl Credentials {
-    /// The builder of a client with these credentials. With any of them, it uses TLS.
+    /// Returns a client builder with these credentials. Setting any of them enables TLS.
     pub(crate) fn builder(&self, endpoints: &[String]) -> Builder {
         let endpoints = endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
         let mut builder = Client::builder(endpoints);
@@ -41,7 +41,8 @@ impl Credentials {
         builder
     }
 
-    /// The variables for a child process; `None`: it must not inherit that one. Paths are absolute, because it may change its folder.
+    /// Returns the environment variables for a child process. `None` means that the variable must be removed. Paths are
+    /// absolute, because the child may change its working directory.
     pub(crate) fn environment(&self) -> impl Iterator<Item = (&'static str, Option<PathBuf>)> {
         let variables = [
             ("ANNULUS_CA", &self.ca),
@@ -54,7 +55,8 @@ impl Credentials {
     }
 }
 
-/// The variables of one kind of identity, if an option names the other kind. With both, members would use the token.
+/// Returns the variables to ignore because an option selects the other kind of identity. Members would use the token if
+/// they received both a token and a certificate.
 pub(super) fn overridden_variables(arguments: &[OsString]) -> &'static [&'static str] {
     let options = arguments
         .iter()

@@ -8,53 +8,54 @@ use annulus_client::lock::Fence;
 use annulus_client::{Condition, Consistency, Version};
 use clap::{Args, ValueEnum};
 
-use super::{Connect, ExitCodes, Writing};
+use super::{Connect, ExitCodes, OutputOptions};
 use crate::input;
 use crate::output::Format;
 
-const REPETITIONS: &str = "To repeat a write safely in a script, give each attempt the same --idempotency-key, and the time since the first \
-                           attempt. In bash, SECONDS counts it:\n\n  \
+const RETRY_HELP: &str = "To retry a write safely in a script, pass the same --idempotency-key to every attempt, and the time since the first \
+                           attempt. In bash, SECONDS measures that time:\n\n  \
                            SECONDS=0\n  \
                            for attempt in 1 2 3 4 5; do\n    \
                            annulus put order/7 paid --idempotency-key pay-7 --idempotency-age ${SECONDS}s && break\n    \
                            sleep 5\n  \
                            done";
 
-/// How the store recognizes a repeated write.
+/// Options that let the store detect a retried write.
 #[derive(Debug, Args)]
-pub(crate) struct Repetition {
-    /// Name for this write. If you repeat the write with the same name within ten minutes, the store writes only once
+pub(crate) struct Idempotency {
+    /// Unique name of this write. Retries with the same name within ten minutes are applied only once
     #[arg(long, value_name = "NAME")]
     pub(crate) idempotency_key: Option<String>,
-    /// Time since the first attempt, such as 90s. Use it whenever you repeat a write: if the store may have forgotten the name, it refuses the
-    /// write instead of writing twice
+    /// Time since the first attempt, such as 90s. Set it on every retry. If the idempotency key may have expired, the
+    /// store then rejects the write instead of applying it twice
     #[arg(long, value_name = "DURATION", value_parser = input::age, requires = "idempotency_key")]
     pub(crate) idempotency_age: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = REPETITIONS)]
+#[command(after_help = RETRY_HELP)]
 pub(crate) struct Put {
-    /// The key: 1 to 4096 bytes, as they are or as `scan` prints them
+    /// Key of 1 to 4096 bytes, literal or percent-encoded as `scan` prints it
     pub(crate) key: OsString,
-    /// The value; - reads it from stdin
+    /// Value to write; - reads it from stdin
     #[arg(allow_negative_numbers = true, required_unless_present = "file", conflicts_with = "file")]
     pub(crate) value: Option<OsString>,
     /// Read the value from this file
     #[arg(long, short, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// Let the key expire after this long, such as 30s. Without --ttl it never expires, even if it did before. `keep` leaves the expiry time as it
-    /// is; a key that does not exist, or has just expired, then never expires (add --if-exists to prevent this)
+    /// Time to live, such as 30s. Without --ttl, the key never expires, even if it had a TTL. `keep` preserves the
+    /// current expiry time. With `keep`, a missing or expired key is created without a TTL; add --if-exists to prevent
+    /// that
     #[arg(long, value_parser = input::ttl, value_name = "DURATION|keep", allow_hyphen_values = true)]
     pub(crate) ttl: Option<input::Ttl>,
     #[command(flatten)]
     pub(crate) condition: Conditions,
     #[command(flatten)]
-    pub(crate) repetition: Repetition,
-    /// The lock under which it is done, as $ANNULUS_FENCE names it: nothing happens unless the token holds the lock
+    pub(crate) idempotency: Idempotency,
+    /// Write only if TOKEN still holds the lock NAME. Under `annulus lock`, pass $ANNULUS_FENCE
     #[arg(long, value_name = "NAME=TOKEN")]
     pub(crate) fence: Option<Fence>,
-    /// Refuse to send a larger value
+    /// Maximum size of the value; a larger value is not sent
     #[arg(long, default_value = "1MiB", value_parser = input::size, value_name = "SIZE")]
     pub(crate) max_value: u64,
     #[command(flatten)]
@@ -62,26 +63,26 @@ pub(crate) struct Put {
     #[command(flatten)]
     pub(crate) connect: Connect,
     #[command(flatten)]
-    pub(crate) write: Writing,
+    pub(crate) write: OutputOptions,
 }
 
-/// What must hold for a write to happen.
+/// Precondition of a write.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 pub(crate) struct Conditions {
     /// Only if the key has exactly this version
     #[arg(long, value_name = "VERSION", value_parser = input::version)]
     if_version: Option<u64>,
-    /// Only if the key is there
+    /// Only if the key exists
     #[arg(long)]
     if_exists: bool,
-    /// Only if the key is not there
+    /// Only if the key does not exist
     #[arg(long)]
     if_absent: bool,
 }
 
 impl Conditions {
-    /// The condition that these flags make.
+    /// Converts the flags to a [`Condition`].
     pub(crate) fn condition(&self) -> Condition {
         match (self.if_version, self.if_exists, self.if_absent) {
             (Some(version), ..) => Condition::Version(Version(version)),
@@ -94,47 +95,48 @@ impl Conditions {
 
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// The key, as it is or as `scan` prints it
+    /// Key, literal or percent-encoded as `scan` prints it
     pub(crate) key: OsString,
-    /// Who may answer
-    #[arg(long, value_enum, default_value = "linearizable", value_name = "WHO")]
-    pub(crate) consistency: ReadFrom,
+    /// Read consistency
+    #[arg(long, value_enum, default_value = "linearizable", value_name = "LEVEL")]
+    pub(crate) consistency: ConsistencyLevel,
     #[command(flatten)]
     pub(crate) connect: Connect,
     #[command(flatten)]
-    pub(crate) write: Writing,
+    pub(crate) write: OutputOptions,
 }
 
-/// Who may answer a read.
+/// Values of `--consistency`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ReadFrom {
-    /// The leader under its lease: sees every write acknowledged before
+pub(crate) enum ConsistencyLevel {
+    /// Read from the leader, using its lease; sees every acknowledged write
     Linearizable,
-    /// The leader after a quorum has confirmed it: the same, and assumes nothing about clocks
+    /// Like linearizable, but a quorum confirms the leader, so the read does not depend on clocks
     Quorum,
-    /// Any replica: may be behind
+    /// Read from any replica; may return old data
     Stale,
 }
 
-impl From<ReadFrom> for Consistency {
-    fn from(from: ReadFrom) -> Self {
+impl From<ConsistencyLevel> for Consistency {
+    fn from(from: ConsistencyLevel) -> Self {
         match from {
-            ReadFrom::Linearizable => Self::Linearizable,
-            ReadFrom::Quorum => Self::Quorum,
-            ReadFrom::Stale => Self::Stale,
+            ConsistencyLevel::Linearizable => Self::Linearizable,
+            ConsistencyLevel::Quorum => Self::Quorum,
+            ConsistencyLevel::Stale => Self::Stale,
         }
     }
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "`annulus put --help` has an example of a script that repeats a write.")]
+#[command(after_help = "See `annulus put --help` for a script that retries a write safely.")]
 pub(crate) struct Delete {
-    /// The key, as it is or as `scan` prints it
+    /// Key, literal or percent-encoded as `scan` prints it
     pub(crate) key: OsString,
-    /// Delete all keys that begin with KEY. Asks before, unless --yes is given. Other clients can see some of them deleted and others not yet
+    /// Delete all keys that start with KEY, after a confirmation prompt. Not atomic: other clients can see a partial
+    /// result
     #[arg(long, conflicts_with_all = ["Conditions", "idempotency_key"])]
     pub(crate) prefix: bool,
-    /// Do not ask before keys are deleted by prefix
+    /// Skip the confirmation prompt of --prefix
     #[arg(long, short, requires = "prefix")]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -142,44 +144,44 @@ pub(crate) struct Delete {
     #[command(flatten)]
     pub(crate) condition: Conditions,
     #[command(flatten)]
-    pub(crate) repetition: Repetition,
-    /// The lock under which it is done, as $ANNULUS_FENCE names it: nothing happens unless the token holds the lock
+    pub(crate) idempotency: Idempotency,
+    /// Delete only if TOKEN still holds the lock NAME. Under `annulus lock`, pass $ANNULUS_FENCE
     #[arg(long, value_name = "NAME=TOKEN")]
     pub(crate) fence: Option<Fence>,
     #[command(flatten)]
     pub(crate) connect: Connect,
     #[command(flatten)]
-    pub(crate) write: Writing,
+    pub(crate) write: OutputOptions,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "As text: a key a line, with --values then a tab and the value. Control characters, bytes that are not \
-                        UTF-8, % and a dash at the beginning of a key are percent-encoded, and every verb accepts keys in this \
-                        form. As json: an object a line."
+    after_help = "Text output has one key per line. --values adds a tab and the value. Control characters, invalid UTF-8, % \
+     and a leading dash in a key are percent-encoded. Every command accepts keys in this form. JSON output has \
+     one object per line."
 )]
 pub(crate) struct Scan {
-    /// Only keys that begin with this
+    /// Only keys with this prefix
     #[arg(default_value = "")]
     pub(crate) prefix: OsString,
-    /// The values too
+    /// Also print the values
     #[arg(long)]
     pub(crate) values: bool,
-    /// Start with this key, or the next one
+    /// Start at this key, or at the next key if it does not exist
     #[arg(long, value_name = "KEY")]
     pub(crate) start: Option<OsString>,
-    /// At most this many keys
+    /// Maximum number of keys
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
-    /// Ask for this many keys at once
+    /// Number of keys to fetch per request
     #[arg(long, default_value_t = 1000, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) page: u32,
-    /// Who may answer
-    #[arg(long, value_enum, default_value = "linearizable", value_name = "WHO")]
-    pub(crate) consistency: ReadFrom,
+    /// Read consistency
+    #[arg(long, value_enum, default_value = "linearizable", value_name = "LEVEL")]
+    pub(crate) consistency: ConsistencyLevel,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }

@@ -9,25 +9,26 @@ use super::{Connect, ExitCodes};
 use crate::input;
 use crate::output::Format;
 
-/// A lock, and what to run while it is held.
+/// Arguments that `lock` and `elect` share.
 #[derive(Debug, Args)]
-pub(crate) struct Holding {
-    /// The lock's name: 1 to 512 bytes, as they are or as `locks` prints them
+pub(crate) struct LockedCommand {
+    /// Lock name of 1 to 512 bytes, literal or percent-encoded as `locks` prints it
     pub(crate) name: OsString,
-    /// How long the lease is, from 500ms to 24h: how soon others get the lock when this machine dies, and how long the store
-    /// may be away before the lock is lost
+    /// Lease duration, from 500ms to 24h. If this machine fails, other clients get the lock after this time. If the
+    /// store is unreachable for this time, the lock is lost
     #[arg(long, default_value = "10s", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) ttl: Duration,
-    /// By which name it is held, for people: 1 to 255 bytes [default: this machine and the process id]
+    /// Owner name to show in listings, 1 to 255 bytes [default: host name and process id]
     #[arg(long)]
     pub(crate) owner: Option<String>,
-    /// What it is wanted for, for people: up to 255 bytes
+    /// Purpose of the lock to show in listings, up to 255 bytes
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) description: String,
-    /// How long the command may take to end by SIGTERM when the lock is lost, before it gets SIGKILL
+    /// Time between SIGTERM and SIGKILL for the command when the lock is lost
     #[arg(long, default_value = "5s", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) grace: Duration,
-    /// Let the command read from the terminal, and get its Ctrl-C and Ctrl-Z; its own children are not ended with it then
+    /// Let the command read from the terminal and receive Ctrl-C and Ctrl-Z. Its child processes are then not
+    /// terminated with it
     #[arg(long)]
     pub(crate) foreground: bool,
     #[command(flatten)]
@@ -39,76 +40,87 @@ pub(crate) struct Holding {
     pub(crate) command: Vec<OsString>,
 }
 
-const COMMANDS_ENVIRONMENT: &str = "The command finds the lock's name in ANNULUS_LOCK, its token in ANNULUS_TOKEN, and both in ANNULUS_FENCE: a write \
-     with `annulus put … --fence \"$ANNULUS_FENCE\"` does not overwrite what a later holder has written with its token, \
-     even if the command was not ended in time. Signals (HUP, INT, QUIT, TERM, USR1, USR2) are passed on to it. If \
-     the lock is lost, it is ended with its process group. Unless --foreground is given, it can't read from the \
-     terminal.\n\n\
-     --timeout is how long the store may take to be found, and to respond beside the wait. A wait continues while the store \
-     has no leader. With --wait, the command gives up at most one second after that time.\n\n\
-     Exit codes: that of the command (128 and the number of a signal that ended it; 127 if there is no such command); 1 \
-     also when the lock is held by another (or the code of --conflict-exit-code) or was lost (--lost-exit-code), 2 usage error, 3 outcome unknown (the lock may be held until its \
-     lease ends), 4 not available.";
+const LOCK_HELP: &str = "\
+Environment of the command:
+  ANNULUS_LOCK   Name of the lock
+  ANNULUS_TOKEN  Fencing token
+  ANNULUS_FENCE  Both, as NAME=TOKEN
+
+Write with `annulus put … --fence \"$ANNULUS_FENCE\"`. Such a write never overwrites a fenced write of a later \
+holder, even if the command is terminated too late.
+
+The signals HUP, INT, QUIT, TERM, USR1 and USR2 are forwarded to the command. If the lock is lost, the command and \
+its process group are terminated. The command can read from the terminal only with --foreground.
+
+--timeout limits the time to connect and to get a response. It does not limit the wait for the lock, which continues \
+even while the store has no leader. `lock --wait` gives up at most one second after its time has passed.
+
+Exit codes: the exit code of the command, or
+  1      Another client holds the lock (--conflict-exit-code), or the lock was lost (--lost-exit-code)
+  2      Usage error
+  3      Outcome unknown; the lock may be held until its lease expires
+  4      Store unavailable
+  127    Command not found
+  128+N  The command was terminated by signal N";
 
 #[derive(Debug, Args)]
-#[command(override_usage = "annulus lock [OPTIONS] <NAME> -- <CMD>...", after_help = COMMANDS_ENVIRONMENT)]
+#[command(override_usage = "annulus lock [OPTIONS] <NAME> -- <CMD>...", after_help = LOCK_HELP)]
 pub(crate) struct Lock {
-    /// Longest wait for the lock [default: no limit]. At the start, the store must respond within --timeout
+    /// Maximum time to wait for the lock [default: no limit]. The store's first response must arrive within --timeout
     #[arg(long, value_parser = input::duration, value_name = "DURATION")]
     pub(crate) wait: Option<Duration>,
-    /// Do not wait: be refused if it is held
+    /// Fail immediately if the lock is held
     #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
-    /// Let others hold it too that share it
+    /// Acquire a shared lock, which several clients can hold at the same time
     #[arg(long)]
     pub(crate) shared: bool,
-    /// Run the command only if it has not succeeded under this lock within this time, and exit with 0 otherwise. For jobs that start on several
-    /// machines at the same time: `--once 20h` for once per night. The key `once/NAME` remembers the last success; delete it to run the
-    /// command again
+    /// Skip the command and exit with 0 if it has already succeeded under this lock within this time. For example,
+    /// `--once 20h` runs a nightly job on only one of several machines. The key `once/NAME` records the last success;
+    /// delete it to run the command again
     #[arg(long, value_parser = input::duration, value_name = "DURATION", conflicts_with = "shared")]
     pub(crate) once: Option<Duration>,
     #[command(flatten)]
-    pub(crate) holding: Holding,
+    pub(crate) locked: LockedCommand,
 }
 
 #[derive(Debug, Args)]
 #[command(override_usage = "annulus elect [OPTIONS] <NAME> -- <CMD>...", before_help = ELECTION)]
-#[command(after_help = COMMANDS_ENVIRONMENT)]
+#[command(after_help = LOCK_HELP)]
 pub(crate) struct Elect {
-    /// Stand again when the command has ended by itself, however it ended, until a signal says otherwise
+    /// Join the election again whenever the command exits, with any exit code. A signal stops the loop
     #[arg(long)]
     pub(crate) again: bool,
     #[command(flatten)]
-    pub(crate) holding: Holding,
+    pub(crate) locked: LockedCommand,
 }
 
-const ELECTION: &str = "Waits until this candidate is the leader, and runs the command while it is. Candidates become the leader \
-                        in the order in which they came. If the leadership is lost, the command is ended, and the candidate \
-                        waits again. If the command ends by itself, or after a signal that was passed on, the candidate \
-                        resigns and exits with the command's exit code.";
+const ELECTION: &str = "Waits until this candidate is elected, then runs the command. Candidates are elected in the order in which \
+ they joined. If leadership is lost, the command is terminated and the candidate waits again. If the command \
+ exits, on its own or after a forwarded signal, the candidate resigns and exits with the command's exit code.";
 
 #[derive(Debug, Args)]
 #[command(
     after_help = "With --waiters, a client that has lost its connection is marked as disconnected. It keeps its place for 10 s, \
-                        so that it can return."
+                        so that it can reconnect."
 )]
 pub(crate) struct Locks {
-    /// Only locks whose names begin with this
+    /// Only locks with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: OsString,
-    /// Show each that waits too
+    /// Also list the waiting clients
     #[arg(long, short)]
     pub(crate) waiters: bool,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Tied {
-    /// The process that starts it
+    /// Process id of the parent
     pub(crate) parent: i32,
     /// The command and its arguments
     #[arg(last = true, required = true)]

@@ -10,57 +10,57 @@ use crate::output::Format;
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Members {
     #[command(subcommand)]
-    pub(crate) verb: Option<MembersVerb>,
+    pub(crate) command: Option<MembersCommand>,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum MembersVerb {
-    /// Let nodes that run already become members
+pub(crate) enum MembersCommand {
+    /// Add running nodes as members
     Add(Add),
-    /// Let replicas and leaders move away from members that stay members
-    Drain(Named),
+    /// Move all replicas and leaders off members, without removing the members
+    Drain(MemberNames),
     /// Let drained members hold replicas again
-    Undrain(Named),
-    /// Let replicas move away from members, which then are members no more
+    Undrain(MemberNames),
+    /// Move all replicas off members, then remove the members
     Remove(Remove),
     /// Change the number of replicas of each key
     Replicas(Replicas),
-    /// Continue with the copies that are left after a majority of members is permanently lost
+    /// Recover from the remaining replicas after a majority of members is permanently lost
     Recover(Recover),
 }
 
-/// How to make a change of the members.
+/// Options that all membership changes share.
 #[derive(Debug, Args)]
 pub(crate) struct Change {
-    /// Wait until all replicas have moved, and show the progress. `--timeout` does not limit this: it ends when nothing has moved for two minutes
+    /// Wait until all replicas have moved, and show the progress. Gives up after two minutes without progress,
+    /// regardless of --timeout
     #[arg(long, short)]
     pub(crate) wait: bool,
-    /// Be refused if the store has seen a higher number: for operators that replace each other
+    /// Reject the change if the store has seen a higher number. Protects against changes by a replaced operator
     #[arg(long, value_name = "NUMBER")]
     pub(crate) operator_fence: Option<u64>,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Start each node first (`annulus node`), with an empty volume and a name of its own. It is asked who \
-                        it is; one that belongs to another cluster is refused. A node that has the name of a member takes \
-                        its place."
+    after_help = "Start each node first (`annulus node`), with an empty volume and a unique name. A node that belongs to \
+     another cluster is rejected. A node with the name of an existing member replaces that member."
 )]
 pub(crate) struct Add {
     /// Admin addresses (HOST:PORT) of the new nodes
     #[arg(required = true, value_name = "ADMIN_ADDRESS")]
     pub(crate) nodes: Vec<String>,
-    /// Their share of the partitions relative to others [default: as they are configured, else 100]
+    /// Relative share of partitions for each new member [default: the node's configured weight, or 100]
     #[arg(long, value_name = "WEIGHT", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) weight: Option<u32>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(crate) struct Add {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Named {
+pub(crate) struct MemberNames {
     /// The members, by name or id
     #[arg(required = true, value_name = "NAME|ID")]
     pub(crate) members: Vec<String>,
@@ -78,14 +78,14 @@ pub(crate) struct Named {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Its process goes on; end it when its member is gone from `annulus members`. Its volume can't be used \
-                        again: a node with an empty one can join under the same name."
+    after_help = "The process of a removed member keeps running. Stop it when `annulus members` no longer lists the member. \
+     Its volume cannot be reused, but a node with an empty volume can join under the same name."
 )]
 pub(crate) struct Remove {
     /// The members, by name or id
     #[arg(required = true, value_name = "NAME|ID")]
     pub(crate) members: Vec<String>,
-    /// Move nothing: remove them at once, or be refused if they hold a replica
+    /// Remove the members immediately, without moving data. Fails if they hold a replica
     #[arg(long)]
     pub(crate) now: bool,
     #[command(flatten)]
@@ -94,12 +94,12 @@ pub(crate) struct Remove {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The store serves meanwhile: each partition gains or loses one replica at a time. With 3 replicas, keys survive \
-                        the loss of any member, and with 5 the loss of any two. An even number tolerates no more failures than \
+    after_help = "The store stays available: each partition gains or loses one replica at a time. With 3 replicas, keys survive \
+                        the loss of any member, and with 5 the loss of any two. An even number tolerates only as many failures as \
                         the odd one below it. For a StorageCluster, change `spec.replicationFactor` instead."
 )]
 pub(crate) struct Replicas {
-    /// Number of replicas, at most the number of members that neither leave nor drain
+    /// Number of replicas, at most the number of members that are not leaving or draining
     #[arg(value_name = "COUNT", value_parser = input::replicas, allow_negative_numbers = true)]
     pub(crate) count: u32,
     #[command(flatten)]
@@ -121,13 +121,13 @@ pub(crate) struct Recover {
                   acknowledged writes, and can't be undone. If the members can return with their data, start them instead."
 )]
 pub(crate) struct Confirm {
-    /// Only show what is left
+    /// Show the remaining copies, and change nothing
     #[arg(long, conflicts_with = "give_up")]
     pub(crate) dry_run: bool,
-    /// Confirm without a question: the names of all lost members, separated by commas, or `none`
+    /// Confirm without a prompt by listing all lost members, separated by commas, or `none`
     #[arg(long, value_name = "NAME,…")]
     pub(crate) give_up: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }

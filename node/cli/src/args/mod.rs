@@ -1,13 +1,13 @@
-//! The command line's grammar and its help.
+//! Command-line arguments and help texts.
 
 mod bench;
+mod bulk;
 mod credentials;
 mod data;
 mod lock;
 mod members;
 mod run;
 mod security;
-mod several;
 mod txn;
 
 use std::ffi::{OsStr, OsString};
@@ -21,15 +21,16 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 pub(crate) use bench::{Bench, Operation};
+pub(crate) use bulk::{ExitCodes, Export, Import, Touch};
 pub(crate) use credentials::Credentials;
 pub(crate) use data::{Delete, Get, Put, Scan};
-pub(crate) use lock::{Elect, Holding, Lock, Locks, Tied};
-pub(crate) use members::{Add, Change, Confirm, Members, MembersVerb, Named, Recover, Remove, Replicas};
+pub(crate) use lock::{Elect, Lock, LockedCommand, Locks, Tied};
+pub(crate) use members::{Add, Change, Confirm, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
 pub(crate) use run::{Dev, Node};
 pub(crate) use security::{
-    Access, Apply, Certs, Check, CreateToken, DeleteRules, RevokeTokens, Security, SecurityVerb, Settings, Show, Tokens,
+    Access, Apply, Certs, Check, CreateToken, DeleteRules, RevokeTokens, Security, SecurityCommand, Settings, Show,
+    Tokens,
 };
-pub(crate) use several::{ExitCodes, Export, Import, Touch};
 pub(crate) use txn::{KeyValue, Steps, Txn, Txns};
 
 use crate::exit::Failure;
@@ -38,28 +39,38 @@ use crate::kube::args::{Kube, Plugin};
 use crate::output::Format;
 use crate::sidecar;
 
-/// Commands report a store that does not respond for this long.
+/// Time without a response from the store after which a command prints a notice.
 const NOTICE_AFTER: Duration = Duration::from_secs(1);
 
-const EXIT_CODES: &str = "Exit codes: 0 done, 1 refused (not found, conflict, condition failed), 2 usage error (nothing \
-                          was sent), 3 outcome unknown (the write may have happened), 4 not available.";
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  Success
+  1  Rejected: not found, conflict or failed condition
+  2  Usage error; nothing was sent
+  3  Outcome unknown; the write may have been applied
+  4  Store unavailable";
 
-/// Annulus, a distributed key-value store: starts stores and talks to them.
+/// Links at the end of the top-level help.
+pub(crate) const DOCUMENTATION: &str = "\
+Documentation:
+  docs/cli.md              Commands, options and examples
+  docs/troubleshooting.md  Errors and how to fix them";
+
+/// Run, use and manage Annulus, a distributed key-value store.
 #[derive(Debug, Parser)]
-#[command(name = "annulus", version, after_help = EXIT_CODES)]
+#[command(name = "annulus", version, after_help = format!("{EXIT_CODES}\n\n{DOCUMENTATION}"))]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 impl Cli {
-    /// Reads a command line.
+    /// Parses a command line. When invoked as the kubectl plugin, accepts only the subcommands of `kube`.
     ///
     /// # Errors
     ///
-    /// clap's own, which end the process with 2, or with 0 for `--help`. Under the name of a plugin of kubectl there are only the
-    /// verbs of `kube`. A verb with its letters out of order (`gte`), which is too short for clap to see the likeness, gets its
-    /// suggestion here.
+    /// Returns clap's errors, with exit code 2, or 0 for `--help`. Adds a suggestion for swapped letters (`gte`), which
+    /// clap does not detect in short words.
     pub(crate) fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let arguments: Vec<OsString> = arguments.into_iter().collect();
         if arguments.first().is_some_and(|program| is_plugin(program)) {
@@ -72,25 +83,26 @@ impl Cli {
                 letters.sort_unstable();
                 letters
             };
-            let of_others = |typed: &str| OTHER_VERBS.iter().find(|(other, _)| *other == typed).map(|(_, ours)| *ours);
-            let meant = match error.get(ContextKind::InvalidSubcommand) {
-                Some(ContextValue::String(typed)) => of_others(typed).map(str::to_owned).or_else(|| {
+            let equivalent =
+                |typed: &str| COMMAND_SUGGESTIONS.iter().find(|(other, _)| *other == typed).map(|(_, ours)| *ours);
+            let suggestion = match error.get(ContextKind::InvalidSubcommand) {
+                Some(ContextValue::String(typed)) => equivalent(typed).map(str::to_owned).or_else(|| {
                     let command = Self::command();
-                    let mut verbs = command.get_subcommands().map(|verb| verb.get_name().to_owned());
-                    verbs.find(|verb| sorted(verb) == sorted(typed))
+                    let mut names = command.get_subcommands().map(|candidate| candidate.get_name().to_owned());
+                    names.find(|candidate| sorted(candidate) == sorted(typed))
                 }),
                 _ => None,
             };
-            if let Some(meant) = meant {
-                error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![meant]));
+            if let Some(suggestion) = suggestion {
+                error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![suggestion]));
             }
             error
         })
     }
 }
 
-/// What other stores and shells call our commands.
-const OTHER_VERBS: [(&str, &str); 9] = [
+/// Command names of other stores and shells, each with the command to suggest.
+const COMMAND_SUGGESTIONS: [(&str, &str); 9] = [
     ("set", "put"),
     ("list", "scan"),
     ("ls", "scan"),
@@ -102,15 +114,15 @@ const OTHER_VERBS: [(&str, &str); 9] = [
     ("restore", "import"),
 ];
 
-/// The long name of an option of [`Connect`].
+/// Returns the long name of `argument` if it is an option of [`Connect`].
 fn connection_option(argument: &OsStr) -> Option<&'static str> {
     let name = argument.to_str()?.split('=').next()?;
     let name = if name.starts_with("-e") { "--endpoint" } else { name };
     ["--endpoint", "--timeout", "--ca", "--token-file", "--cert", "--cert-key"].into_iter().find(|known| *known == name)
 }
 
-/// Moves the options of [`Connect`] behind the command if they are before it, where clap does not know them. One behind the command takes the
-/// place of one before it.
+/// Moves [`Connect`] options from before the subcommand to after it, where clap expects them. If an option appears in
+/// both places, the later one wins.
 fn connection_last(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let (mut options, mut command) = (Vec::new(), 1);
     while let Some(name) = arguments.get(command).and_then(|argument| connection_option(argument)) {
@@ -129,7 +141,7 @@ fn connection_last(mut arguments: Vec<OsString>) -> Vec<OsString> {
     arguments
 }
 
-/// Parses arguments. The default of an option counts where its variable is empty.
+/// Parses arguments. An empty environment variable counts as unset.
 fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, clap::Error> {
     let mut command = ignore_variables(T::command(), credentials::overridden_variables(&arguments));
     let mut matches = command.try_get_matches_from_mut(arguments)?;
@@ -155,15 +167,15 @@ fn is_plugin(program: &OsStr) -> bool {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a store on this machine, each member a process of its own; Ctrl-C ends it
+    /// Run a local store with one process per member, until Ctrl-C
     Dev(Dev),
     /// Run one node
     Node(Node),
-    /// Run beside an application: the store on its localhost, and its locks kept
+    /// Serve the store on an application's localhost, and renew the application's locks
     Sidecar(Box<sidecar::Arguments>),
-    /// Put a value under a key
+    /// Set the value of a key
     Put(Put),
-    /// Write the value under a key to stdout, as it is
+    /// Print the raw value of a key
     Get(Get),
     /// Delete a key
     Delete(Delete),
@@ -171,32 +183,32 @@ pub(crate) enum Command {
     Scan(Scan),
     /// Change when keys expire, without changing their values
     Touch(Touch),
-    /// Write keys with their values and remaining times as lines of JSON
+    /// Export keys, values and remaining TTLs as JSON lines
     Export(Export),
-    /// Read keys from the lines of an export
+    /// Import keys from an export
     Import(Import),
     /// Run a command while holding a lock
     Lock(Lock),
-    /// Run a command while leading: elects one of all who stand under the same name
+    /// Join a leader election, and run a command while elected
     Elect(Elect),
-    /// List who holds which lock, and who waits for it
+    /// List locks with their holders and waiters
     Locks(Locks),
-    /// Read and change several keys at once, or none of them
+    /// Read and write several keys atomically
     Txn(Box<Txn>),
-    /// List the transactions that are open now
+    /// List open transactions
     Txns(Txns),
-    /// Become a command that ends with the process that started it
+    /// Execute a command that is killed when its parent process exits
     #[command(hide = true)]
     Tied(Tied),
-    /// Show who holds and leads which part of the ring
+    /// Show how replicas and leaders are distributed over the members
     Ring(Ring),
-    /// List the members, or change them and the number of replicas
+    /// List, add, drain or remove members, or change the number of replicas
     Members(Members),
-    /// Show what still moves until every member holds what it should
+    /// Show running and pending replica moves
     Plan(Plan),
-    /// List the last changes of the map
+    /// List recent changes to the members and to replica placement
     History(History),
-    /// Show how the store and its members are
+    /// Show the health of the store and its members
     Status(Status),
     /// Create or renew a CA and the certificates of members and users
     Certs(Certs),
@@ -205,46 +217,46 @@ pub(crate) enum Command {
     Access(Access),
     /// Show or change whether the store requires TLS and credentials
     Security(Security),
-    /// Show and steer stores in a Kubernetes cluster; the same as `kubectl annulus`
+    /// Inspect and manage stores on Kubernetes; the same as `kubectl annulus`
     Kube(Box<Kube>),
-    /// Measure throughput and latency with a closed loop of clients
+    /// Measure throughput and latency
     Bench(Bench),
-    /// Write a completion script for a shell to stdout
+    /// Print a shell completion script
     #[command(after_help = "For bash: annulus completions bash > ~/.local/share/bash-completion/completions/annulus")]
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
     /// Write a man page for each command into a folder
     #[command(after_help = "To read them: annulus man ~/.local/share/man/man1 && man annulus-lock")]
     Man {
-        /// The folder, which is created if it does not exist
+        /// Output folder; created if it does not exist
         folder: PathBuf,
     },
 }
 
 impl Command {
-    /// The exit codes that the command line names.
+    /// Returns the exit codes selected on the command line.
     pub(crate) fn exit_codes(&self) -> ExitCodes {
         match self {
             Self::Put(put) => put.codes,
             Self::Delete(delete) => delete.codes,
             Self::Txn(txn) => txn.codes,
-            Self::Lock(lock) => lock.holding.codes,
-            Self::Elect(elect) => elect.holding.codes,
+            Self::Lock(lock) => lock.locked.codes,
+            Self::Elect(elect) => elect.locked.codes,
             _ => ExitCodes { conflict_exit_code: 1, lost_exit_code: 1 },
         }
     }
 }
 
-/// Where the store is, and how long to wait for it.
+/// Connection options.
 #[derive(Debug, Args)]
 pub(crate) struct Connect {
-    /// Client addresses (HOST:PORT or https://HOST:PORT) of some nodes, separated by commas; one is enough
+    /// Client addresses (HOST:PORT or https://HOST:PORT) of one or more members, separated by commas
     #[arg(long, short, env = "ANNULUS_ENDPOINT", value_delimiter = ',', default_value = "127.0.0.1:7070")]
     #[arg(value_name = "HOST:PORT,…")]
     pub(crate) endpoint: Vec<String>,
-    /// How long to try, all in all
+    /// Request timeout, including retries
     #[arg(long, default_value = "10s", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) timeout: Duration,
     #[command(flatten)]
@@ -252,26 +264,26 @@ pub(crate) struct Connect {
 }
 
 impl Connect {
-    /// The client of that store. Reports it if the store does not respond at once.
+    /// Builds a client, and prints a notice if the store is slow to respond.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let client = self.silent_client()?;
         self.watch(&client);
         Ok(client)
     }
 
-    /// Reports a store that does not respond soon to the first request of this client.
+    /// Prints a notice if `client` has not reached the store after [`NOTICE_AFTER`].
     pub(crate) fn watch(&self, client: &Client) {
         let Ok(runtime) = Handle::try_current() else { return };
         let (waiting, endpoints) = (client.clone(), self.endpoint.join(", "));
         runtime.spawn(async move {
             sleep(NOTICE_AFTER).await;
             if !waiting.has_found_store() {
-                eprintln!("annulus: waits for {endpoints}, which does not respond yet (--timeout)");
+                eprintln!("annulus: waiting for {endpoints} to respond (--timeout)");
             }
         });
     }
 
-    /// The client of that store, for commands that report themselves what they wait for.
+    /// Builds a client without that notice, for commands that report their own progress.
     pub(crate) fn silent_client(&self) -> Result<Client, Failure> {
         Ok(self.builder().build()?)
     }
@@ -281,63 +293,63 @@ impl Connect {
     }
 }
 
-/// How to write what was found.
+/// Output options.
 #[derive(Debug, Args)]
-pub(crate) struct Writing {
-    /// How to write the result
+pub(crate) struct OutputOptions {
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
-    /// Say on stderr what is known beside the value, such as its version
+    /// Print details, such as the version, to stderr
     #[arg(long, short)]
     pub(crate) verbose: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Ring {
-    /// Draw the ring also when stdout is not a terminal
+    /// Draw the ring even if stdout is not a terminal
     #[arg(long)]
     pub(crate) picture: bool,
-    /// Show it again and again, until Ctrl-C; where stdout is no terminal, each time it has changed
+    /// Refresh until Ctrl-C. If stdout is not a terminal, print the ring each time it changes
     #[arg(long, short)]
     pub(crate) watch: bool,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Plan {
-    /// Show it again and again until nothing moves, with a picture of the ring; where stdout is no terminal, a line each
-    /// time it has changed
+    /// Refresh until all moves have finished, with a picture of the ring. If stdout is not a terminal, print one line
+    /// per change
     #[arg(long, short)]
     pub(crate) watch: bool,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct History {
-    /// Show the ring as it was after the change that made this epoch
+    /// Show the ring as it was at this epoch (version of the map)
     #[arg(long, value_name = "EPOCH")]
     pub(crate) epoch: Option<u64>,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with 4 when a part of the ring has no leader: keys there can't be written.")]
+#[command(after_help = "Exits with 4 if a partition has no leader. Keys in that partition cannot be written.")]
 pub(crate) struct Status {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
@@ -354,15 +366,41 @@ mod tests {
     }
 
     #[test]
-    fn the_grammar_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn top_level_help_links_to_the_documentation() {
+        let mut lines = vec!["annulus -h", "annulus --help"];
+        if cfg!(feature = "kube") {
+            lines.extend(["annulus kube --help", "kubectl-annulus --help"]);
+        }
+        for line in lines {
+            let help = Cli::read(line.split(' ').map(OsString::from)).unwrap_err().to_string();
+            assert!(help.contains("docs/cli.md") && help.contains("docs/troubleshooting.md"), "{line}: {help}");
+        }
+    }
+
+    #[test]
+    fn the_manual_has_a_table_row_for_every_command() {
+        fn check(parent: &clap::Command, prefix: &str) {
+            let manual = include_str!("../../../../docs/cli.md");
+            for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
+                let name = format!("{prefix}{}", command.get_name());
+                let has_row = ['`', ' '].iter().any(|end| manual.contains(&format!("\n| `{name}{end}")));
+                assert!(has_row, "docs/cli.md has no table row for `{name}`");
+                check(command, &format!("{} ", if name == "kube" { "kubectl annulus" } else { &name }));
+            }
+        }
+        check(&Cli::command(), "");
     }
 
     #[test]
     fn a_typo_is_a_usage_error_with_a_suggestion() {
         for (typed, meant) in [("gte k", "'get'"), ("ptu k v", "'put'"), ("statsu", "'status'"), ("benhc", "'bench'")] {
-            let verb = parse(typed).unwrap_err();
-            assert_eq!((verb.exit_code(), verb.to_string().contains(meant)), (2, true), "{verb}");
+            let command = parse(typed).unwrap_err();
+            assert_eq!((command.exit_code(), command.to_string().contains(meant)), (2, true), "{command}");
         }
         let flag = parse("put k v --if-versoin 3").unwrap_err();
         assert_eq!((flag.exit_code(), flag.to_string().contains("--if-version")), (2, true), "{flag}");
@@ -383,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_listed_or_changed_and_an_option_before_the_verb_is_not_lost_in_silence() {
+    fn members_validates_its_arguments_and_rejects_misplaced_options() {
         assert!(parse("members -o json").is_ok());
         assert!(parse("members drain node-1 node-2 --wait --operator-fence 7 --endpoint a:1").is_ok());
         assert!(parse("members add a:1 b:1 --weight 200").is_ok());
@@ -398,9 +436,9 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_run_under_a_lock_behind_two_hyphens() {
+    fn lock_takes_its_command_after_two_hyphens() {
         let Ok(Command::Lock(lock)) = parse("lock l --wait 30s --shared -- sh -c true --wait 1s") else { panic!() };
-        assert_eq!((lock.holding.command.len(), lock.wait), (5, Some(Duration::from_secs(30))));
+        assert_eq!((lock.locked.command.len(), lock.wait), (5, Some(Duration::from_secs(30))));
         for wrong in ["lock l", "lock l --", "lock l sh", "elect l", "lock l --wait 30s --no-wait -- sh", "lock -- sh"]
         {
             assert_eq!(parse(wrong).unwrap_err().exit_code(), 2, "{wrong}");
@@ -411,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_stands_in_a_file_or_in_the_arguments_or_is_asked_about() {
+    fn txn_takes_a_file_or_operations_or_a_status_query() {
         let Ok(Command::Txn(txn)) = parse("txn --put a=1=2 --put b= --if-version a=5 --get c --id t") else { panic!() };
         let pairs = [("a", "1=2"), ("b", "")].map(|(key, value)| KeyValue { key: key.into(), value: value.into() });
         assert_eq!((txn.steps.put, txn.steps.if_version), (pairs.to_vec(), vec![(b"a".to_vec(), 5)]));
@@ -427,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_the_program_makes_it_a_plugin_of_kubectl() {
+    fn the_program_name_selects_plugin_mode() {
         for name in ["kubectl-annulus", "/usr/local/bin/kubectl-annulus", "./kubectl_annulus"] {
             assert!(is_plugin(OsStr::new(name)), "{name}");
         }
@@ -438,7 +476,7 @@ mod tests {
 
     #[cfg(feature = "kube")]
     #[test]
-    fn the_operators_verbs_are_at_kube_and_those_of_the_plugin() {
+    fn kube_and_the_plugin_share_their_commands() {
         assert!(matches!(parse("kube -n shop status demo"), Ok(Command::Kube(_))));
         let plugin = |line: &str| Cli::read(line.split_whitespace().map(OsString::from)).map(|cli| cli.command);
         assert!(matches!(plugin("/usr/bin/kubectl-annulus status -n shop"), Ok(Command::Kube(_))));
@@ -446,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dev_store_is_told_by_a_file_or_by_flags() {
+    fn dev_takes_a_file_or_a_member_count() {
         let Ok(Command::Dev(dev)) = parse("dev -f cluster.yaml --client-port 8080") else { panic!() };
         assert_eq!((dev.file, dev.client_port), (Some(PathBuf::from("cluster.yaml")), 8080));
         assert_eq!(parse("dev -f cluster.yaml --members 5").unwrap_err().kind(), ErrorKind::ArgumentConflict);
@@ -459,7 +497,7 @@ mod tests {
             assert_eq!(get.connect.endpoint, ["a:1"], "{line}");
         }
         let Ok(Command::Lock(lock)) = parse("--endpoint a:1 lock l -- sh -c x") else { panic!() };
-        assert_eq!((lock.holding.connect.endpoint, lock.holding.command.len()), (vec!["a:1".to_owned()], 3));
+        assert_eq!((lock.locked.connect.endpoint, lock.locked.command.len()), (vec!["a:1".to_owned()], 3));
         assert!(parse("--endpoint a:1 members drain node-1").is_ok());
         assert!(parse("--ca a --token-file=b --cert c --cert-key d access token list --ca e").is_ok());
         assert!(parse("get k --cert c").is_err());
@@ -467,8 +505,8 @@ mod tests {
     }
 
     #[test]
-    fn commands_of_other_stores_lead_to_ours() {
-        for (typed, ours) in OTHER_VERBS {
+    fn command_names_of_other_stores_get_a_suggestion() {
+        for (typed, ours) in COMMAND_SUGGESTIONS {
             let error = parse(&format!("{typed} k")).unwrap_err();
             assert_eq!((error.exit_code(), error.to_string().contains(&format!("'{ours}'"))), (2, true), "{error}");
         }

@@ -9,34 +9,34 @@ use crate::output::Format;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Member N listens at 127.0.0.1: for clients on port --client-port + N - 1, for the operator 100 above that, and \
-                        for other members 200 above that. DIR/dev.json lists all addresses.\n\n\
-                        With another --members, the store grows or shrinks while it serves. The number of replicas stays; \
-                        `annulus members replicas` changes it. A member that leaves ends when its replicas have moved away, \
-                        and its volume is kept as DIR/node-N/left-ID. If you delete DIR/node-N/data, a new member takes the \
-                        place of the old one. `annulus plan --watch` shows the progress.\n\n\
-                        With --file, replicas, replicationFactor, partitions and settings of its spec are used, and the rest \
-                        is ignored. While the store runs, it follows replicas and replicationFactor in the file. Each cluster \
-                        name has a data folder of its own."
+    after_help = "Members listen on 127.0.0.1. The client port of member N is --client-port + N - 1. Its admin port \
+                  is 100 higher, and its peer port is 200 higher. DIR/dev.json lists all addresses.\n\n\
+                  Restart with a different --members to grow or shrink the store. It stays available while replicas \
+                  move, and `annulus plan --watch` shows the progress. To change the number of replicas, use \
+                  `annulus members replicas`. A removed member stops after its replicas have moved, and its volume \
+                  is kept as DIR/node-N/left-ID. If you delete DIR/node-N/data, a new member replaces the old one.\n\n\
+                  --file uses only these fields of the spec: replicas, replicationFactor, partitions and settings. \
+                  Edits to replicas and replicationFactor apply while the store runs. Each cluster name has its own \
+                  data folder."
 )]
 pub(crate) struct Dev {
-    /// Run the StorageCluster in this file, which `kubectl apply` takes, too; - reads it from stdin
+    /// Run the StorageCluster in this Kubernetes manifest; - reads it from stdin
     #[arg(long, short, value_name = "FILE", conflicts_with = "members")]
     pub(crate) file: Option<PathBuf>,
-    /// How many members; a store of three or more goes on when one of them dies. May change from one start to the next
+    /// Number of members; can differ between starts. Three or more tolerate the failure of one member
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=99))]
     pub(crate) members: u16,
-    /// Zones for the members, separated by commas, in turn by their number; they stay from one start to the next
+    /// Comma-separated zones, assigned to the members round-robin and kept across restarts
     #[arg(long, value_delimiter = ',', value_name = "ZONE,…", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) zones: Vec<String>,
-    /// Where the data stays from one start to the next [default: in the user's data folder]
+    /// Data folder, kept across restarts [default: in the user's data folder]
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
     /// The first member's client port
     #[arg(long, default_value_t = 7070, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub(crate) client_port: u16,
-    /// Require TLS and credentials, and apply the StorageAccess documents of --file. DIR/tls gets a CA and an administrator's token. This
-    /// can't be reverted for the same DIR
+    /// Require TLS and credentials, and apply the StorageAccess documents of --file. Creates a CA and an admin token in
+    /// DIR/tls. Cannot be turned off again for the same DIR
     #[arg(long)]
     pub(crate) tls: bool,
     /// Do not restart members that exit
@@ -49,41 +49,42 @@ pub(crate) struct Dev {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A flag is stronger than a variable of the environment (ANNULUS_NAME, ANNULUS_CLIENT_LISTEN and so \
-                        on), and that than the configuration file."
+    after_help = "Flags override environment variables (ANNULUS_NAME, ANNULUS_CLIENT_LISTEN and so on), which override the \
+     configuration file. See docs/configuration.md for all settings."
 )]
 pub(crate) struct Node {
     /// Configuration file (YAML)
     #[arg(long, env = "ANNULUS_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The node's name: unique in its store
+    /// Name of the node; must be unique in the store
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Where its data is
+    /// Data folder
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
-    /// Where it listens for clients
+    /// Listen address for clients
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) client_listen: Option<String>,
-    /// Where it listens for the operator
+    /// Listen address for admin requests, such as those of the operator
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) admin_listen: Option<String>,
-    /// Where it listens for other members
+    /// Listen address for other members
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) peer_listen: Option<String>,
-    /// The zone it runs in
+    /// Zone that the node runs in
     #[arg(long)]
     pub(crate) zone: Option<String>,
-    /// The member's certificate (PEM). The three TLS files are read again when they change
+    /// Certificate of the member (PEM). The three TLS files are reloaded when they change
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// The key of that certificate
+    /// Private key for --tls-cert
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// The CAs of members, the operator and users
+    /// CA certificates for verifying members, the operator and users
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// The DNS name that only the certificates of members have [default: member.annulus.internal]
+    /// DNS name that identifies member certificates; no other certificate may have it [default:
+    /// member.annulus.internal]
     #[arg(long, value_name = "NAME")]
     pub(crate) tls_member_name: Option<String>,
     /// For a new store: Open (default), or Authenticated, which also requires TLS on all ports. `annulus security` changes an existing store
@@ -98,13 +99,13 @@ pub(crate) struct Node {
     /// Append rejected requests and admin actions to this file, as JSON lines; - is stdout
     #[arg(long, value_name = "FILE")]
     pub(crate) audit_log: Option<PathBuf>,
-    /// How to write the log
+    /// Log format
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub(crate) log_format: Option<Format>,
-    /// Print the configuration as it would be used, and end
+    /// Print the effective configuration and exit
     #[arg(long)]
     pub(crate) print_config: bool,
-    /// End when stdin is closed, so that this node ends with the process that started it
+    /// Exit when stdin is closed, so that the node stops with its parent process
     #[arg(long, hide = true)]
     pub(crate) exit_with_stdin: bool,
 }

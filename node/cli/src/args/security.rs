@@ -14,14 +14,14 @@ use crate::output::Format;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Creates the files that DIR lacks, each as NAME.crt and NAME.key: ca, member (for all members), admin \
+    after_help = "Creates the missing files in DIR, each as NAME.crt and NAME.key: ca, member (for all members), admin \
                         (admin requests, but no keys or locks) and user-NAME. Run it again to renew the certificates that \
                         are past two thirds of their lifetime. The CA is valid for 10 years, and is never replaced.\n\n\
                         Keep ca.key off the members: it can create any identity. Members and clients load renewed files without \
                         a restart."
 )]
 pub(crate) struct Certs {
-    /// Folder of the files
+    /// Folder for the certificates and keys
     #[arg(long, default_value = "certs", value_name = "DIR")]
     pub(crate) dir: PathBuf,
     /// DNS names and IP addresses of all members, separated by commas; they replace the previous ones
@@ -47,7 +47,7 @@ pub(crate) struct Certs {
 pub(crate) struct Show {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
@@ -82,7 +82,7 @@ pub(crate) struct Apply {
     /// File with the documents; - reads stdin
     #[arg(long, short, value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Name of a document without metadata.name [default: that of the file, without its extension]
+    /// Rule name for a document without metadata.name [default: the file name without its extension]
     #[arg(long)]
     pub(crate) name: Option<String>,
     /// Skip documents with another spec.cluster; required if the file names several
@@ -107,7 +107,7 @@ pub(crate) struct Check {
     pub(crate) subject: String,
     /// read, write, hold, inspect, admin or metrics
     pub(crate) right: Can,
-    /// The key or lock; none for admin and metrics
+    /// Key or lock name; omit it for admin and metrics
     pub(crate) name: Option<OsString>,
     #[command(flatten)]
     pub(crate) show: Show,
@@ -119,7 +119,7 @@ pub(crate) enum Tokens {
     Create(CreateToken),
     /// List the users, ids and expiry of the tokens
     List(Show),
-    /// Revoke tokens of a user at once
+    /// Revoke tokens of a user immediately
     Revoke(RevokeTokens),
 }
 
@@ -146,7 +146,7 @@ pub(crate) struct CreateToken {
 
 #[derive(Debug, Args)]
 pub(crate) struct RevokeTokens {
-    /// The user
+    /// User whose tokens to revoke
     pub(crate) user: String,
     /// Only the token with this id [default: all tokens of the user]
     #[arg(long)]
@@ -159,14 +159,14 @@ pub(crate) struct RevokeTokens {
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Security {
     #[command(subcommand)]
-    pub(crate) verb: Option<SecurityVerb>,
+    pub(crate) command: Option<SecurityCommand>,
     #[command(flatten)]
     pub(crate) show: Show,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum SecurityVerb {
-    /// Change the settings while the store serves
+pub(crate) enum SecurityCommand {
+    /// Change the security settings of a running store
     #[command(
         after_help = "Start all members with certificates first (`annulus certs`). --tls-members changes one step at a time, \
                             and each step waits up to --timeout for the members. Repeat an interrupted command to continue. In \

@@ -6,22 +6,26 @@ use std::path::PathBuf;
 use annulus_client::lock::Fence;
 use clap::Args;
 
-use super::{Connect, ExitCodes, Writing};
+use super::{Connect, ExitCodes, OutputOptions};
 use crate::input;
 use crate::output::Format;
 
 const TXN_HELP: &str = "\
-If all conditions hold, the operations are done, all at one moment. In a FILE there may also be operations that are done if \
-one does not hold, times to live, and bytes that are no UTF-8 (key_base64, value_base64, lock_base64):\n\n  \
+If all conditions are true, all operations are applied atomically. A FILE can also contain `else` operations that \
+run if a condition fails, TTLs, and binary data (key_base64, value_base64, lock_base64):\n\n  \
 {\"if\":   [{\"key\":\"alice\",\"version\":5}, {\"key\":\"bob\",\"exists\":true},\n            \
 {\"key\":\"c\",\"value\":\"x\"}, {\"lock\":\"l\",\"token\":7}],\n   \
 \"then\": [{\"put\":{\"key\":\"alice\",\"value\":\"70\",\"ttl_ms\":30000}},\n            \
 {\"increment\":{\"key\":\"transfers\",\"by\":1}}, {\"delete\":{\"key\":\"c\"}}],\n   \
 \"else\": [{\"get\":{\"key\":\"alice\"}}]}\n\n\
-It is done once under its id, however often it is sent, for ten minutes. Without --id it has one of its own, and is sent \
-again under that when an answer was lost.\n\n\
-Exit codes: 0 done, 1 a condition did not hold (`else` was done) or it was refused, 2 usage error, also \
-within the FILE (nothing was changed), 3 outcome unknown (--status tells), 4 not available. With --status: the same codes; 3 also if it is not decided yet, or no longer known.";
+Retries with the same id within ten minutes are applied only once. Without --id, the command generates an id, and \
+retries with it if a response is lost.\n\n\
+Exit codes, also of --status:\n  \
+0  Committed\n  \
+1  A condition failed (`else` was applied), or the transaction was rejected\n  \
+2  Usage error or invalid FILE; nothing was changed\n  \
+3  Outcome unknown; check it with --status. With --status: not decided yet, or no longer known\n  \
+4  Store unavailable";
 
 #[derive(Debug, Args)]
 #[command(after_help = TXN_HELP)]
@@ -31,13 +35,13 @@ pub(crate) struct Txn {
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) steps: Steps,
-    /// Tell what became of the transaction with this id
+    /// Show the outcome of the transaction with this id
     #[arg(long, value_name = "ID", conflicts_with_all = ["file", "Steps", "id", "fence"])]
     pub(crate) status: Option<String>,
-    /// Its id: 1 to 64 letters, digits, -, _, . or ~
+    /// Transaction id: 1 to 64 letters, digits, -, _, . or ~
     #[arg(long)]
     pub(crate) id: Option<String>,
-    /// The lock under which it is done, as $ANNULUS_FENCE names it: nothing happens unless the token holds the lock
+    /// Commit only if TOKEN still holds the lock NAME. Under `annulus lock`, pass $ANNULUS_FENCE
     #[arg(long, value_name = "NAME=TOKEN")]
     pub(crate) fence: Option<Fence>,
     #[command(flatten)]
@@ -45,17 +49,17 @@ pub(crate) struct Txn {
     #[command(flatten)]
     pub(crate) connect: Connect,
     #[command(flatten)]
-    pub(crate) write: Writing,
+    pub(crate) write: OutputOptions,
 }
 
-/// A transaction that stands in the arguments.
+/// Operations and conditions given as flags.
 #[derive(Debug, Args)]
 #[group(multiple = true, conflicts_with = "file")]
 pub(crate) struct Steps {
-    /// Put a value (may be repeated, as the others)
+    /// Set the value of a key. All operations and conditions can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) put: Vec<KeyValue>,
-    /// Add to the number under a key
+    /// Add NUMBER to the value of a key
     #[arg(long, value_name = "KEY=NUMBER", value_parser = input::key_number)]
     pub(crate) increment: Vec<(Vec<u8>, i64)>,
     /// Delete a key
@@ -70,10 +74,10 @@ pub(crate) struct Steps {
     /// Only if the key has this value
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) if_value: Vec<KeyValue>,
-    /// Only if the key is there
+    /// Only if the key exists
     #[arg(long, value_name = "KEY")]
     pub(crate) if_exists: Vec<OsString>,
-    /// Only if the key is not there
+    /// Only if the key does not exist
     #[arg(long, value_name = "KEY")]
     pub(crate) if_absent: Vec<OsString>,
     /// Only if the lock is held with this token
@@ -95,7 +99,7 @@ impl Steps {
     }
 }
 
-/// A key and a value in one argument, on both sides of its first `=`.
+/// A `KEY=VALUE` argument, split at the first `=`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeyValue {
     pub(crate) key: Vec<u8>,
@@ -104,16 +108,16 @@ pub(crate) struct KeyValue {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A line for each partition in which one is open. Few are open for longer than milliseconds; one that \
-                        is open for a second was abandoned. The members find it and finish it."
+    after_help = "Prints one line per transaction and partition. Most transactions are open for only milliseconds. A \
+     transaction that is open for a second was abandoned, and the members finish it automatically."
 )]
 pub(crate) struct Txns {
-    /// At most this many
+    /// Maximum number of entries
     #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) limit: u32,
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }

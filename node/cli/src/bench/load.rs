@@ -1,4 +1,4 @@
-//! The loops that make the load: those of puts and gets, and what all have in common.
+//! Client loops for puts and gets, and the code that all workloads share.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,16 +13,16 @@ use super::{Load, runtime};
 use crate::args::Operation;
 use crate::exit::Failure;
 
-/// How long a loop pauses after a failure, so that a store in trouble is not asked as fast as a machine can.
-pub(super) const PAUSE: Duration = Duration::from_millis(5);
-/// How long after the end of the measurement the last requests may still be answered.
-pub(super) const LAST_WAIT: Duration = Duration::from_secs(1);
+/// Backoff after an error, so that a struggling store is not flooded with requests.
+pub(super) const ERROR_BACKOFF: Duration = Duration::from_millis(5);
+/// Grace period for requests that are in flight when the measurement ends.
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 fn panicked(_: JoinError) -> Failure {
-    Failure::Refused("a loop of the load has panicked: this is a bug of annulus".into())
+    Failure::Refused("a benchmark task panicked; this is a bug in annulus".into())
 }
 
-/// When one loop sends its requests.
+/// Send times of one loop under `--rate`.
 pub(super) struct Schedule {
     interval: Option<Duration>,
     due: Instant,
@@ -36,7 +36,8 @@ impl Schedule {
         Self { interval, due: Instant::now() + offset }
     }
 
-    /// Waits for the next request's time. What its latency counts from: that time, however late it is.
+    /// Waits until the next request is due. Returns the scheduled time, from which latency is measured even if the
+    /// request is late.
     pub(super) async fn next(&mut self) -> Instant {
         let Some(interval) = self.interval else { return Instant::now() };
         let due = self.due;
@@ -46,7 +47,7 @@ impl Schedule {
     }
 }
 
-/// The key with this number.
+/// Returns the benchmark key with this number.
 pub(super) fn key(number: u64) -> String {
     format!("bench/{number:012}")
 }
@@ -60,8 +61,8 @@ impl Load {
             let loops = (0..count).map(|number| Arc::clone(&self).measured_loop(client.clone(), number, until));
             let mut loops: JoinSet<Tally> = loops.collect();
             let mut sum = Tally::new(self.arguments.op);
-            while let Some(ended) = loops.join_next().await {
-                sum.add(&ended.map_err(panicked)?);
+            while let Some(result) = loops.join_next().await {
+                sum.add(&result.map_err(panicked)?);
             }
             Ok(sum)
         })
@@ -77,14 +78,13 @@ impl Load {
         }
     }
 
-    /// Puts and gets.
     async fn key_loop(self: Arc<Self>, client: Client, number: u32, until: Instant) -> Tally {
         let mut tally = Tally::new(self.arguments.op);
-        // In a mixed load every loop takes turns; half of them begin with a get.
+        // In a mixed workload, each loop alternates between put and get. Half of the loops start with a get.
         let mut turn = number;
         let mut schedule = Schedule::new(&self.arguments, number);
-        let mut answered = 0;
-        while self.goes_on(until) {
+        let mut succeeded = 0;
+        while self.should_continue(until) {
             let key = key(rand::rng().random_range(0..self.arguments.keys));
             let put = match self.arguments.op {
                 Operation::Put => true,
@@ -93,23 +93,24 @@ impl Load {
             };
             turn = turn.wrapping_add(1);
             let began = schedule.next().await;
-            let (ended, retries) = self.ask(until, |deadline| self.put_or_get(&client, &key, put, deadline)).await;
-            match ended {
+            let (result, retries) =
+                self.send_with_retries(until, |deadline| self.put_or_get(&client, &key, put, deadline)).await;
+            match result {
                 Ok(present) => {
                     tally.record(if put { "put" } else { "get" }, began.elapsed(), retries);
                     tally.absent += u64::from(!present);
-                    answered += self.count_done();
+                    succeeded += self.count_done();
                 }
                 Err(error) => {
                     tally.count_error(&error);
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ERROR_BACKOFF).await;
                 }
             }
         }
-        tally.end_loop(answered)
+        tally.end_loop(succeeded)
     }
 
-    /// Whether the key was there; one that was put is.
+    /// Returns whether the key exists, which is always true after a put.
     async fn put_or_get(&self, client: &Client, key: &str, put: bool, deadline: Duration) -> Result<bool, Error> {
         let deadline = Some(deadline);
         if put {
@@ -121,32 +122,36 @@ impl Load {
         }
     }
 
-    /// Sends one request, and again if it fails, as often as may be. How it ended, and how often it was sent again.
-    pub(super) async fn ask<T, F>(&self, until: Instant, send: impl Fn(Duration) -> F) -> (Result<T, Error>, u32)
+    /// Sends a request and retries it up to `--retries` times. Returns the result and the number of retries.
+    pub(super) async fn send_with_retries<T, F>(
+        &self,
+        until: Instant,
+        send: impl Fn(Duration) -> F,
+    ) -> (Result<T, Error>, u32)
     where
         F: Future<Output = Result<T, Error>>,
     {
         let mut retries = 0;
         loop {
-            let ended = send(self.time_left(until)).await;
-            if ended.is_ok() || retries >= self.arguments.retries || Instant::now() >= until + LAST_WAIT {
-                return (ended, retries);
+            let result = send(self.time_left(until)).await;
+            if result.is_ok() || retries >= self.arguments.retries || Instant::now() >= until + GRACE_PERIOD {
+                return (result, retries);
             }
             retries += 1;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ERROR_BACKOFF).await;
         }
     }
 
-    /// How long a request may take: whatever hangs when the measurement is over is not waited for much longer.
+    /// Returns the timeout for a request. It ends at most [`GRACE_PERIOD`] after the measurement.
     pub(super) fn time_left(&self, until: Instant) -> Duration {
-        self.arguments.connect.timeout.min((until + LAST_WAIT).saturating_duration_since(Instant::now()))
+        self.arguments.connect.timeout.min((until + GRACE_PERIOD).saturating_duration_since(Instant::now()))
     }
 
-    pub(super) fn goes_on(&self, until: Instant) -> bool {
+    pub(super) fn should_continue(&self, until: Instant) -> bool {
         Instant::now() < until && !self.stop.load(Ordering::Relaxed)
     }
 
-    /// One more is done.
+    /// Adds one operation to the shared counter. Returns 1, for the loop's own count.
     pub(super) fn count_done(&self) -> u64 {
         self.done.fetch_add(1, Ordering::Relaxed);
         1
@@ -158,8 +163,8 @@ impl Load {
         runtime()?.block_on(async {
             let loops = (0..count).map(|_| Arc::clone(&self).fill_loop(client.clone()));
             let mut loops: JoinSet<Result<(), Failure>> = loops.collect();
-            while let Some(ended) = loops.join_next().await {
-                ended.map_err(panicked)??;
+            while let Some(result) = loops.join_next().await {
+                result.map_err(panicked)??;
             }
             Ok(())
         })
@@ -171,7 +176,7 @@ impl Load {
             if number >= self.arguments.keys {
                 return Ok(());
             }
-            // The same value again changes nothing that matters here, so an unknown outcome is simply repeated.
+            // Writing the same value twice is harmless, so retry after an unknown outcome.
             let mut put = client.put(key(number), self.value.clone()).await;
             if matches!(put, Err(Error::OutcomeUnknown { .. })) {
                 put = client.put(key(number), self.value.clone()).await;

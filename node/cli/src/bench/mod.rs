@@ -1,4 +1,4 @@
-//! `annulus bench`: a closed loop of clients, each with one request under way, straight to the leaders.
+//! `annulus bench`: a closed-loop benchmark. Each client has one request in flight, sent directly to the leader.
 //!
 //! ```text
 //! main ─┬─ thread 1: runtime, client, its share of the loops ─▶ tally ─┐
@@ -6,8 +6,8 @@
 //!       └─ watches: Ctrl-C, the progress bar                           ┘
 //! ```
 //!
-//! Threads share nothing but two counters, the word to stop, and what is seen of the one lock that all wait for (`queue`). The measurement retries nothing but what `--retries` asks
-//! for: a request that fails is counted by its kind, and the loop goes on with the next.
+//! Threads share only the progress counter, the stop flag and the state of the contended lock (`queue`). Requests are
+//! retried only with `--retries`. A failed request is counted by kind, and the loop continues.
 
 mod load;
 mod locks;
@@ -29,92 +29,90 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::args::{self, Operation};
 use crate::exit::Failure;
+use crate::troubleshooting;
 use locks::Queue;
 use tally::Tally;
-use txns::Neighbours;
+use txns::KeysByPartition;
 
-/// How often the progress bar moves.
+/// Refresh interval of the progress bar.
 const TICK: Duration = Duration::from_millis(100);
 
-/// What the threads of a load share.
+/// State shared by the benchmark threads.
 #[derive(Debug)]
 struct Load {
     arguments: Arc<args::Bench>,
     value: Bytes,
-    neighbours: Neighbours,
-    /// The one lock that all wait for. It has a name of its own: one that is still held of a load that was killed is not
-    /// waited for.
+    keys_by_partition: KeysByPartition,
+    /// Name of the contended lock. It is random, so that a lock left by a killed benchmark does not block this one.
     lock_name: String,
     queue: Mutex<Queue>,
-    /// Requests answered so far; of a fill, keys taken so far.
+    /// Number of completed operations, or of claimed keys during `--fill`.
     done: AtomicU64,
     stop: AtomicBool,
 }
 
-/// Measures.
+/// Runs the benchmark and prints the report.
 pub(crate) fn run(arguments: args::Bench) -> Result<(), Failure> {
     let arguments = Arc::new(arguments);
     // Each client has a connection to each member.
     annulus_node::open_files::raise_limit();
     let runtime = runtime()?;
-    // Finds out early, and with all its words, whether there is a store to measure.
+    // Fail early, with a complete error message, if the store is unreachable.
     let ring = runtime.block_on(async { arguments.connect.client()?.ring().await.map_err(Failure::from) })?;
     let mut value = vec![0; arguments.value as usize];
     rand::rng().fill_bytes(&mut value);
     let value = Bytes::from(value);
     if arguments.fill {
-        let load = Load::new(&arguments, value.clone(), Neighbours::default());
+        let load = Load::new(&arguments, value.clone(), KeysByPartition::default());
         let bar = bar(arguments.keys, "fill {bar:40} {pos}/{len} keys, {eta} left");
-        let ended = load.spread(&runtime, &bar, Load::run_fill)?;
-        ended.into_iter().collect::<Result<(), _>>()?;
+        let result = load.run_on_threads(&runtime, &bar, Load::run_fill)?;
+        result.into_iter().collect::<Result<(), _>>()?;
         if load.stop.load(Ordering::Relaxed) {
             return Err(Failure::Refused("interrupted while filling; nothing was measured".into()));
         }
     }
-    let neighbours = neighbours(&arguments, &ring)?;
-    let load = Load::new(&arguments, value, neighbours);
+    let keys_by_partition = keys_by_partition(&arguments, &ring)?;
+    let load = Load::new(&arguments, value, keys_by_partition);
     let began = Instant::now();
     let bar = bar(arguments.secs, "{msg} {bar:40} {pos}/{len} s");
-    let tallies = load.spread(&runtime, &bar, Load::run_measured)?;
+    let tallies = load.run_on_threads(&runtime, &bar, Load::run_measured)?;
     let mut sum = Tally::new(arguments.op);
     for tally in tallies {
         sum.add(&tally?);
     }
-    // The time that was asked for, unless it was cut short, and however long the last answer took.
+    // The requested duration, or less after Ctrl-C, extended to the last response.
     let stopped = began.elapsed().min(Duration::from_secs(arguments.secs));
-    let took = sum.last_answer.map_or(stopped, |last| stopped.max(last - began));
+    let took = sum.last_response.map_or(stopped, |last| stopped.max(last - began));
     let queue = load.queue();
     let report = report::Report::new(&arguments, ring.members.len(), &sum, &queue, took);
     report.write(arguments.output)?;
-    match sum.answered() {
-        _ if !queue.is_in_order() => {
-            Err(Failure::Refused("the lock did not go from one to the next in the order of their tokens".into()))
-        }
-        0 => Err(Failure::Unavailable("not one request was answered well".into())),
+    match sum.succeeded() {
+        _ if !queue.is_in_order() => Err(Failure::Refused("the lock was not handed over in token order".into())),
+        0 => Err(Failure::Unavailable("no request succeeded".into()).see(troubleshooting::FIRST_STEPS)),
         _ => Ok(()),
     }
 }
 
-/// The keys that lie together, if there is to be a load of those.
-fn neighbours(arguments: &args::Bench, ring: &Ring) -> Result<Neighbours, Failure> {
+/// Checks that `--keys` is large enough, and groups the keys by partition for `txn-one`.
+fn keys_by_partition(arguments: &args::Bench, ring: &Ring) -> Result<KeysByPartition, Failure> {
     match arguments.op {
         Operation::Txn | Operation::Rmw if arguments.keys < 2 => {
-            Err(Failure::Usage("a transaction of this load has two keys: --keys must be 2 at least".into()))
+            Err(Failure::Usage("--keys must be at least 2, because each transaction uses two keys".into()))
         }
-        Operation::TxnOne => Some(Neighbours::find(ring, arguments.keys))
-            .filter(|neighbours| !neighbours.are_none())
-            .ok_or_else(|| Failure::Usage("no two of so few --keys lie in one partition; give more".into())),
-        _ => Ok(Neighbours::default()),
+        Operation::TxnOne => Some(KeysByPartition::find(ring, arguments.keys))
+            .filter(|keys_by_partition| !keys_by_partition.is_empty())
+            .ok_or_else(|| Failure::Usage("no two keys are in the same partition; increase --keys".into())),
+        _ => Ok(KeysByPartition::default()),
     }
 }
 
 impl Load {
-    fn new(arguments: &Arc<args::Bench>, value: Bytes, neighbours: Neighbours) -> Arc<Self> {
+    fn new(arguments: &Arc<args::Bench>, value: Bytes, keys_by_partition: KeysByPartition) -> Arc<Self> {
         let lock_name = format!("bench/queue-{:016x}", rand::random::<u64>());
         Arc::new(Self {
             arguments: Arc::clone(arguments),
             value,
-            neighbours,
+            keys_by_partition,
             lock_name,
             queue: Mutex::default(),
             done: AtomicU64::new(0),
@@ -122,8 +120,8 @@ impl Load {
         })
     }
 
-    /// Runs this on every thread, each with its share of the clients; meanwhile moves the bar and listens for Ctrl-C.
-    fn spread<T: Send + 'static>(
+    /// Runs `work` on every thread with its share of the clients, while updating the bar and handling Ctrl-C.
+    fn run_on_threads<T: Send + 'static>(
         self: &Arc<Self>,
         runtime: &Runtime,
         bar: &ProgressBar,
@@ -140,7 +138,7 @@ impl Load {
         let handles: Vec<_> = handles.collect();
         runtime.block_on(self.watch(bar, &|| handles.iter().all(thread::JoinHandle::is_finished)))?;
         let joined = handles.into_iter().map(thread::JoinHandle::join).collect::<Result<_, _>>();
-        joined.map_err(|_| Failure::Refused("a thread of the load has panicked: this is a bug of annulus".into()))
+        joined.map_err(|_| Failure::Refused("a benchmark thread panicked; this is a bug in annulus".into()))
     }
 
     async fn watch(&self, bar: &ProgressBar, finished: &dyn Fn() -> bool) -> Result<(), Failure> {
@@ -151,7 +149,7 @@ impl Load {
             tokio::select! {
                 _ = tick.tick() => {}
                 interrupted = tokio::signal::ctrl_c() => {
-                    interrupted.map_err(|error| Failure::system("signals can't be received", &error))?;
+                    interrupted.map_err(|error| Failure::system("signal handlers can't be installed", &error))?;
                     self.stop.store(true, Ordering::Relaxed);
                 }
             }
@@ -179,7 +177,7 @@ fn runtime() -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::system("the runtime could not be started", &error))
 }
 
-/// A progress bar, on a terminal.
+/// Returns a progress bar, which is hidden unless stderr is a terminal.
 fn bar(length: u64, template: &str) -> ProgressBar {
     if !io::stderr().is_terminal() {
         return ProgressBar::hidden();

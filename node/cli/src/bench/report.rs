@@ -1,4 +1,4 @@
-//! What a bench prints.
+//! Text and JSON output of a benchmark.
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
@@ -16,7 +16,7 @@ use crate::output::Format;
 /// Width of the longest bar of a histogram.
 const BAR: u64 = 40;
 
-/// The figures of one run.
+/// Results of one run.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
     arguments: &'a args::Bench,
@@ -37,7 +37,7 @@ impl<'a> Report<'a> {
         Self { arguments, members, tally, queue, seconds: took.as_secs_f64().max(0.001) }
     }
 
-    /// Writes the figures to stdout.
+    /// Writes the report to stdout.
     pub(super) fn write(&self, format: Format) -> Result<(), Failure> {
         let text = match format {
             Format::Text => self.text(if io::stdout().is_terminal() { '█' } else { '#' }),
@@ -72,22 +72,22 @@ impl<'a> Report<'a> {
         }
         if self.tally.absent > 0 {
             let _ =
-                writeln!(text, "\n{} gets were of a key that is not there (--fill puts them all)", self.tally.absent);
+                writeln!(text, "\n{} gets did not find their key (--fill writes all keys first)", self.tally.absent);
         }
         for (times, count) in &self.tally.retried {
-            let _ = writeln!(text, "\n{count} requests were answered when they were sent again ({times} times)");
+            let _ = writeln!(text, "\n{count} requests succeeded on retry {times}");
         }
         text.push_str(&self.contention());
         let errors: Vec<String> = self.tally.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         let errors = if errors.is_empty() { "none".to_owned() } else { errors.join(", ") };
         let _ = writeln!(text, "\nerrors: {errors}");
         if let Some(error) = &self.tally.last_error {
-            let _ = writeln!(text, "  the last: {error}");
+            let _ = writeln!(text, "  last error: {error}");
         }
         text
     }
 
-    /// How those fared that were in each other's way.
+    /// Formats conflicts and fairness for the workloads with contention.
     fn contention(&self) -> String {
         let mut text = String::new();
         match self.arguments.op {
@@ -96,8 +96,8 @@ impl<'a> Report<'a> {
                 let kinds: Vec<_> =
                     self.tally.conflicts.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
                 let kinds = if kinds.is_empty() { "none".to_owned() } else { kinds.join(", ") };
-                let share = self.tally.answered() as f64 / (self.tally.answered() + conflicts).max(1) as f64;
-                let _ = writeln!(text, "\nconflicts: {kinds} ({:.1} % of all were committed)", share * 100.0);
+                let share = self.tally.succeeded() as f64 / (self.tally.succeeded() + conflicts).max(1) as f64;
+                let _ = writeln!(text, "\nconflicts: {kinds} ({:.1} % committed)", share * 100.0);
             }
             Operation::Queue => {
                 let Queue { grants, out_of_order, overlapping, .. } = self.queue;
@@ -105,8 +105,8 @@ impl<'a> Report<'a> {
             }
             _ => return text,
         }
-        if let Some((fewest, most)) = self.tally.of_one_loop {
-            let _ = writeln!(text, "of one client: {fewest} at the fewest, {most} at the most");
+        if let Some((fewest, most)) = self.tally.per_loop_range {
+            let _ = writeln!(text, "operations per client: min {fewest}, max {most}");
         }
         text
     }
@@ -138,13 +138,13 @@ impl<'a> Report<'a> {
             "members": self.members,
             "seconds": self.seconds,
             "operations": parts,
-            "per_second": self.tally.answered() as f64 / self.seconds,
+            "per_second": self.tally.succeeded() as f64 / self.seconds,
             "absent": self.tally.absent,
             "retried": self.tally.retried,
             "errors": self.tally.errors,
             "last_error": self.tally.last_error,
         });
-        if let Some((fewest, most)) = self.tally.of_one_loop {
+        if let Some((fewest, most)) = self.tally.per_loop_range {
             report["of_one_client"] = json!({"fewest": fewest, "most": most});
         }
         if self.arguments.op == Operation::Rmw {
@@ -158,10 +158,10 @@ impl<'a> Report<'a> {
     }
 }
 
-/// How many latencies lie below each power of two of microseconds, and not below the one before; from the first that is
-/// not empty to the last.
+/// Groups latencies into power-of-two buckets. Returns each exclusive upper bound in microseconds with its count,
+/// without leading and trailing empty buckets.
 fn buckets(histogram: &Histogram<u64>) -> Vec<(u64, u64)> {
-    // The histogram rounds to slots that never lie across a power of two, so that every latency is counted once.
+    // No histogram slot spans a power of two, so each latency is counted once.
     let bucket = |exponent: u32| (1 << exponent, histogram.count_between(1 << (exponent - 1), (1 << exponent) - 1));
     let buckets: Vec<(u64, u64)> = (1..=32).map(bucket).collect();
     let first = buckets.iter().position(|(_, count)| *count > 0).unwrap_or(buckets.len());

@@ -1,4 +1,4 @@
-//! What the loops of a load have seen.
+//! Latency histograms and error counts of a benchmark.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,31 +8,29 @@ use hdrhistogram::Histogram;
 
 use crate::args::Operation;
 
-/// Latencies above this are counted as this: an hour.
+/// Latencies are capped at one hour.
 const LONGEST_US: u64 = 3_600_000_000;
 
-/// What one or more loops have seen.
+/// Statistics of one or more loops.
 #[derive(Debug, Clone)]
 pub(super) struct Tally {
-    /// Latencies of what was answered well, in microseconds, by what it was.
+    /// Latencies of successful requests in microseconds, by operation.
     pub(super) parts: Vec<(&'static str, Histogram<u64>)>,
-    /// Gets of a key that is not there: answered, and counted among the gets.
+    /// Gets of missing keys. They also count as successful gets.
     pub(super) absent: u64,
-    /// Transactions that did nothing because others were there meanwhile, by how they heard of it.
+    /// Transactions that failed because of concurrent ones, by kind.
     pub(super) conflicts: BTreeMap<&'static str, u64>,
-    /// Failures by kind (see [`Error::kind`]), of requests that were given up.
+    /// Requests that failed after all retries, by [`Error::kind`].
     pub(super) errors: BTreeMap<&'static str, u64>,
-    /// Requests that failed first and were answered well when they were sent again, by how often.
+    /// Requests that succeeded on a retry, by number of retries.
     pub(super) retried: BTreeMap<u32, u64>,
-    /// How often the loop that was answered well the fewest times was, and the one that was the most.
-    pub(super) of_one_loop: Option<(u64, u64)>,
-    /// When the last request was answered.
-    pub(super) last_answer: Option<Instant>,
-    /// The last failure's words.
+    /// Minimum and maximum number of successful operations per loop.
+    pub(super) per_loop_range: Option<(u64, u64)>,
+    pub(super) last_response: Option<Instant>,
     pub(super) last_error: Option<String>,
 }
 
-/// What an operation's latencies are told of.
+/// Returns the names of a workload's histograms.
 fn parts(operation: Operation) -> &'static [&'static str] {
     match operation {
         Operation::Put => &["put"],
@@ -47,25 +45,25 @@ fn parts(operation: Operation) -> &'static [&'static str] {
 
 impl Tally {
     pub(super) fn new(operation: Operation) -> Self {
-        let histogram = Histogram::new_with_bounds(1, LONGEST_US, 3).expect("sound bounds");
+        let histogram = Histogram::new_with_bounds(1, LONGEST_US, 3).expect("the bounds are valid");
         Self {
             parts: parts(operation).iter().map(|part| (*part, histogram.clone())).collect(),
             absent: 0,
             conflicts: BTreeMap::new(),
             errors: BTreeMap::new(),
             retried: BTreeMap::new(),
-            of_one_loop: None,
-            last_answer: None,
+            per_loop_range: None,
+            last_response: None,
             last_error: None,
         }
     }
 
-    /// How many requests were answered well.
-    pub(super) fn answered(&self) -> u64 {
+    /// Returns the number of successful requests.
+    pub(super) fn succeeded(&self) -> u64 {
         self.parts.iter().map(|(_, histogram)| histogram.len()).sum()
     }
 
-    /// Takes note of what was answered well after this time, when it had been sent again so often.
+    /// Records a successful request.
     pub(super) fn record(&mut self, part: &str, latency: Duration, retries: u32) {
         let latency = u64::try_from(latency.as_micros()).unwrap_or(LONGEST_US).max(1);
         let found = self.parts.iter_mut().find(|(name, _)| *name == part);
@@ -73,12 +71,12 @@ impl Tally {
         if retries > 0 {
             *self.retried.entry(retries).or_default() += 1;
         }
-        self.last_answer = Some(Instant::now());
+        self.last_response = Some(Instant::now());
     }
 
     pub(super) fn count_conflict(&mut self, kind: &'static str) {
         *self.conflicts.entry(kind).or_default() += 1;
-        self.last_answer = Some(Instant::now());
+        self.last_response = Some(Instant::now());
     }
 
     pub(super) fn count_error(&mut self, error: &Error) {
@@ -86,13 +84,13 @@ impl Tally {
         self.last_error = Some(error.to_string());
     }
 
-    /// Ends a loop's own count.
-    pub(super) fn end_loop(mut self, answered: u64) -> Self {
-        self.of_one_loop = Some((answered, answered));
+    /// Records the number of operations that this loop completed.
+    pub(super) fn end_loop(mut self, succeeded: u64) -> Self {
+        self.per_loop_range = Some((succeeded, succeeded));
         self
     }
 
-    /// Adds what another has seen.
+    /// Merges another tally into this one.
     pub(super) fn add(&mut self, other: &Self) {
         for ((_, histogram), (_, more)) in self.parts.iter_mut().zip(&other.parts) {
             *histogram += more;
@@ -105,11 +103,11 @@ impl Tally {
         for (times, count) in &other.retried {
             *self.retried.entry(*times).or_default() += count;
         }
-        self.of_one_loop = match (self.of_one_loop, other.of_one_loop) {
+        self.per_loop_range = match (self.per_loop_range, other.per_loop_range) {
             (Some((fewest, most)), Some((few, many))) => Some((fewest.min(few), most.max(many))),
             (one, other) => one.or(other),
         };
-        self.last_answer = self.last_answer.max(other.last_answer);
+        self.last_response = self.last_response.max(other.last_response);
         self.last_error = other.last_error.clone().or(self.last_error.take());
     }
 }

@@ -9,7 +9,7 @@ use annulus_tls::issue::Pair;
 use crate::exit::Failure;
 use crate::staged_file::{PRIVATE, PUBLIC, StagedFile};
 
-/// It is locked, so that two commands do not create two CAs.
+/// The certificate folder, locked so that concurrent commands do not create two CAs.
 pub(super) struct Folder {
     path: PathBuf,
     _lock: File,

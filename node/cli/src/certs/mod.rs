@@ -97,7 +97,7 @@ fn authority(folder: &Folder, now_s: i64) -> Result<(Authority, Entry), Failure>
     };
     let certificate = check_ca(&pair, now_s).map_err(|reason| {
         Failure::Refused(format!(
-            "the CA in `{}` can't be used: {reason}.\n  Nothing was changed. To create a new CA, name another folder with --dir.",
+            "the CA in `{}` can't be used: {reason}.\n  Nothing was changed. To create a new CA, choose another folder with --dir.",
             folder.path().display()
         ))
     })?;
@@ -130,7 +130,7 @@ struct Issuer {
 }
 
 impl Issuer {
-    /// Makes sure that the folder has a certificate with these `names` that is not due.
+    /// Creates or renews a certificate, unless it already has these `names` and is not due for renewal.
     fn ensure(
         &self,
         name: &str,

@@ -25,19 +25,18 @@ use crate::access::documents::{Rules, of_cluster};
 use crate::exit::Failure;
 use crate::manifest;
 
-/// How often the file is checked for changes.
+/// Interval at which the file is checked for changes.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Largest file.
 const MAX_BYTES: u64 = 1024 * 1024;
-/// Most members that fit between the ports.
+/// More members would make the port ranges overlap.
 const MAX_MEMBERS: u16 = 99;
 const KIND: &str = "StorageCluster";
 /// The fields of a spec that have an effect here.
 const USED: [&str; 4] = ["replicas", "replicationFactor", "partitions", "settings"];
 
-/// What a file asks for.
+/// The store that a file describes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct DesiredStore {
     pub(super) name: String,
     pub(super) members: u16,
     pub(super) shape: Shape,
@@ -50,7 +49,7 @@ pub(super) struct Wanted {
     unused: BTreeMap<String, Value>,
 }
 
-/// What a change of the file means for the store.
+/// Effect of an edit of the file on the store.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Change {
     /// The new number of members, if it differs.
@@ -63,16 +62,15 @@ pub(super) struct Change {
     pub(super) notes: Vec<String>,
 }
 
-/// A file, and the store that follows it.
+/// Polls the file, and compares it with the running store.
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(super) struct FileWatcher {
     path: PathBuf,
-    /// When the file was changed, and its length, when it was last read; `None`: it was missing.
+    /// Modification time and length at the last read. `None` if the file was missing.
     seen: Option<(SystemTime, u64)>,
-    /// What the store is.
-    running: Wanted,
+    running: DesiredStore,
     /// The last valid content of the file.
-    last: Wanted,
+    last: DesiredStore,
     next: Instant,
 }
 
@@ -93,11 +91,11 @@ struct Metadata {
     name: String,
 }
 
-/// A field that is wrong, as a path of names, and why.
-type Wrong = (&'static [&'static str], String);
+/// Path of an invalid field, and the reason.
+type FieldError = (&'static [&'static str], String);
 
-/// Reads what a file asks for. It may contain objects of other kinds.
-fn read(text: &str) -> Result<Wanted, Mistake> {
+/// Parses the StorageCluster in a file, which may also contain objects of other kinds.
+fn read(text: &str) -> Result<DesiredStore, Mistake> {
     let documents = Documents::parse(text)?;
     let mut clusters = manifest::objects(&documents);
     clusters.retain(|object| manifest::kind(*object) == Some(KIND));
@@ -119,11 +117,11 @@ fn read(text: &str) -> Result<Wanted, Mistake> {
         let at = path.iter().try_fold(cluster, |part, name| part.field(name).ok_or(part)).unwrap_or_else(|last| last);
         at.mistake(format!("{}: {reason}", path.join(".")))
     })?;
-    Ok(Wanted { rules: of_cluster(&documents, &wanted.name)?, ..wanted })
+    Ok(DesiredStore { rules: of_cluster(&documents, &wanted.name)?, ..wanted })
 }
 
-/// What a document asks for, or the field that is wrong.
-fn wanted(document: Document) -> Result<Wanted, Wrong> {
+/// Validates a document.
+fn wanted(document: Document) -> Result<DesiredStore, FieldError> {
     if !document.api_version.starts_with("annulus.dev/") {
         return Err((&["apiVersion"], format!("`{}` is not annulus.dev/v1alpha1", document.api_version)));
     }
@@ -136,25 +134,25 @@ fn wanted(document: Document) -> Result<Wanted, Wrong> {
     }
     let defaults = || serde_json::from_value(json!({})).expect("every field of a spec has a default");
     let mut spec: StorageClusterSpec = document.spec.unwrap_or_else(defaults);
-    // It has its own message, which depends on `--tls`.
+    // Not reported as unused: this field has its own message, which depends on `--tls`.
     let clients = std::mem::take(&mut spec.security.clients).into();
     let members = u16::try_from(spec.replicas).ok().filter(|members| (1..=MAX_MEMBERS).contains(members));
-    let members = members.ok_or_else(|| -> Wrong {
+    let members = members.ok_or_else(|| -> FieldError {
         (&["spec", "replicas"], format!("{} must be from 1 to {MAX_MEMBERS} on one machine", spec.replicas))
     })?;
     let factor = u32::try_from(spec.replication_factor).ok().filter(|factor| matches!(factor, 1 | 3 | 5 | 7));
-    let factor = factor.ok_or_else(|| -> Wrong {
+    let factor = factor.ok_or_else(|| -> FieldError {
         (&["spec", "replicationFactor"], format!("{} must be 1, 3, 5 or 7", spec.replication_factor))
     })?;
     if factor > u32::from(members) {
-        let reason = format!("{members} is below replicationFactor: each key is on {factor} members");
+        let reason = format!("{members} is below replicationFactor: each key needs {factor} members");
         return Err((&["spec", "replicas"], reason));
     }
     let partitions = u32::try_from(spec.partitions).ok().filter(|parts| parts.is_power_of_two() && *parts <= 4096);
-    let partitions = partitions.ok_or_else(|| -> Wrong {
+    let partitions = partitions.ok_or_else(|| -> FieldError {
         (&["spec", "partitions"], format!("{} must be a power of two from 1 to 4096", spec.partitions))
     })?;
-    Ok(Wanted {
+    Ok(DesiredStore {
         name,
         members,
         shape: Shape { partitions, replication_factor: factor },
@@ -165,8 +163,8 @@ fn wanted(document: Document) -> Result<Wanted, Wrong> {
     })
 }
 
-/// The settings as variables, after the members' own checks.
-fn environment(settings: &Settings) -> Result<Vec<(String, String)>, Wrong> {
+/// Converts the settings to environment variables, and validates them as a member would.
+fn environment(settings: &Settings) -> Result<Vec<(String, String)>, FieldError> {
     let given: Vec<(String, String)> = settings.variables().map(|(name, value)| (name.to_owned(), value)).collect();
     match Partial::from_environment(given.iter().cloned()) {
         Err(ConfigError::Environment { variable, reason }) => Err((field(&variable), reason)),
@@ -175,7 +173,7 @@ fn environment(settings: &Settings) -> Result<Vec<(String, String)>, Wrong> {
     }
 }
 
-/// The setting that becomes this variable.
+/// Returns the path of the setting that maps to `variable`.
 fn field(variable: &str) -> &'static [&'static str] {
     match variable {
         "ANNULUS_LOG_LEVEL" => &["spec", "settings", "logLevel"],
@@ -197,13 +195,13 @@ fn unused(spec: &StorageClusterSpec, defaults: &StorageClusterSpec) -> BTreeMap<
     given.map(|(field, value)| (field.clone(), value.clone())).collect()
 }
 
-impl Wanted {
+impl DesiredStore {
     pub(super) fn restricts_access(&self) -> bool {
         self.clients == Clients::Authenticated || !self.rules.is_empty()
     }
 
-    /// A message about the fields that have no effect here; `None`: there are none.
-    pub(super) fn without_meaning(&self) -> Option<String> {
+    /// Returns a note that lists the fields without effect on a local store, if any.
+    pub(super) fn unused_fields_note(&self) -> Option<String> {
         let fields: Vec<&str> = self.unused.keys().map(String::as_str).collect();
         without_effect(&fields)
     }
@@ -217,11 +215,11 @@ fn without_effect(fields: &[&str]) -> Option<String> {
     }
 }
 
-impl Follower {
+impl FileWatcher {
     /// Reads a file for the first time; standard input if the path is `-`.
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let failed = |error: FileError| Failure::Usage(error.to_string());
-        // Before it is read: a change in between is then noticed.
+        // Taken before reading, so that a concurrent edit is detected by the next check.
         let seen = stamp(path).ok();
         let text = load(path, MAX_BYTES).map_err(failed)?;
         let wanted = read(&text).map_err(|mistake| failed(FileError::mistake(path, mistake)))?;
@@ -229,17 +227,15 @@ impl Follower {
         Ok(Self { path: path.to_owned(), seen, running: wanted.clone(), last: wanted, next })
     }
 
-    /// The file.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What the store must be.
-    pub(super) fn wanted(&self) -> &Wanted {
+    pub(super) fn wanted(&self) -> &DesiredStore {
         &self.running
     }
 
-    /// Waits until the file has changed. May be dropped at any time.
+    /// Waits until the file has changed. Cancel safe.
     pub(super) async fn change(&mut self) -> Change {
         loop {
             sleep_until(self.next).await;
@@ -264,7 +260,7 @@ impl Follower {
         };
         let stamp = match stamp(&self.path) {
             Ok(stamp) => stamp,
-            // An editor may be replacing it. It is reported once, if it was there before.
+            // An editor may be replacing the file. Report this once, and only if the file existed before.
             Err(error) => {
                 self.seen.take()?;
                 return unchanged(format!("`{}` can't be read: {error}", self.path.display()));
@@ -282,18 +278,18 @@ impl Follower {
         }
     }
 
-    /// The change from the running store to what the file asks for now.
-    fn compare(&mut self, wanted: Wanted) -> Option<Change> {
+    /// Returns the differences between the running store and the file's new content.
+    fn compare(&mut self, wanted: DesiredStore) -> Option<Change> {
         let (running, last) = (&self.running, &self.last);
         let mut change = Change::default();
         let mut note = |note: String| change.notes.push(note);
         if wanted.name != running.name && wanted.name != last.name {
-            note(format!("metadata.name: {} would be another store; this one is {}", wanted.name, running.name));
+            note(format!("metadata.name can't be changed to {}; the running store is {}", wanted.name, running.name));
         }
         let partitions = wanted.shape.partitions;
         if partitions != running.shape.partitions && partitions != last.shape.partitions {
             note(format!(
-                "partitions ({}) of a store can't be changed; another --data makes another store",
+                "partitions ({}) of a store can't be changed; use a different --data to create a new store",
                 running.shape.partitions
             ));
         }
@@ -314,10 +310,10 @@ impl Follower {
     }
 }
 
-/// When a regular file was changed, and its length.
+/// Returns the modification time and length of a regular file.
 fn stamp(path: &Path) -> io::Result<(SystemTime, u64)> {
     let metadata = fs::metadata(path)?;
-    // What came through a pipe is gone.
+    // A pipe cannot be read again.
     if path == Path::new("-") || !metadata.is_file() {
         return Err(io::Error::other("it can be read only once"));
     }
@@ -346,7 +342,7 @@ mod tests {
         assert_eq!(wanted.shape, Shape { partitions: 64, replication_factor: 3 });
         let variables: Vec<(&str, &str)> = wanted.environment.iter().map(|(name, value)| (&**name, &**value)).collect();
         assert_eq!(variables, [("ANNULUS_LOG_LEVEL", "debug"), ("ANNULUS_MAX_CONNECTIONS", "7")]);
-        assert_eq!(wanted.without_meaning().unwrap(), "spec.paused, spec.storage have no effect on this machine");
+        assert_eq!(wanted.unused_fields_note().unwrap(), "spec.paused, spec.storage have no effect on this machine");
         let layout = Layout { root: "/d".into(), client_port: 7070, zones: Vec::new() };
         let places: Vec<String> = (1..=wanted.members).map(|number| layout.place(number).client_address).collect();
         assert_eq!((places.len(), places[4].as_str()), (5, "127.0.0.1:7074"));
@@ -356,13 +352,13 @@ mod tests {
     fn defaults_are_those_of_the_operator() {
         let wanted = read(HEAD).unwrap();
         assert_eq!((wanted.members, wanted.shape), (3, Shape { partitions: 128, replication_factor: 3 }));
-        assert_eq!((wanted.environment.len(), wanted.without_meaning()), (0, None));
+        assert_eq!((wanted.environment.len(), wanted.unused_fields_note()), (0, None));
         let with_others = format!("---\nkind: Namespace\nspec: {{replicas: 9}}\n---\n{HEAD}---\n");
         assert_eq!(read(&with_others).unwrap(), wanted);
     }
 
     #[test]
-    fn a_cluster_is_found_in_every_form_that_kubectl_takes() {
+    fn a_cluster_is_found_in_every_form_that_kubectl_accepts() {
         let wanted = read(&spec("  replicas: 5\n")).unwrap();
         let json = r#"{"apiVersion": "annulus.dev/v1alpha1", "kind": "StorageCluster", "metadata": {"name": "demo"}, "spec": {"replicas": 5}}"#;
         let items = spec("  replicas: 5\n").replace('\n', "\n  ");
@@ -418,58 +414,58 @@ mod tests {
         }
     }
 
-    fn follower(path: &Path) -> Follower {
+    fn watcher(path: &Path) -> FileWatcher {
         fs::write(path, spec("  replicas: 3\n")).unwrap();
-        Follower::open(path).unwrap()
+        FileWatcher::open(path).unwrap()
     }
 
     #[test]
-    fn a_change_of_replicas_is_seen_and_a_wrong_file_changes_nothing() {
+    fn replica_changes_are_detected_and_invalid_edits_are_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.yaml");
-        let mut follower = follower(&path);
-        assert_eq!((follower.check(), follower.path()), (None, &*path));
+        let mut watcher = watcher(&path);
+        assert_eq!((watcher.check(), watcher.path()), (None, &*path));
         fs::write(&path, spec("  replicas: 10\n")).unwrap();
-        assert_eq!(follower.check(), Some(Change { members: Some(10), ..Change::default() }));
-        follower.resized(10, None);
-        assert_eq!(follower.check(), None);
+        assert_eq!(watcher.check(), Some(Change { members: Some(10), ..Change::default() }));
+        watcher.resized(10, None);
+        assert_eq!(watcher.check(), None);
 
         fs::write(&path, spec("  replicas: ten\n")).unwrap();
-        let change = follower.check().unwrap();
+        let change = watcher.check().unwrap();
         assert!(change.members.is_none() && change.notes[0].contains("cluster.yaml:5:13: "), "{change:?}");
         assert!(change.notes[0].ends_with("; the store keeps 10 members"), "{change:?}");
-        assert_eq!(follower.check(), None);
+        assert_eq!(watcher.check(), None);
         fs::remove_file(&path).unwrap();
-        assert!(follower.check().unwrap().notes[0].contains("can't be read"));
-        assert_eq!(follower.check(), None);
+        assert!(watcher.check().unwrap().notes[0].contains("can't be read"));
+        assert_eq!(watcher.check(), None);
         fs::write(&path, spec("  replicas: 4\n")).unwrap();
-        assert_eq!(follower.check().unwrap().members, Some(4));
+        assert_eq!(watcher.check().unwrap().members, Some(4));
     }
 
     #[test]
-    fn what_can_not_take_effect_is_reported_once() {
+    fn changes_without_effect_are_reported_once() {
         let folder = tempfile::tempdir().unwrap();
-        let mut follower = follower(&folder.path().join("cluster.yaml"));
-        let mut notes = |text: &str| follower.compare(read(&spec(text)).unwrap()).map(|change| change.notes.join("; "));
+        let mut watcher = watcher(&folder.path().join("cluster.yaml"));
+        let mut notes = |text: &str| watcher.compare(read(&spec(text)).unwrap()).map(|change| change.notes.join("; "));
         let reported = notes("  partitions: 64\n  settings: {logLevel: debug}\n  image: x\n").unwrap();
         assert!(reported.contains("partitions (128)"), "{reported}");
         assert!(reported.contains("started again") && reported.contains("spec.image has no effect"), "{reported}");
         assert_eq!(notes("  partitions: 64\n  settings: {logLevel: debug}\n  image: x\n"), None);
         assert_eq!(notes("  image: y\n").as_deref(), Some("spec.image has no effect on this machine"));
         let fewer = read(&spec("  replicas: 1\n  replicationFactor: 1\n  image: y\n")).unwrap();
-        assert_eq!(follower.compare(fewer), Some(Change { members: Some(1), replicas: Some(1), ..Change::default() }));
-        follower.resized(1, Some(1));
+        assert_eq!(watcher.compare(fewer), Some(Change { members: Some(1), replicas: Some(1), ..Change::default() }));
+        watcher.resized(1, Some(1));
         let more = read(&spec("  replicas: 3\n  replicationFactor: 1\n  image: y\n")).unwrap();
-        assert_eq!(follower.compare(more), Some(Change { members: Some(3), ..Change::default() }));
+        assert_eq!(watcher.compare(more), Some(Change { members: Some(3), ..Change::default() }));
     }
 
     #[test]
-    fn a_file_that_is_wrong_from_the_beginning_is_a_usage_error() {
+    fn an_invalid_file_at_startup_is_a_usage_error() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.yaml");
-        assert!(matches!(Follower::open(&path), Err(Failure::Usage(_))));
+        assert!(matches!(FileWatcher::open(&path), Err(Failure::Usage(_))));
         fs::write(&path, "kind: [").unwrap();
-        let failure = Follower::open(&path).unwrap_err();
+        let failure = FileWatcher::open(&path).unwrap_err();
         assert!(matches!(&failure, Failure::Usage(reason) if reason.contains("cluster.yaml:")), "{failure}");
     }
 }

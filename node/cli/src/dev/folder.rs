@@ -1,11 +1,12 @@
-//! The folder of a dev store, and the files that `dev` itself keeps there:
+//! The folder of a dev store.
 //!
-//! - `dev.lock`: held while a `dev` runs here; names its process.
-//! - `store.json`: what the store was made with, and who its members should be. Written before either is sent: a bootstrap
-//!   that was cut short is so repeated to the letter, and a change of the members is gone on with.
-//! - `node-N/data`: a member's volume. `node-N/left-ID`: that of one which is a member no more; it is never used again.
+//! - `dev.lock`: locked while `dev` runs. Contains its process id.
+//! - `store.json`: the bootstrap request and the desired members. Written before either is sent, so that an interrupted
+//!   bootstrap is repeated exactly and an interrupted membership change is resumed.
+//! - `node-N/data`: a member's volume.
+//! - `node-N/left-ID`: the volume of a removed member. It is never reused.
 //! - `tls/`: the certificates and the administrator's token, with `--tls`.
-//! - `dev.json`: which processes run now and where. There only while a `dev` runs.
+//! - `dev.json`: process ids and addresses. Exists only while `dev` runs.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
@@ -25,7 +26,7 @@ const FORMAT: u32 = 2;
 pub(super) struct Folder {
     root: PathBuf,
     lock: File,
-    left_in_haste: bool,
+    was_killed: bool,
 }
 
 /// `store.json`.
@@ -35,13 +36,13 @@ pub(super) struct Store {
     format: u32,
     /// The first member's client port at the last start.
     pub(super) client_port: u16,
-    /// The zones that members run in, in turn.
+    /// Zones, assigned to members round-robin.
     pub(super) zones: Vec<String>,
-    /// What the store was made with.
+    /// The request that created the store.
     pub(super) bootstrap: Bootstrap,
-    /// Who the members should be, of those that a `dev` runs.
+    /// Desired members. Includes only those that `dev` runs.
     pub(super) members: Vec<MemberSpec>,
-    /// Who is on its way out: such a one runs until it is a member no more.
+    /// Members that are being removed. They keep running until they have left the map.
     pub(super) leaving: Vec<MemberSpec>,
     /// Whether it requires TLS. Only written if it does, so that older releases can read the file of a plain store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -51,14 +52,14 @@ pub(super) struct Store {
 /// `store.json` in format 1: its members never changed.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct StoreOne {
+struct StoreV1 {
     #[serde(rename = "format")]
     _format: u32,
     client_port: u16,
     bootstrap: Bootstrap,
 }
 
-/// What every format of `store.json` begins with.
+/// The field that all formats of `store.json` share.
 #[derive(Debug, Deserialize)]
 struct Format {
     format: u32,
@@ -80,7 +81,7 @@ pub(super) struct DevFile {
 pub(super) struct DevMember {
     pub(super) name: String,
     pub(super) id: String,
-    /// `null` while it does not run.
+    /// `null` while the member is not running.
     pub(super) pid: Option<u32>,
     pub(super) client_address: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -91,11 +92,11 @@ pub(super) struct DevMember {
 }
 
 impl Folder {
-    /// Makes the folder if need be, and locks it.
+    /// Creates the folder if necessary, and locks it.
     pub(super) fn open(data: Option<PathBuf>) -> Result<Self, Failure> {
-        let root = data.or_else(default_root).ok_or_else(|| {
-            Failure::Usage("there is no home folder to keep the data in; name a folder with --data".into())
-        })?;
+        let root = data
+            .or_else(default_root)
+            .ok_or_else(|| Failure::Usage("no home folder was found; choose a data folder with --data".into()))?;
         let failed =
             |error: io::Error| Failure::system(format!("the folder `{}` can't be used", root.display()), &error);
         fs::create_dir_all(&root).map_err(failed)?;
@@ -111,30 +112,29 @@ impl Folder {
             Err(TryLockError::WouldBlock) => {
                 let holder = holder.trim();
                 return Err(Failure::Refused(format!(
-                    "another `annulus dev` (process {holder}) runs on `{}`.\n  End it, or start a second store with another \
-                     --data and --client-port. `annulus members` changes the members of the one that runs.",
+                    "another `annulus dev` (process {holder}) is using `{}`.\n  Stop it, or start a second store with another \
+                     --data and --client-port. `annulus members` changes the members of the running store.",
                     root.display()
                 )));
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        let folder = Self { root, lock, left_in_haste: !holder.trim().is_empty() };
+        let folder = Self { root, lock, was_killed: !holder.trim().is_empty() };
         folder.write_lock(&format!("{}\n", std::process::id())).map_err(failed)?;
         folder.remove_dev();
         Ok(folder)
     }
 
-    /// The folder.
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Whether the last `dev` here was killed, so that its members may just be ending.
-    pub(super) fn left_in_haste(&self) -> bool {
-        self.left_in_haste
+    /// Returns whether the previous `dev` was killed. Its members may still be shutting down.
+    pub(super) fn was_killed(&self) -> bool {
+        self.was_killed
     }
 
-    /// What the store here was made with; `None`: there is none yet.
+    /// Reads `store.json`. Returns `None` if no store has been created.
     pub(super) fn store(&self) -> Result<Option<Store>, Failure> {
         let path = self.root.join("store.json");
         let text = match fs::read(&path) {
@@ -146,12 +146,12 @@ impl Folder {
         Store::read(&text).map(Some).map_err(broken)
     }
 
-    /// Writes down what the store is made with and who its members should be.
+    /// Writes `store.json`.
     pub(super) fn write_store(&self, store: &Store) -> Result<(), Failure> {
         self.replace("store.json", store)
     }
 
-    /// Puts the volume of a member aside that is a member no more: under its identity it must never come back.
+    /// Renames the volume of a removed member, which must never restart with its old identity.
     pub(super) fn set_aside(&self, place: &Place, id: &str) -> Result<(), Failure> {
         let aside = place.data.with_file_name(format!("left-{id}"));
         match fs::rename(&place.data, &aside) {
@@ -163,24 +163,24 @@ impl Folder {
         }
     }
 
-    /// Writes down which processes run.
+    /// Writes `dev.json`.
     pub(super) fn write_dev(&self, dev: &DevFile) -> Result<(), Failure> {
         self.replace("dev.json", dev)
     }
 
-    /// Nothing runs here any more.
+    /// Records a clean shutdown and unlocks the folder.
     pub(super) fn close(self) {
         self.remove_dev();
-        // What can't be cleared is at worst read by the next `dev`, which then waits a little for the ports.
+        // If this fails, the next `dev` only waits briefly for the ports.
         let _ = self.write_lock("");
     }
 
-    /// Takes away what tells of processes that do not run: our own at the end, at the start those of a killed `dev`.
+    /// Removes `dev.json`, at shutdown or when a killed `dev` has left it behind.
     fn remove_dev(&self) {
         let _ = fs::remove_file(self.root.join("dev.json"));
     }
 
-    /// Replaces a file in one step, so that no reader ever sees half of it.
+    /// Replaces a file atomically.
     fn replace(&self, name: &str, content: &impl Serialize) -> Result<(), Failure> {
         let (path, new) = (self.root.join(name), self.root.join(format!("{name}.new")));
         let write = || {
@@ -203,25 +203,25 @@ impl Folder {
 }
 
 impl Store {
-    /// A store that is to be made.
+    /// Returns the record of a new store.
     pub(super) fn new(client_port: u16, zones: Vec<String>, bootstrap: Bootstrap) -> Self {
         let members = bootstrap.members.clone();
         Self { format: FORMAT, client_port, zones, bootstrap, members, leaving: Vec::new(), tls: false }
     }
 
     fn read(text: &[u8]) -> Result<Self, String> {
-        let told = |error: serde_json::Error| error.to_string();
-        match serde_json::from_slice::<Format>(text).map_err(told)?.format {
+        let to_text = |error: serde_json::Error| error.to_string();
+        match serde_json::from_slice::<Format>(text).map_err(to_text)?.format {
             1 => {
-                let one: StoreOne = serde_json::from_slice(text).map_err(told)?;
+                let one: StoreV1 = serde_json::from_slice(text).map_err(to_text)?;
                 Ok(Self::new(one.client_port, Vec::new(), one.bootstrap))
             }
-            FORMAT => serde_json::from_slice(text).map_err(told),
-            other => Err(format!("it has format {other}, and this version knows 1 and {FORMAT}")),
+            FORMAT => serde_json::from_slice(text).map_err(to_text),
+            other => Err(format!("it has format {other}, and this version supports 1 and {FORMAT}")),
         }
     }
 
-    /// Who has this number, by its name.
+    /// Returns the member named `node-NUMBER`.
     pub(super) fn member(&self, number: u16) -> Option<&MemberSpec> {
         self.members.iter().chain(&self.leaving).find(|member| number_of(&member.name) == Some(number))
     }
@@ -231,14 +231,14 @@ impl Store {
         self.members.iter().chain(&self.leaving).filter_map(|member| number_of(&member.name))
     }
 
-    /// Refuses a file that does not fit the store that is here.
+    /// Rejects a partition count that differs from the existing store's.
     pub(super) fn check_partitions(&self, partitions: u32, root: &Path) -> Result<(), Failure> {
         if self.bootstrap.partitions == partitions {
             return Ok(());
         }
         Err(Failure::Refused(format!(
             "the store in `{}` has {} partitions, not {partitions}, and their number can't be changed.\n  Set `partitions` back, or \
-             make another store with another --data.",
+             create a new store with a different --data.",
             root.display(),
             self.bootstrap.partitions
         )))
@@ -255,7 +255,8 @@ impl Store {
         )))
     }
 
-    /// Moves the members to the ports of this layout. What the store was made with stays: it must be repeated to the letter.
+    /// Moves the members to the ports of `layout`. Leaves the bootstrap request unchanged, because a retry must be
+    /// identical.
     pub(super) fn move_to(&mut self, layout: &Layout) {
         self.client_port = layout.client_port;
         for member in self.members.iter_mut().chain(&mut self.leaving) {
@@ -268,13 +269,13 @@ impl Store {
     }
 }
 
-/// Refuses fewer members than a store needs that has this number of replicas of each key.
+/// Rejects a member count below the number of replicas.
 pub(super) fn check_members(members: u16, replicas: u32, root: &Path) -> Result<(), Failure> {
     if u32::from(members) < replicas {
         return Err(Failure::Refused(format!(
-            "the store in `{}` has {replicas} replicas of each key, so it needs at least {replicas} members, and not --members \
-             {members}.\n  Start it with all members and run `annulus members replicas {members}` first, or make another store with \
-             another --data.",
+            "the store in `{}` has {replicas} replicas of each key, so it needs at least {replicas} members, but --members is \
+             {members}.\n  Start it with all members and run `annulus members replicas {members}` first, or create a new store with \
+             a different --data.",
             root.display()
         )));
     }
@@ -285,7 +286,7 @@ fn default_root() -> Option<PathBuf> {
     Some(directories::ProjectDirs::from("", "", "annulus")?.data_dir().join("dev"))
 }
 
-/// The folder of the cluster of this name, where no other is named: no two of them share one.
+/// Returns the default data folder of the cluster with this name.
 pub(super) fn cluster_root(name: &str) -> Option<PathBuf> {
     Some(default_root()?.with_file_name("clusters").join(name))
 }
@@ -309,20 +310,20 @@ mod tests {
     }
 
     #[test]
-    fn a_second_dev_on_the_same_folder_is_refused_and_told_who_runs_there() {
+    fn a_second_dev_on_the_same_folder_is_rejected_with_the_first_pid() {
         let temporary = tempfile::tempdir().unwrap();
         let first = Folder::open(Some(temporary.path().into())).unwrap();
-        assert!(!first.left_in_haste());
+        assert!(!first.was_killed());
         let text = Folder::open(Some(temporary.path().into())).unwrap_err().to_string();
         assert!(text.contains(&format!("process {}", std::process::id())), "{text}");
         first.close();
-        assert!(!Folder::open(Some(temporary.path().into())).unwrap().left_in_haste());
-        // That one was dropped, not closed.
-        assert!(Folder::open(Some(temporary.path().into())).unwrap().left_in_haste());
+        assert!(!Folder::open(Some(temporary.path().into())).unwrap().was_killed());
+        // The previous `Folder` was dropped without `close`.
+        assert!(Folder::open(Some(temporary.path().into())).unwrap().was_killed());
     }
 
     #[test]
-    fn a_store_is_read_back_to_the_letter_and_refuses_other_flags() {
+    fn store_json_round_trips_and_incompatible_flags_are_rejected() {
         let temporary = tempfile::tempdir().unwrap();
         let folder = Folder::open(Some(temporary.path().into())).unwrap();
         assert_eq!(folder.store().unwrap(), None);
@@ -334,14 +335,14 @@ mod tests {
         assert_eq!(store.member(4).unwrap().name, "node-4");
         let check = |members| check_members(members, 3, folder.root()).map_err(|error| error.to_string());
         assert!(check(3).is_ok() && check(9).is_ok());
-        assert!(check(2).unwrap_err().contains("at least 3 members, and not --members 2"));
+        assert!(check(2).unwrap_err().contains("at least 3 members, but --members is 2"));
         assert!(store.check_partitions(128, folder.root()).is_ok());
         let refused = store.check_partitions(64, folder.root()).unwrap_err().to_string();
         assert!(refused.contains("has 128 partitions, not 64"), "{refused}");
         fs::write(folder.root().join("store.json"), "{").unwrap();
         assert!(folder.store().unwrap_err().to_string().contains("store.json"));
         fs::write(folder.root().join("store.json"), r#"{"format": 3}"#).unwrap();
-        assert!(folder.store().unwrap_err().to_string().contains("format 3, and this version knows 1 and 2"));
+        assert!(folder.store().unwrap_err().to_string().contains("format 3, and this version supports 1 and 2"));
     }
 
     #[test]
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_of_format_1_has_the_members_that_it_was_made_with() {
+    fn a_format_1_store_has_its_bootstrap_members() {
         let store = Store::read(include_bytes!("store-1.json")).unwrap();
         assert_eq!((store.format, store.client_port, store.zones.len()), (FORMAT, 7070, 0));
         assert_eq!(store.bootstrap.cluster, "5b1e9a36-7c1d-4a52-9d0c-3f1f6d0c1a11");
@@ -368,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_is_put_aside_leaves_room_for_a_new_one() {
+    fn setting_a_volume_aside_frees_its_path() {
         let temporary = tempfile::tempdir().unwrap();
         let folder = Folder::open(Some(temporary.path().into())).unwrap();
         let layout = Layout { root: folder.root().into(), client_port: 7070, zones: Vec::new() };
@@ -378,7 +379,7 @@ mod tests {
         folder.set_aside(&place, "000000000000000a").unwrap();
         assert!(!place.data.exists());
         assert!(folder.root().join("node-4/left-000000000000000a/identity").exists());
-        // Asked again after a crash.
+        // Repeating the call, as after a crash, succeeds.
         folder.set_aside(&place, "000000000000000a").unwrap();
     }
 

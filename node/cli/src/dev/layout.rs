@@ -1,4 +1,4 @@
-//! Where each member of a dev store listens and keeps its things. Pure arithmetic, but for asking whether ports and volumes are free.
+//! Ports and paths of the members of a dev store. The only I/O is checking that ports and volumes are free.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -8,27 +8,27 @@ use annulus_storage::Directory;
 
 use crate::exit::Failure;
 
-/// How far the admin ports lie above the client ports.
+/// Distance from a member's client port to its admin port.
 const ADMIN_OFFSET: u16 = 100;
-/// How far the peer ports lie above the client ports.
+/// Distance from a member's client port to its peer port.
 const PEER_OFFSET: u16 = 200;
-/// Partitions of a dev store that is told nothing else.
+/// Default number of partitions.
 const PARTITIONS: u32 = 128;
-/// How long members of a `dev` that was killed may take to end.
-const END_PATIENCE: Duration = Duration::from_secs(5);
+/// Time allowed for the members of a killed `dev` to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What decides where everything of a dev store is.
+/// Settings from which all addresses and paths are derived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Layout {
     /// The store's folder.
     pub(super) root: PathBuf,
     /// The first member's client port.
     pub(super) client_port: u16,
-    /// The zones that members run in, in turn; empty when zones are not told apart.
+    /// Zones, assigned to members round-robin. Empty if zones are not used.
     pub(super) zones: Vec<String>,
 }
 
-/// Where one member is.
+/// Name, addresses and paths of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
     /// Counted from 1.
@@ -38,14 +38,14 @@ pub(super) struct Place {
     pub(super) client_address: String,
     pub(super) admin_address: String,
     pub(super) peer_address: String,
-    /// Its volume.
+    /// Path of the volume.
     pub(super) data: PathBuf,
-    /// What it writes to stdout and stderr.
+    /// File that receives stdout and stderr.
     pub(super) log: PathBuf,
 }
 
 impl Layout {
-    /// Where the member with this number is.
+    /// Returns the addresses and paths of member `number`.
     pub(super) fn place(&self, number: u16) -> Place {
         let name = format!("node-{number}");
         let address = |offset: u16| format!("127.0.0.1:{}", self.client_port + offset + number - 1);
@@ -64,31 +64,30 @@ impl Layout {
     }
 }
 
-/// The number of the member that has this name, if it is one that a `dev` gives.
+/// Parses a name of the form `node-N`.
 pub(super) fn number_of(name: &str) -> Option<u16> {
     let number = name.strip_prefix("node-")?.parse().ok()?;
     (number > 0 && name == format!("node-{number}")).then_some(number)
 }
 
-/// What a store is made with, and keeps.
+/// Partition and replica counts of a new store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Shape {
     pub(super) partitions: u32,
-    /// Copies of each partition.
     pub(super) replication_factor: u32,
 }
 
 impl Shape {
-    /// That of a new store of so many members: three copies, or as many as there are members.
+    /// Returns the defaults: three replicas, or one per member if there are fewer members.
     pub(super) fn of(members: u16) -> Self {
         Self { partitions: PARTITIONS, replication_factor: u32::from(members.min(3)) }
     }
 }
 
-/// Fails when a port is in use. With `patient` it gives the members of a killed `dev` the time to end. They let go of their ports
-/// before their volumes.
-pub(super) async fn wait_for_places(places: &[Place], patient: bool) -> Result<(), Failure> {
-    let until = Instant::now() + if patient { END_PATIENCE } else { Duration::ZERO };
+/// Fails if a port is in use. With `after_kill`, first waits for the members of a killed `dev` to exit. They release
+/// their ports before their volumes.
+pub(super) async fn wait_for_places(places: &[Place], after_kill: bool) -> Result<(), Failure> {
+    let until = Instant::now() + if after_kill { EXIT_TIMEOUT } else { Duration::ZERO };
     loop {
         let checked = check_ports(places);
         let is_free = checked.is_ok() && !places.iter().any(|place| Directory::is_open(&place.data));
@@ -107,7 +106,7 @@ pub(super) fn check_ports(places: &[Place]) -> Result<(), Failure> {
         for (what, address) in addresses {
             TcpListener::bind(address).map_err(|error| {
                 Failure::Refused(format!(
-                    "{address}, the {what} port of {}, can't be had: {error}.\n  Stop the process that listens there, or \
+                    "{address}, the {what} port of {}, is not available: {error}.\n  Stop the process that listens there, or \
                      choose other ports with --client-port.",
                     member.name
                 ))
@@ -131,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_lie_a_hundred_apart() {
+    fn port_ranges_are_100_apart() {
         let third = layout(7070, &[]).place(3);
         assert_eq!((third.name.as_str(), third.client_address.as_str()), ("node-3", "127.0.0.1:7072"));
         assert_eq!((third.admin_address.as_str(), third.peer_address.as_str()), ("127.0.0.1:7172", "127.0.0.1:7272"));
@@ -140,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn zones_are_taken_in_turn_whenever_a_member_comes() {
+    fn zones_are_assigned_round_robin() {
         let layout = layout(7070, &["a", "b", "c"]);
         let zones: Vec<String> = (1..=5).map(|number| layout.place(number).zone).collect();
         assert_eq!(zones, ["a", "b", "c", "a", "b"]);
     }
 
     #[test]
-    fn only_names_that_a_dev_gives_have_a_number() {
+    fn only_names_of_dev_members_have_a_number() {
         assert_eq!((number_of("node-1"), number_of("node-99")), (Some(1), Some(99)));
         for name in ["node-0", "node-01", "node-", "node-+1", "other-1", "node-1-a"] {
             assert_eq!(number_of(name), None, "{name}");
@@ -165,9 +164,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_of_a_killed_dev_are_waited_for_until_their_volumes_are_free() {
+    async fn startup_waits_for_the_volumes_of_a_killed_dev() {
         let folder = tempfile::tempdir().unwrap();
-        // Below the ports that the system gives to outgoing connections.
+        // Below the ephemeral port range.
         let places = |port: u16| [Layout { root: folder.path().into(), ..layout(port, &[]) }.place(1)];
         let places = (20_000..30_000).map(places).find(|places| check_ports(places).is_ok()).unwrap();
         let volume = Directory::open(&places[0].data).unwrap();

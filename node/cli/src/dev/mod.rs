@@ -1,30 +1,33 @@
-//! `annulus dev`: a store on this machine, each member a process of its own.
+//! `annulus dev`: a local store with one process per member.
 //!
 //! ```text
-//! folder locked, ports free ─▶ processes started ─▶ who are they? ─┬─ a new store: bootstrapped ──┬─▶ ready ─▶ watched
-//!                                   │ one ends             │       └─ not who is wanted: stated ──┘              │ one ends
-//!                                   ▼                      ▼ of another store                                    ▼
-//!                              all end, with the reason and its log                                       started again
+//!  lock folder, check ports ─▶ start processes ─▶ fetch ids ─┬─ new store: bootstrap ─────┬─▶ ready ─▶ supervise
+//!                                   │ one exits       │      └─ members differ: update ───┘               │ one exits
+//!                                   ▼                 ▼ wrong store                                       ▼
+//!                              stop all, print the reason and the log                                 restart it
 //! ```
 //!
-//! When other members are wanted than the store has (`--members`, `--zones`, an emptied volume), it serves while the ring
-//! changes: `keep.rs` states who the members should be until that is so, `wish.rs` decides it. Whoever has left the map is
-//! ended, and its volume put aside.
+//! If the desired members differ from the store's (`--members`, `--zones`, an emptied volume), the store stays
+//! available while the ring changes. `target.rs` computes the member list, and `reconcile.rs` sends it until the map
+//! matches. A member that has left the map is stopped, and its volume is set aside.
 //!
-//! With `--file`, a StorageCluster describes the store (`file.rs`). When its number of members or replicas changes, the store follows
-//! while it runs. With `--tls`, the store requires credentials (`tls.rs`).
+//! With `--file`, a StorageCluster describes the store (`file.rs`). Edits to its number of members or replicas apply
+//! while the store runs. With `--tls`, the store requires credentials (`tls.rs`).
 //!
-//! What it never does: start on a folder that another `dev` runs on; use the volume of a member that has left; outlive or
-//! be outlived by its members: they end on SIGTERM, and when their stdin closes, as it does when this process is killed.
+//! # Invariants
+//!
+//! - Two `dev` processes never share a folder.
+//! - The volume of a removed member is never reused.
+//! - Members exit together with `dev`: on SIGTERM, or when their stdin closes because `dev` was killed.
 
 mod file;
 mod folder;
-mod keep;
 mod layout;
 mod processes;
+mod reconcile;
 mod start;
+mod target;
 mod tls;
-mod wish;
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -38,11 +41,11 @@ use crate::access::documents::Rules;
 use crate::args;
 use crate::exit::Failure;
 use crate::plan::replicas_text;
-use file::{Change, Follower};
+use file::{Change, FileWatcher};
 use folder::{DevFile, Folder, Store, check_members};
-use keep::{Keeper, Round};
 use layout::{Layout, Place, Shape};
 use processes::{Event, Processes};
+use reconcile::{Reconciler, Round};
 use start::Start;
 use tls::Tls;
 
@@ -53,10 +56,10 @@ const OPEN_NOTE: &str = "The store is open to all clients on this machine: acces
 /// Runs a store until Ctrl-C or SIGTERM.
 pub(crate) async fn run(arguments: args::Dev) -> Result<(), Failure> {
     let mut stop = Stop::new()?;
-    let follower = arguments.file.as_deref().map(Follower::open).transpose()?;
-    let own = follower.as_ref().and_then(|follower| folder::cluster_root(&follower.wanted().name));
+    let watcher = arguments.file.as_deref().map(FileWatcher::open).transpose()?;
+    let own = watcher.as_ref().and_then(|watcher| folder::cluster_root(&watcher.wanted().name));
     let folder = Folder::open(arguments.data.clone().or(own))?;
-    let ended = run_in(&folder, &mut stop, arguments, follower).await;
+    let ended = run_in(&folder, &mut stop, arguments, watcher).await;
     folder.close();
     ended
 }
@@ -65,10 +68,10 @@ async fn run_in(
     folder: &Folder,
     stop: &mut Stop,
     arguments: args::Dev,
-    mut follower: Option<Follower>,
+    mut watcher: Option<FileWatcher>,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let wanted = follower.as_ref().map(Follower::wanted);
+    let wanted = watcher.as_ref().map(FileWatcher::wanted);
     let members = wanted.map_or(arguments.members, |wanted| wanted.members);
     let shape = wanted.map_or(Shape::of(members), |wanted| wanted.shape);
     let mut environment = wanted.map(|wanted| wanted.environment.clone()).unwrap_or_default();
@@ -93,7 +96,7 @@ async fn run_in(
     let known = store.iter().flat_map(Store::numbers);
     let numbers: BTreeSet<u16> = known.chain(1..=members).collect();
     let places: Vec<Place> = numbers.into_iter().map(|number| layout.place(number)).collect();
-    layout::wait_for_places(&places, folder.left_in_haste()).await?;
+    layout::wait_for_places(&places, folder.was_killed()).await?;
     if let Some(store) = store.as_ref().filter(|_| known_port != Some(client_port)) {
         folder.write_store(store)?;
     }
@@ -105,7 +108,7 @@ async fn run_in(
     if let Some(tls) = &tls {
         environment.extend(tls.environment());
         client = tls.authenticate(client);
-    } else if wanted.is_some_and(file::Wanted::restricts_access) {
+    } else if wanted.is_some_and(file::DesiredStore::restricts_access) {
         eprintln!("{OPEN_NOTE}");
     }
     let program = match arguments.program {
@@ -113,47 +116,47 @@ async fn run_in(
         None => std::env::current_exe().map_err(|error| Failure::system("this program can't be found", &error))?,
     };
     let mut processes = Processes::new(program, environment, places.iter().cloned());
-    if let Some(told) = wanted.and_then(file::Wanted::without_meaning) {
-        eprintln!("{told}");
+    if let Some(note) = wanted.and_then(file::DesiredStore::unused_fields_note) {
+        eprintln!("{note}");
     }
     let replicas = wanted.map(|wanted| wanted.shape.replication_factor);
     let (client, no_restart) = (client.build()?, arguments.no_restart);
     let dev = Dev { folder, layout, client, tls, places, members, shape, replicas, no_restart, began };
     let watched = tokio::select! {
-        // Without an order, whatever is ready is taken: a stop is never starved by members that die all the time.
-        () = stop.asked() => Ok(()),
-        failed = dev.bring_up_and_watch(&mut processes, store, &mut follower) => failed,
+        // Not `biased`, so that members in a crash loop cannot starve the stop signal.
+        () = stop.requested() => Ok(()),
+        failed = dev.bring_up_and_watch(&mut processes, store, &mut watcher) => failed,
     };
-    eprintln!("Ending the members; once more Ctrl-C kills them.");
-    processes.end(stop.asked()).await;
+    eprintln!("Stopping the members. Press Ctrl-C again to kill them.");
+    processes.end(stop.requested()).await;
     watched
 }
 
-/// A store that runs.
+/// A running dev store.
 struct Dev<'a> {
     folder: &'a Folder,
     layout: Layout,
     client: Client,
     tls: Option<Tls>,
-    /// Everybody who is started.
+    /// All members to start, including those that are leaving.
     places: Vec<Place>,
-    /// How many members are wanted at first.
+    /// Initial number of desired members.
     members: u16,
-    /// What a new store is made with.
+    /// Used only for a new store.
     shape: Shape,
-    /// Number of replicas of each key at first. `None`: as the store has it.
+    /// Initial number of replicas. `None` keeps the store's current value.
     replicas: Option<u32>,
     no_restart: bool,
     began: Instant,
 }
 
 impl Dev<'_> {
-    /// Brings the store up and watches over it. Ends only with an error.
+    /// Starts the store and supervises it. Returns only on an error.
     async fn bring_up_and_watch(
         &self,
         processes: &mut Processes,
         store: Option<Store>,
-        follower: &mut Option<Follower>,
+        watcher: &mut Option<FileWatcher>,
     ) -> Result<(), Failure> {
         for place in &self.places {
             processes.start(place.number)?;
@@ -161,28 +164,28 @@ impl Dev<'_> {
         let starting = Start::new(&self.client, &self.layout, self.folder, &self.places, self.shape);
         let statuses = tokio::select! {
             statuses = starting.identify(store.as_ref()) => statuses?,
-            failure = processes.ended_early() => return Err(failure),
+            failure = processes.first_exit() => return Err(failure),
         };
         for (place, status) in self.places.iter().zip(&statuses) {
             processes.set_id(place.number, status.id.to_string());
         }
-        self.publish(processes, Until::Stated, &mut None)?;
+        self.publish(processes, Until::MapMatches, &mut None)?;
         let existed = store.is_some();
         let (mut store, wake) = tokio::select! {
-            made = self.make_or_compare(&starting, store, &statuses) => made?,
-            failure = processes.ended_early() => return Err(failure),
+            result = self.create_or_compare(&starting, store, &statuses) => result?,
+            failure = processes.first_exit() => return Err(failure),
         };
         if self.tls.is_some() && !store.tls {
             store.tls = true;
             self.folder.write_store(&store)?;
         }
         let wanted: Vec<Place> = (1..=self.members).map(|number| self.layout.place(number)).collect();
-        let mut keeper = Keeper::new(&self.client, self.folder, store, wanted.clone(), self.replicas)?;
+        let mut reconciler = Reconciler::new(&self.client, self.folder, store, wanted.clone(), self.replicas)?;
         if wake {
-            keeper.wake();
-            self.watch(processes, &mut keeper, &mut None, Until::Stated).await?;
+            reconciler.wake();
+            self.watch(processes, &mut reconciler, &mut None, Until::MapMatches).await?;
         }
-        // Who has just joined comes up while the store serves.
+        // Do not wait for members that have just joined. They catch up in the background.
         let old = |place: &&Place| {
             let status = self.places.iter().position(|known| known == *place).map(|at| &statuses[at]);
             status
@@ -195,28 +198,29 @@ impl Dev<'_> {
                 if !existed {
                     return Err(failure);
                 }
-                // Those that are ready may be enough for all that the store holds.
-                eprintln!("annulus: {failure}\n  The others go on without it, as far as they can.");
+                // The members that are ready may be enough to serve all partitions.
+                eprintln!("annulus: {failure}\n  Continuing without this member.");
             },
-            failure = processes.ended_early() => return Err(failure),
+            failure = processes.first_exit() => return Err(failure),
         }
         if let Some(tls) = &self.tls {
-            let rules = follower.as_ref().map(|follower| follower.wanted().rules.clone()).unwrap_or_default();
+            let rules = watcher.as_ref().map(|watcher| watcher.wanted().rules.clone()).unwrap_or_default();
             tls.store_policy(&self.client, &wanted, &rules).await?;
             self.publish(processes, Until::Stopped, &mut None)?;
         }
-        keeper.aside(|| self.announce(processes, follower.as_ref()));
-        self.watch(processes, &mut keeper, follower, Until::Stopped).await
+        reconciler.suspend(|| self.announce(processes, watcher.as_ref()));
+        self.watch(processes, &mut reconciler, watcher, Until::Stopped).await
     }
 
-    /// Makes the store, or holds its map against who is wanted: tells whether they differ, or the ring has not settled.
-    async fn make_or_compare(
+    /// Creates the store, or compares its map with the desired members. The flag is true if they differ or the ring has
+    /// not settled.
+    async fn create_or_compare(
         &self,
         starting: &Start<'_>,
         store: Option<Store>,
         statuses: &[Status],
     ) -> Result<(Store, bool), Failure> {
-        let Some(store) = store else { return Ok((starting.make(statuses).await?, false)) };
+        let Some(store) = store else { return Ok((starting.create(statuses).await?, false)) };
         starting.bootstrap_again(&store, statuses).await?;
         let wanted: Vec<Place> = (1..=self.members).map(|number| self.layout.place(number)).collect();
         let known = |place: &Place| {
@@ -235,24 +239,25 @@ impl Dev<'_> {
                     let replicas = if plan.replication_factor == 0 { first } else { plan.replication_factor };
                     check_members(self.members, replicas, self.folder.root())?;
                 }
-                let answers = self.places.iter().map(|place| place.number).zip(statuses.iter().cloned()).collect();
-                let wish = wish::decide(&wanted, &answers, &store, &plan);
-                let idle = !wish.to_be_stated && wish.discard.is_empty() && wish.leaving.is_empty() && plan.settled;
-                !(unchanged && idle && wish::replicas(self.replicas, &plan).is_none())
+                let reported = self.places.iter().map(|place| place.number).zip(statuses.iter().cloned()).collect();
+                let target = target::decide(&wanted, &reported, &store, &plan);
+                let idle =
+                    !target.needs_update && target.discard.is_empty() && target.leaving.is_empty() && plan.settled;
+                !(unchanged && idle && target::replicas(self.replicas, &plan).is_none())
             }
-            // Members of an older version: they go on as they are, and what is not so can't be changed.
+            // Members of an older release have no plan, and cannot change the member list.
             None => !unchanged,
         };
         Ok((store, wake))
     }
 
-    /// Watches the members: says which one died and starts it again, and carries out what the keeper asks for. Ends, but for
-    /// an error, only when the map names whom it should and that is what was waited for.
+    /// Supervises the members: reports and restarts those that exit, and applies the results of reconciliation. Returns
+    /// `Ok` only with [`Until::MapMatches`], when the map lists the desired members.
     async fn watch(
         &self,
         processes: &mut Processes,
-        keeper: &mut Keeper<'_>,
-        follower: &mut Option<Follower>,
+        reconciler: &mut Reconciler<'_>,
+        watcher: &mut Option<FileWatcher>,
         until: Until,
     ) -> Result<(), Failure> {
         let mut written = None;
@@ -260,20 +265,20 @@ impl Dev<'_> {
             self.publish(processes, until, &mut written)?;
             let running = processes.places();
             tokio::select! {
-                event = processes.event() => self.happened(processes, keeper, event, until)?,
-                change = changed(follower) => {
+                event = processes.event() => self.handle_event(processes, reconciler, event, until)?,
+                change = changed(watcher) => {
                     if let Some(rules) = &change.rules {
-                        self.follow_rules(keeper, &running, rules).await;
+                        self.follow_rules(reconciler, &running, rules).await;
                     }
-                    self.follow(processes, keeper, follower, change);
+                    self.follow(processes, reconciler, watcher, change);
                 }
-                round = keeper.round(&running) => match round {
+                round = reconciler.round(&running) => match round {
                     Ok(round) => {
-                        if self.carry_out(processes, keeper, round, until) {
+                        if self.apply_round(processes, reconciler, round, until) {
                             return Ok(());
                         }
                     }
-                    Err(failure) if until == Until::Stated => return Err(failure),
+                    Err(failure) if until == Until::MapMatches => return Err(failure),
                     Err(failure) => eprintln!("annulus: {failure}"),
                 },
             }
@@ -290,35 +295,35 @@ impl Dev<'_> {
     }
 
     /// Applies the rules of a changed file.
-    async fn follow_rules(&self, keeper: &Keeper<'_>, running: &[Place], rules: &Rules) {
-        let Some(tls) = &self.tls else { return keeper.aside(|| eprintln!("{OPEN_NOTE}")) };
+    async fn follow_rules(&self, reconciler: &Reconciler<'_>, running: &[Place], rules: &Rules) {
+        let Some(tls) = &self.tls else { return reconciler.suspend(|| eprintln!("{OPEN_NOTE}")) };
         let stored = tls.store_policy(&self.client, running, rules).await;
-        keeper.aside(|| match stored {
-            Ok(()) => say("The changed access rules are in effect.\n"),
+        reconciler.suspend(|| match stored {
+            Ok(()) => print_text("The changed access rules are in effect.\n"),
             Err(failure) => {
                 eprintln!("annulus: the changed access rules may not apply before the next start: {failure}")
             }
         });
     }
 
-    /// Goes on after something happened to a member.
-    fn happened(
+    /// Handles the exit or the scheduled restart of a member.
+    fn handle_event(
         &self,
         processes: &mut Processes,
-        keeper: &mut Keeper<'_>,
+        reconciler: &mut Reconciler<'_>,
         event: Event,
         until: Until,
     ) -> Result<(), Failure> {
         match event {
-            Event::Ended(ended) if until == Until::Stated => return Err(processes.early_end(&ended)),
-            Event::Ended(ended) => {
-                keeper.aside(|| eprintln!("{}", processes.obituary(&ended, self.no_restart)));
+            Event::Exited(ended) if until == Until::MapMatches => return Err(processes.startup_failure(&ended)),
+            Event::Exited(ended) => {
+                reconciler.suspend(|| eprintln!("{}", processes.exit_message(&ended, self.no_restart)));
                 if !self.no_restart {
                     processes.start_later(&ended);
                 }
             }
             Event::Due(number) => match processes.start(number) {
-                Ok(()) => keeper.suspect(number),
+                Ok(()) => reconciler.suspect(number),
                 Err(failure) => {
                     eprintln!("annulus: {failure}");
                     processes.start_later_after_failure(number);
@@ -328,7 +333,7 @@ impl Dev<'_> {
                 if let Some((place, id)) = processes.member(number) {
                     self.folder.set_aside(place, id)?;
                 }
-                if keeper.wants(number) {
+                if reconciler.wants(number) {
                     processes.start(number)?;
                 } else {
                     processes.remove(number);
@@ -338,49 +343,49 @@ impl Dev<'_> {
         Ok(())
     }
 
-    /// Goes on after the file has changed.
+    /// Applies an edit of the file.
     fn follow(
         &self,
         processes: &mut Processes,
-        keeper: &mut Keeper<'_>,
-        follower: &mut Option<Follower>,
+        reconciler: &mut Reconciler<'_>,
+        watcher: &mut Option<FileWatcher>,
         change: Change,
     ) {
-        keeper.aside(|| change.notes.iter().for_each(|note| eprintln!("{note}")));
+        reconciler.suspend(|| change.notes.iter().for_each(|note| eprintln!("{note}")));
         if change.members.is_none() && change.replicas.is_none() {
             return;
         }
-        let members = change.members.unwrap_or(keeper.count());
+        let members = change.members.unwrap_or(reconciler.count());
         let wanted: Vec<Place> = (1..=members).map(|number| self.layout.place(number)).collect();
         let new: Vec<Place> = wanted.iter().filter(|place| processes.member(place.number).is_none()).cloned().collect();
         if let Err(failure) = layout::check_ports(&new) {
-            keeper.aside(|| eprintln!("annulus: {failure}\n  It keeps {}.", count(keeper.count())));
+            reconciler.suspend(|| eprintln!("annulus: {failure}\n  The store keeps {}.", count(reconciler.count())));
             return;
         }
-        keeper.aside(|| {
+        reconciler.suspend(|| {
             if change.members.is_some() {
-                say(&format!("{} instead of {}.\n", count(members), keeper.count()));
+                print_text(&format!("Scaling from {} to {}.\n", reconciler.count(), count(members)));
             }
             if let Some(replicas) = change.replicas {
-                say(&format!("Each key gets {}.\n", replicas_text(replicas)));
+                print_text(&format!("Each key gets {}.\n", replicas_text(replicas)));
             }
         });
         for place in new {
             let number = place.number;
             processes.add(place);
             if let Err(failure) = processes.start(number) {
-                keeper.aside(|| eprintln!("annulus: {failure}"));
+                reconciler.suspend(|| eprintln!("annulus: {failure}"));
                 processes.start_later_after_failure(number);
             }
         }
-        keeper.want(wanted, change.replicas);
-        if let Some(follower) = follower {
-            follower.resized(members, change.replicas);
+        reconciler.want(wanted, change.replicas);
+        if let Some(watcher) = watcher {
+            watcher.resized(members, change.replicas);
         }
     }
 
-    /// Does what a round has found to be done; tells whether that is all that was waited for.
-    fn carry_out(&self, processes: &mut Processes, keeper: &Keeper<'_>, round: Round, until: Until) -> bool {
+    /// Applies the result of a round. Returns whether `until` has been reached.
+    fn apply_round(&self, processes: &mut Processes, reconciler: &Reconciler<'_>, round: Round, until: Until) -> bool {
         for (number, id) in round.ids {
             processes.set_id(number, id);
         }
@@ -388,14 +393,14 @@ impl Dev<'_> {
             processes.stop(number);
         }
         if round.settled && until == Until::Stopped {
-            let seconds = keeper.awake().as_secs_f64();
-            say(&format!("The ring has settled: {} after {seconds:.1} s.\n", count(keeper.count())));
+            let seconds = reconciler.awake().as_secs_f64();
+            print_text(&format!("The ring has settled: {} after {seconds:.1} s.\n", count(reconciler.count())));
         }
-        until == Until::Stated && round.stated
+        until == Until::MapMatches && round.map_matches
     }
 
-    /// Says where everything is, and what to try first.
-    fn announce(&self, processes: &Processes, follower: Option<&Follower>) {
+    /// Prints the addresses and some example commands.
+    fn announce(&self, processes: &Processes, watcher: Option<&FileWatcher>) {
         let seconds = self.began.elapsed().as_secs_f64();
         let root = self.folder.root().display();
         let running = processes.dev_file(None).members;
@@ -418,28 +423,28 @@ impl Dev<'_> {
                  annulus ring{endpoint}\n"
             ),
         };
-        text.push_str(&format!("\nTry it:\n{examples}\nCtrl-C ends it; the data stays.\n"));
-        if let Some(follower) = follower {
-            let path = follower.path().display();
-            text.push_str(&format!("It follows `replicas` and `replicationFactor` in {path}.\n"));
+        text.push_str(&format!("\nTry it:\n{examples}\nPress Ctrl-C to stop. The data is kept.\n"));
+        if let Some(watcher) = watcher {
+            let path = watcher.path().display();
+            text.push_str(&format!("Watching {path} for changes to `replicas` and `replicationFactor`.\n"));
         }
-        say(&text);
+        print_text(&text);
     }
 }
 
-/// What is watched for.
+/// End condition of [`Dev::watch`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Until {
-    /// That the map names whom it should. A member that ends by itself is an error.
-    Stated,
-    /// Nothing: the store is up.
+    /// The map lists the desired members. Until then, the exit of a member is an error.
+    MapMatches,
+    /// The user stops the store.
     Stopped,
 }
 
 /// Waits until the file has changed, if there is one.
-async fn changed(follower: &mut Option<Follower>) -> Change {
-    match follower {
-        Some(follower) => follower.change().await,
+async fn changed(watcher: &mut Option<FileWatcher>) -> Change {
+    match watcher {
+        Some(watcher) => watcher.change().await,
         None => std::future::pending().await,
     }
 }
@@ -448,8 +453,8 @@ fn count(members: u16) -> String {
     format!("{members} {}", if members == 1 { "member" } else { "members" })
 }
 
-/// Says something on stdout. Whoever started this may not read what it says; the store runs all the same.
-fn say(text: &str) {
+/// Writes to stdout. Ignores errors, so that the store keeps running if stdout is closed.
+fn print_text(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }
 
@@ -461,11 +466,11 @@ struct Stop {
 
 impl Stop {
     fn new() -> Result<Self, Failure> {
-        let listen = |kind| signal(kind).map_err(|error| Failure::system("signals can't be received", &error));
+        let listen = |kind| signal(kind).map_err(|error| Failure::system("signal handlers can't be installed", &error));
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
     }
 
-    async fn asked(&mut self) {
+    async fn requested(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

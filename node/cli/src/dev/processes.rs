@@ -1,8 +1,7 @@
-//! The members' processes: started, waited for, ended.
+//! Starts, restarts and stops the member processes.
 //!
-//! Each process has a task that owns it, so that a signal is never sent to a process id that the system has given to
-//! somebody else meanwhile. A member gets a process group of its own, so that a Ctrl-C in the terminal reaches only `dev`,
-//! which then ends the members in order.
+//! Each process is owned by one task, so a signal is never sent to a reused process id. Each member has its own process
+//! group, so Ctrl-C in the terminal reaches only `dev`, which then stops the members gracefully.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,46 +22,45 @@ use super::layout::Place;
 use super::tls::Tls;
 use crate::exit::Failure;
 
-/// How long a member may take to end by itself.
-const END_PATIENCE: Duration = Duration::from_secs(10);
-/// A member that ran this long before it died is started again at once.
+/// Time between SIGTERM and SIGKILL.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A member that ran for this long before it exited is restarted immediately.
 const HEALTHY: Duration = Duration::from_secs(10);
-/// The first wait before a member that died young is started again; each next one is twice as long.
-const FIRST_WAIT: Duration = Duration::from_millis(250);
-/// The longest such wait.
-const LONGEST_WAIT: Duration = Duration::from_secs(5);
-/// A log that is longer than this when its member is started becomes `log.old`.
+/// Initial restart backoff. It doubles after each early exit.
+const MIN_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// A larger log is rotated to `log.old` when its member starts.
 const LOG_LIMIT: u64 = 16 * 1024 * 1024;
 
-/// How members are asked to end.
+/// Request to the task that owns a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Asked {
+enum StopRequest {
     Nothing,
     Terminate,
     Kill,
 }
 
-/// What happened to a member, by its number.
+/// An event of the member with the given number.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// Its process ended by itself.
-    Ended(Ended),
-    /// Its process ended because it was to.
+    /// The process exited unexpectedly.
+    Exited(Exited),
+    /// The process exited on request.
     Stopped(u16),
-    /// The wait before its next start is over.
+    /// The restart backoff has elapsed.
     Due(u16),
 }
 
-/// How a member's process ended.
+/// Details of a process exit.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct Exited {
     number: u16,
     pid: u32,
     status: io::Result<ExitStatus>,
-    lived: Duration,
+    uptime: Duration,
 }
 
-/// All members.
+/// Supervisor of all member processes.
 #[derive(Debug)]
 pub(super) struct Processes {
     program: PathBuf,
@@ -77,17 +75,16 @@ pub(super) struct Processes {
 struct Member {
     place: Place,
     id: String,
-    /// `None` while it does not run.
+    /// `None` while the member is not running.
     pid: Option<u32>,
-    asked: watch::Sender<Asked>,
-    /// Whether its end is wanted.
+    stop_request: watch::Sender<StopRequest>,
     stopping: bool,
-    /// How often it died young in a row.
-    early_deaths: u32,
+    /// Number of consecutive early exits.
+    early_exits: u32,
 }
 
 impl Processes {
-    /// Members that do not run yet.
+    /// Registers the members without starting them.
     pub(super) fn new(
         program: PathBuf,
         environment: Vec<(String, String)>,
@@ -98,28 +95,27 @@ impl Processes {
         processes
     }
 
-    /// Adds a member that does not run yet.
+    /// Registers a member without starting it.
     pub(super) fn add(&mut self, place: Place) {
-        let asked = watch::channel(Asked::Nothing).0;
+        let stop_request = watch::channel(StopRequest::Nothing).0;
         let number = place.number;
-        let member = Member { place, id: String::new(), pid: None, asked, stopping: false, early_deaths: 0 };
+        let member = Member { place, id: String::new(), pid: None, stop_request, stopping: false, early_exits: 0 };
         self.members.insert(number, member);
     }
 
-    /// Where the members are whose processes are here to stay, in order.
+    /// Returns the members that are not being stopped, ordered by number.
     pub(super) fn places(&self) -> Vec<Place> {
         let staying = self.members.values().filter(|member| !member.stopping);
         staying.map(|member| member.place.clone()).collect()
     }
 
-    /// Takes note of who a member is.
     pub(super) fn set_id(&mut self, number: u16, id: String) {
         if let Some(member) = self.members.get_mut(&number) {
             member.id = id;
         }
     }
 
-    /// What `dev.json` should say now.
+    /// Returns the current content for `dev.json`.
     pub(super) fn dev_file(&self, tls: Option<&Tls>) -> DevFile {
         let members = self.members.values().map(|member| DevMember {
             name: member.place.name.clone(),
@@ -148,17 +144,17 @@ impl Processes {
         let pid = child.id().unwrap_or_default();
         member.pid = Some(pid);
         member.stopping = false;
-        member.asked.send_replace(Asked::Nothing);
-        let asked = member.asked.subscribe();
+        member.stop_request.send_replace(StopRequest::Nothing);
+        let stop_request = member.stop_request.subscribe();
         self.tasks.spawn(async move {
-            let born = Instant::now();
-            let status = live(child, asked).await;
-            Event::Ended(Ended { number, pid, status, lived: born.elapsed() })
+            let started = Instant::now();
+            let status = supervise(child, stop_request).await;
+            Event::Exited(Exited { number, pid, status, uptime: started.elapsed() })
         });
         Ok(())
     }
 
-    /// Asks a member to end for good: [`Event::Stopped`] tells when it has.
+    /// Stops a member without restarting it. [`Event::Stopped`] follows when it has exited.
     pub(super) fn stop(&mut self, number: u16) {
         let Some(member) = self.members.get_mut(&number).filter(|member| !member.stopping) else { return };
         member.stopping = true;
@@ -166,7 +162,7 @@ impl Processes {
             self.tasks.spawn(async move { Event::Stopped(number) });
             return;
         }
-        member.asked.send_replace(Asked::Terminate);
+        member.stop_request.send_replace(StopRequest::Terminate);
     }
 
     /// Forgets a member that has stopped.
@@ -174,33 +170,33 @@ impl Processes {
         self.members.remove(&number);
     }
 
-    /// Where a member is, and who it is.
+    /// Returns a member's place and id.
     pub(super) fn member(&self, number: u16) -> Option<(&Place, &str)> {
         self.members.get(&number).map(|member| (&member.place, member.id.as_str()))
     }
 
-    /// Starts a member again: at once if it ran well before, later each time it dies young.
-    pub(super) fn start_later(&mut self, ended: &Ended) {
-        if let Some(member) = self.members.get_mut(&ended.number).filter(|_| ended.lived >= HEALTHY) {
-            member.early_deaths = 0;
+    /// Schedules a restart: immediately after a healthy run, otherwise with exponential backoff.
+    pub(super) fn start_later(&mut self, ended: &Exited) {
+        if let Some(member) = self.members.get_mut(&ended.number).filter(|_| ended.uptime >= HEALTHY) {
+            member.early_exits = 0;
         }
         self.start_later_after_failure(ended.number);
     }
 
-    /// Starts a member again that could not even be started.
+    /// Schedules a restart with backoff.
     pub(super) fn start_later_after_failure(&mut self, number: u16) {
         let Some(member) = self.members.get_mut(&number) else { return };
-        let deaths = member.early_deaths;
-        member.early_deaths += 1;
-        let doubled = FIRST_WAIT * 2_u32.pow(deaths.saturating_sub(1).min(10));
-        let wait = if deaths == 0 { Duration::ZERO } else { doubled.min(LONGEST_WAIT) };
+        let exits = member.early_exits;
+        member.early_exits += 1;
+        let doubled = MIN_BACKOFF * 2_u32.pow(exits.saturating_sub(1).min(10));
+        let wait = if exits == 0 { Duration::ZERO } else { doubled.min(MAX_BACKOFF) };
         self.tasks.spawn(async move {
             sleep(wait).await;
             Event::Due(number)
         });
     }
 
-    /// What happens next. Pending for ever when no member runs or will.
+    /// Waits for the next event. Stays pending if no member is running or scheduled.
     pub(super) async fn event(&mut self) -> Event {
         loop {
             let event = match self.tasks.join_next().await {
@@ -208,37 +204,37 @@ impl Processes {
                 Some(Err(_)) => continue,
                 None => std::future::pending().await,
             };
-            let (Event::Ended(Ended { number, .. }) | Event::Stopped(number) | Event::Due(number)) = event;
+            let (Event::Exited(Exited { number, .. }) | Event::Stopped(number) | Event::Due(number)) = event;
             let Some(member) = self.members.get_mut(&number) else { continue };
             match event {
-                Event::Ended(ended) => {
+                Event::Exited(ended) => {
                     member.pid = None;
-                    return if member.stopping { Event::Stopped(number) } else { Event::Ended(ended) };
+                    return if member.stopping { Event::Stopped(number) } else { Event::Exited(ended) };
                 }
-                // Whoever is to stop does not start again.
+                // Do not restart a member that is being stopped.
                 Event::Due(_) if member.stopping => {}
                 event => return event,
             }
         }
     }
 
-    /// Waits for the first member to end, which in a start is an error; says why as far as its log tells.
-    pub(super) async fn ended_early(&mut self) -> Failure {
+    /// Waits for the first member to exit, which is an error during startup.
+    pub(super) async fn first_exit(&mut self) -> Failure {
         loop {
-            if let Event::Ended(ended) = self.event().await {
-                return self.early_end(&ended);
+            if let Event::Exited(ended) = self.event().await {
+                return self.startup_failure(&ended);
             }
         }
     }
 
-    /// Why a start failed in which this member ended.
-    pub(super) fn early_end(&self, ended: &Ended) -> Failure {
+    /// Returns the error for a member that exited during startup, with the end of its log.
+    pub(super) fn startup_failure(&self, ended: &Exited) -> Failure {
         let Some((place, _)) = self.member(ended.number) else {
-            return Failure::Refused("a member has ended".to_owned());
+            return Failure::Refused("a member exited".to_owned());
         };
         let last = last_lines(&place.log).map(|line| format!("\n  | {line}"));
         Failure::Refused(format!(
-            "{} can't be started: it ended with {}. Its log is `{}`{}",
+            "{} can't be started: it exited with {}. Its log is `{}`{}",
             place.name,
             status_text(&ended.status),
             place.log.display(),
@@ -246,16 +242,16 @@ impl Processes {
         ))
     }
 
-    /// What to say of a member that died.
-    pub(super) fn obituary(&self, ended: &Ended, no_restart: bool) -> String {
+    /// Returns the message for a member that exited unexpectedly.
+    pub(super) fn exit_message(&self, ended: &Exited, no_restart: bool) -> String {
         let Some((place, _)) = self.member(ended.number) else { return String::new() };
         let next = if no_restart {
-            "it is not started again (--no-restart). To start it, end the store with Ctrl-C and run `annulus dev` again"
+            "not restarting it (--no-restart). To start it, press Ctrl-C and run `annulus dev` again"
         } else {
-            "it is started again"
+            "restarting it"
         };
         format!(
-            "{} (pid {}) ended with {}; {next}. Its log: {}",
+            "{} (pid {}) exited with {}; {next}. Log: {}",
             place.name,
             ended.pid,
             status_text(&ended.status),
@@ -263,28 +259,28 @@ impl Processes {
         )
     }
 
-    /// Ends all members: asks, waits up to ten seconds, kills; kills at once when `hurry` comes.
-    pub(super) async fn end(mut self, hurry: impl Future<Output = ()>) {
-        let ask = |what| {
+    /// Stops all members with SIGTERM. Sends SIGKILL after ten seconds, or as soon as `force` completes.
+    pub(super) async fn end(mut self, force: impl Future<Output = ()>) {
+        let request = |what| {
             for member in self.members.values() {
-                member.asked.send_replace(what);
+                member.stop_request.send_replace(what);
             }
         };
-        ask(Asked::Terminate);
+        request(StopRequest::Terminate);
         let all_ended = async { while self.tasks.join_next().await.is_some() {} };
-        tokio::pin!(all_ended, hurry);
+        tokio::pin!(all_ended, force);
         tokio::select! {
             () = &mut all_ended => return,
-            () = &mut hurry => {}
+            () = &mut force => {}
         }
-        ask(Asked::Kill);
+        request(StopRequest::Kill);
         all_ended.await;
     }
 }
 
 fn command(program: &Path, member: &Place, log: File) -> io::Result<Command> {
     let mut command = Command::new(program);
-    // Settings that suit all members, such as ANNULUS_LOG_LEVEL, are passed on; those of one member can't be meant.
+    // Members inherit shared settings such as ANNULUS_LOG_LEVEL, but not per-member settings.
     for setting in ["CONFIG", "ZONE", "CLIENT_ADVERTISE", "ADMIN_ADVERTISE", "PEER_ADVERTISE"] {
         command.env_remove(format!("ANNULUS_{setting}"));
     }
@@ -294,39 +290,39 @@ fn command(program: &Path, member: &Place, log: File) -> io::Result<Command> {
     if !member.zone.is_empty() {
         command.arg("--zone").arg(&member.zone);
     }
-    // A damaged volume is set aside, and its member comes back as another in its place. Whoever sets this knows better.
+    // Unless the user chose otherwise, set a damaged volume aside and rejoin as a new member.
     if std::env::var_os("ANNULUS_ON_DAMAGE").is_none() {
         command.env("ANNULUS_ON_DAMAGE", "quarantine");
     }
-    // The log is a file, whatever this terminal can do.
+    // The log is a file, not a terminal.
     command.env("NO_COLOR", "1");
     command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
     command.process_group(0).kill_on_drop(true);
     Ok(command)
 }
 
-/// Waits for a process to end, and ends it when asked to.
-async fn live(mut child: Child, mut asked: watch::Receiver<Asked>) -> io::Result<ExitStatus> {
-    // The member ends when this is closed; waiting for a child would close it if it were still in there.
+/// Waits for a process to exit, and terminates it on request.
+async fn supervise(mut child: Child, mut stop_request: watch::Receiver<StopRequest>) -> io::Result<ExitStatus> {
+    // The member exits when its stdin closes, and `Child::wait` would close it.
     let _stdin = child.stdin.take();
     tokio::select! {
         status = child.wait() => return status,
-        _ = asked.wait_for(|asked| *asked >= Asked::Terminate) => {}
+        _ = stop_request.wait_for(|stop_request| *stop_request >= StopRequest::Terminate) => {}
     }
-    // It has not been waited for, so the process id is still its own.
+    // The child has not been reaped, so its process id cannot have been reused.
     if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
-        // It may just have ended by itself.
+        // The process may have just exited.
         let _ = kill_process(pid, Signal::TERM);
     }
     tokio::select! {
-        ended = timeout(END_PATIENCE, child.wait()) => if let Ok(status) = ended { return status },
-        _ = asked.wait_for(|asked| *asked == Asked::Kill) => {}
+        ended = timeout(EXIT_TIMEOUT, child.wait()) => if let Ok(status) = ended { return status },
+        _ = stop_request.wait_for(|stop_request| *stop_request == StopRequest::Kill) => {}
     }
     child.start_kill()?;
     child.wait().await
 }
 
-/// Opens a log for more; one that has grown long is put aside first.
+/// Opens a log for appending. Rotates it first if it is too large.
 fn open_log(path: &Path) -> io::Result<File> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
@@ -337,7 +333,7 @@ fn open_log(path: &Path) -> io::Result<File> {
     File::options().append(true).create(true).open(path)
 }
 
-/// The last five lines of a log, as far as they can be read.
+/// Returns the last five lines of a log, or nothing if it is unreadable.
 fn last_lines(path: &Path) -> impl Iterator<Item = String> {
     let read = || {
         let mut file = File::open(path)?;
@@ -380,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_log_is_put_aside_and_its_end_can_be_told() {
+    fn a_large_log_is_rotated_and_its_tail_can_be_read() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("node-1").join("log");
         open_log(&path).unwrap();

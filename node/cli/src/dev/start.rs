@@ -1,4 +1,4 @@
-//! From processes that have just been started to a store that is ready.
+//! Startup of a dev store: identifies the processes, bootstraps the store and waits for readiness.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,24 +11,24 @@ use tokio::time::{Instant, sleep};
 
 use super::folder::{Folder, Store};
 use super::layout::{Layout, Place, Shape};
-use super::wish::spec;
+use super::target::spec;
 use crate::exit::Failure;
 
-/// How often a member is asked that is not there yet.
+/// Interval at which a starting member is polled.
 const POLL: Duration = Duration::from_millis(10);
-/// How long a start may take.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a plan may take; who is not told it asks again.
+/// Timeout of the whole startup.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of one plan request, which is then retried.
 const PLAN_DEADLINE: Duration = Duration::from_secs(2);
 
-/// A start under way.
+/// A startup in progress.
 #[derive(Debug)]
 pub(super) struct Start<'a> {
     layout: &'a Layout,
     folder: &'a Folder,
-    /// Everybody who runs.
+    /// All running members.
     places: &'a [Place],
-    /// What a new store is made with.
+    /// Used only for a new store.
     shape: Shape,
     nodes: Nodes,
     admin: Admin,
@@ -44,27 +44,27 @@ impl<'a> Start<'a> {
         shape: Shape,
     ) -> Self {
         let admin = client.admin_at(places.iter().map(|member| member.admin_address.as_str()));
-        let admin = admin.expect("addresses that we have made ourselves").with_deadline(PLAN_DEADLINE);
-        Self { layout, folder, places, shape, nodes: client.nodes(), admin, deadline: Instant::now() + PATIENCE }
+        let admin = admin.expect("generated addresses are valid").with_deadline(PLAN_DEADLINE);
+        Self { layout, folder, places, shape, nodes: client.nodes(), admin, deadline: Instant::now() + START_TIMEOUT }
     }
 
-    /// Waits until every process says who it is, and holds that against what is known of the store.
+    /// Waits for the status of every process, and checks it against `store.json`.
     pub(super) async fn identify(&self, store: Option<&Store>) -> Result<Vec<Status>, Failure> {
         let mut members = Vec::new();
         for place in self.places {
-            let status = self.patiently(place, "answer at its admin port", || self.status(place)).await?;
+            let status = self.retry(place, "respond on its admin port", || self.status(place)).await?;
             self.check_cluster(place, &status, store)?;
             members.push(status);
         }
         let Some(store) = store else { return Ok(members) };
-        // An empty volume is somebody new, who can take the old one's place as long as others know the store.
+        // An empty volume has a new id. It can replace the old member only if other members still have the store.
         let orphaned = members.iter().all(|member| member.cluster.is_none());
         for (place, status) in self.places.iter().zip(&members) {
             let known = store.member(place.number).filter(|known| known.id != status.id.to_string());
             if let Some(known) = known.filter(|_| orphaned || status.cluster.is_some()) {
                 return Err(Failure::Refused(format!(
-                    "the data of {} in `{}` is member {}, but this store was made with member {}.\n  Bring its own data \
-                     back, or make another store with another --data.",
+                    "the data of {} in `{}` belongs to member {}, but this store was created with member {}.\n  Restore its \
+                     original data, or create a new store with a different --data.",
                     place.name,
                     place.data.display(),
                     status.id,
@@ -75,46 +75,46 @@ impl<'a> Start<'a> {
         Ok(members)
     }
 
-    /// Makes a store of the members.
-    pub(super) async fn make(&self, members: &[Status]) -> Result<Store, Failure> {
+    /// Creates a store from the members.
+    pub(super) async fn create(&self, members: &[Status]) -> Result<Store, Failure> {
         let store = Store::new(self.layout.client_port, self.layout.zones.clone(), self.compose(members));
-        // Written down before it is sent: if we are killed in between, the next start sends the very same.
+        // Save before sending, so that the next start sends an identical request if this process is killed.
         self.folder.write_store(&store)?;
         self.bootstrap(&self.places[0], &store).await?;
         Ok(store)
     }
 
-    /// Sends the bootstrap again if a member has not heard of it. To one that has, it changes nothing; it also reaches
-    /// those that an earlier, interrupted bootstrap has not reached.
+    /// Repeats an interrupted bootstrap if a member has missed it. Members that already have it are unaffected.
     pub(super) async fn bootstrap_again(&self, store: &Store, members: &[Status]) -> Result<(), Failure> {
         let first = |id: &str| store.bootstrap.members.iter().any(|member| member.id == id);
-        let mut firsts = self.places.iter().zip(members).filter(|(_, status)| first(&status.id.to_string())).peekable();
-        let Some((place, _)) = firsts.peek() else { return Ok(()) };
+        let mut founders =
+            self.places.iter().zip(members).filter(|(_, status)| first(&status.id.to_string())).peekable();
+        let Some((place, _)) = founders.peek() else { return Ok(()) };
         let place = *place;
         let unchanged = store.leaving.is_empty() && store.members.iter().all(|member| first(&member.id));
-        let unheard = firsts.any(|(_, status)| status.cluster.is_none());
-        if unchanged && unheard { self.bootstrap(place, store).await } else { Ok(()) }
+        let was_missed = founders.any(|(_, status)| status.cluster.is_none());
+        if unchanged && was_missed { self.bootstrap(place, store).await } else { Ok(()) }
     }
 
     async fn bootstrap(&self, place: &Place, store: &Store) -> Result<(), Failure> {
-        self.patiently(place, "take the bootstrap", || self.send(place, &store.bootstrap)).await
+        self.retry(place, "accept the bootstrap", || self.send(place, &store.bootstrap)).await
     }
 
-    /// What the store has still to do; `None`: its members run a version that does not tell.
+    /// Fetches the plan. Returns `None` if the members run a release without plans.
     pub(super) async fn plan(&self) -> Result<Option<Plan>, Failure> {
-        let ask = async || match self.admin.plan().await {
+        let fetch = async || match self.admin.plan().await {
             Ok(plan) => Ok(Some(Some(plan))),
             Err(Error::Refused(problem)) if problem.status == 404 => Ok(Some(None)),
             Err(error) => Err(error),
         };
-        self.patiently(&self.places[0], "tell the plan", ask).await
+        self.retry(&self.places[0], "return the plan", fetch).await
     }
 
-    /// Waits until all of these are ready. Tells what those said that are not in time, as long as any is.
+    /// Waits until the members are ready. Returns the errors of those that timed out, or fails if all did.
     pub(super) async fn ready(&self, places: &[Place]) -> Result<Vec<Failure>, Failure> {
         let mut late = Vec::new();
         for place in places {
-            match self.patiently(place, "become ready", || self.is_ready(place)).await {
+            match self.retry(place, "become ready", || self.is_ready(place)).await {
                 Ok(()) => {}
                 Err(failure @ Failure::Unavailable(_)) => late.push(failure),
                 Err(failure) => return Err(failure),
@@ -133,19 +133,19 @@ impl<'a> Start<'a> {
         }
     }
 
-    /// Refuses who is not the member that should listen there, or belongs to another store.
+    /// Rejects a process that is not the expected member, or that belongs to another store.
     fn check_cluster(&self, place: &Place, status: &Status, store: Option<&Store>) -> Result<(), Failure> {
         let data = place.data.display();
         if status.name != place.name {
             let (address, name) = (&place.admin_address, &status.name);
-            return Err(Failure::Refused(format!("{address} answers as `{name}`: it is not our {}", place.name)));
+            return Err(Failure::Refused(format!("{address} belongs to the node `{name}`, not to {}", place.name)));
         }
         let cluster = store.map(|store| store.bootstrap.cluster.as_str());
         let belongs = status.cluster.map(|cluster| cluster.to_string());
         match (belongs, cluster) {
             (Some(belongs), None) => Err(Failure::Refused(format!(
-                "the data of {} in `{data}` belongs to cluster {belongs}, but `store.json` is missing in `{}`.\n  Bring it \
-                 back, or make another store with another --data.",
+                "the data of {} in `{data}` belongs to cluster {belongs}, but `store.json` is missing in `{}`.\n  Restore the \
+                 file, or create a new store with a different --data.",
                 place.name,
                 self.folder.root().display()
             ))),
@@ -169,8 +169,8 @@ impl<'a> Start<'a> {
         Ok(self.nodes.ready(&place.client_address).await?.then_some(()))
     }
 
-    /// Tries until it is there. What is not available may come; any other error is one to stay.
-    async fn patiently<T, F: Future<Output = Result<Option<T>, Error>>>(
+    /// Retries `attempt` until it returns a value or the deadline passes. Errors other than `Unavailable` are fatal.
+    async fn retry<T, F: Future<Output = Result<Option<T>, Error>>>(
         &self,
         place: &Place,
         what: &str,
@@ -178,14 +178,14 @@ impl<'a> Start<'a> {
     ) -> Result<T, Failure> {
         loop {
             let reason = match attempt().await {
-                Ok(Some(there)) => return Ok(there),
-                Ok(None) => format!("http://{}/readyz says why", place.client_address),
+                Ok(Some(value)) => return Ok(value),
+                Ok(None) => format!("see http://{}/readyz for the reason", place.client_address),
                 Err(error @ Error::Unavailable { .. }) => error.to_string(),
                 Err(error) => return Err(Failure::Refused(format!("{} did not {what}: {error}", place.name))),
             };
             if Instant::now() >= self.deadline {
                 let (name, log) = (&place.name, place.log.display());
-                let seconds = PATIENCE.as_secs();
+                let seconds = START_TIMEOUT.as_secs();
                 return Err(Failure::Unavailable(format!(
                     "{name} did not {what} within {seconds} s: {reason}. Its log is `{log}`"
                 )));

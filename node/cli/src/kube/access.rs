@@ -10,10 +10,10 @@ use kube::{Error, ResourceExt};
 use serde::Serialize;
 
 use super::cluster::Cluster;
-use super::connect::{Asked, Server, list};
+use super::connect::{ApiError, Server, list};
 
-/// Namespaces that are searched at the same time.
-const AT_ONCE: usize = 8;
+/// Maximum number of namespaces to search concurrently.
+const CONCURRENCY: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Accesses {
@@ -39,7 +39,7 @@ impl Accesses {
             let api = Api::<DynamicObject>::namespaced_with(server.client.clone(), namespace, &resource);
             (namespace, list(api, &ListParams::default()).await)
         };
-        let mut results = stream::iter(namespaces).map(|namespace| search(namespace.as_str())).buffered(AT_ONCE);
+        let mut results = stream::iter(namespaces).map(|namespace| search(namespace.as_str())).buffered(CONCURRENCY);
         let (mut objects, mut failed, mut last_error) = (Vec::new(), Vec::new(), None);
         while let Some((namespace, result)) = results.next().await {
             let is_ours = |object: &DynamicObject| {
@@ -49,7 +49,7 @@ impl Accesses {
             match result {
                 Ok(found) => objects.extend(found.into_iter().filter(is_ours)),
                 // Older charts do not install the kind.
-                Err(Asked::Refused(Error::Api(status))) if status.code == 404 => {}
+                Err(ApiError::Failed(Error::Api(status))) if status.code == 404 => {}
                 Err(error) => {
                     failed.push(namespace);
                     last_error = Some(error);

@@ -1,4 +1,4 @@
-//! The grammar of the operator's verbs: `annulus kube …`, and the same as `kubectl annulus …`.
+//! Arguments of `annulus kube` and `kubectl annulus`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,109 +6,118 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use crate::args::Confirm;
+use crate::args::DOCUMENTATION;
 use crate::input;
 use crate::output::Format;
 
-const EXIT_CODES: &str = "Exit codes: 0 done, 1 refused (not found, forbidden), 2 usage error (nothing was changed), 3 outcome \
-                          unknown (the change may have been made), 4 not available.";
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  Success
+  1  Rejected: not found or forbidden
+  2  Usage error; nothing was changed
+  3  Outcome unknown; the change may have been applied
+  4  Store or API server unavailable";
 
 /// This program as a plugin of kubectl: installed as `kubectl-annulus`, it is run as `kubectl annulus`.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl annulus", bin_name = "kubectl annulus", version, disable_help_subcommand = true)]
-#[command(about = "Shows and steers Annulus stores in a Kubernetes cluster", after_help = EXIT_CODES)]
+#[command(about = "Inspect and manage Annulus stores on Kubernetes")]
+#[command(after_help = format!("{EXIT_CODES}\n\n{DOCUMENTATION}"))]
 pub(crate) struct Plugin {
     #[command(flatten)]
     pub(crate) kube: Kube,
 }
 
-/// A verb, and the cluster of Kubernetes that it is for.
+/// A subcommand and the Kubernetes cluster to run it against.
 #[derive(Debug, Args)]
-#[command(after_help = EXIT_CODES, disable_help_subcommand = true)]
+#[command(after_help = format!("{EXIT_CODES}\n\n{DOCUMENTATION}"), disable_help_subcommand = true)]
 pub(crate) struct Kube {
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) command: KubeCommand,
     #[command(flatten)]
     pub(crate) target: Target,
 }
 
-/// The cluster of Kubernetes and the namespace, as kubectl takes them.
+/// Options that select the Kubernetes cluster and namespace, as in kubectl.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
-    /// The namespace [default: that of the context]
+    /// Kubernetes namespace [default: the namespace of the context]
     #[arg(long, short, global = true, value_name = "NAMESPACE")]
     pub(crate) namespace: Option<String>,
-    /// The context of the kubeconfig [default: the current one]
+    /// Kubeconfig context [default: the current context]
     #[arg(long, global = true, value_name = "CONTEXT")]
     pub(crate) context: Option<String>,
-    /// The kubeconfig [default: $KUBECONFIG, else ~/.kube/config, else that of the pod that this runs in]
+    /// Kubeconfig file [default: $KUBECONFIG, ~/.kube/config or the in-cluster configuration, in this order]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
-    /// Show how a store is, its members, and what the operator is about to do
+pub(crate) enum KubeCommand {
+    /// Show the health of a store and its members, and the operator's next step
     Status(Status),
-    /// Show what is still to be done, and what it waits for
+    /// Show pending steps and replica moves, and what blocks them
     Plan(Plan),
-    /// Let everything move away from members that stay members
-    Drain(Named),
+    /// Move all replicas and leaders off members, without removing the members
+    Drain(MemberNames),
     /// Let drained members hold replicas again
-    Undrain(Named),
-    /// Let the operator change nothing any more
-    Pause(Which),
-    /// Let a paused operator go on
-    Resume(Which),
+    Undrain(MemberNames),
+    /// Stop the operator from changing a store
+    Pause(ClusterName),
+    /// Let the operator manage a paused store again
+    Resume(ClusterName),
     /// Show the pods with a sidecar and their locks, and the pods whose sidecar is missing
     Sidecars(Sidecars),
-    /// Continue with the copies that are left after a majority of volumes is permanently lost
+    /// Recover from the remaining replicas after a majority of volumes is permanently lost
     Recover(Recover),
-    /// Write all that helps to find out what is wrong into a file
+    /// Collect resources, logs and metrics into an archive for troubleshooting
     Report(Report),
 }
 
-/// The store.
+/// Selects a store.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Which {
-    /// The StorageCluster; may be left out where the namespace has only one
+pub(crate) struct ClusterName {
+    /// Name of the StorageCluster; optional if the namespace has only one
     pub(crate) cluster: Option<String>,
 }
 
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 4 when the store is not available. Besides the StorageCluster, the command checks the operator's Lease, the \
-                        pods, the members and the StorageAccess resources. It names checks for which a permission is missing."
+                        pods, the members and the StorageAccess resources. Checks that lack a permission are skipped and listed."
 )]
 pub(crate) struct Status {
     #[command(flatten)]
-    pub(crate) which: Which,
-    /// Show it again and again, until Ctrl-C; where stdout is no terminal, each time it has changed
+    pub(crate) selection: ClusterName,
+    /// Refresh until Ctrl-C. If stdout is not a terminal, print the status each time it changes
     #[arg(long, short)]
     pub(crate) watch: bool,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The store's own plan follows that of the operator. It requires these permissions: get and create pods/portforward, \
-                        get the ConfigMap CLUSTER-ca, and create serviceaccounts/token for CLUSTER-admin."
+    after_help = "Prints the operator's plan, followed by the store's replica moves. Reading the moves requires these \
+     permissions: get and create pods/portforward, get the ConfigMap CLUSTER-ca, and create \
+     serviceaccounts/token for CLUSTER-admin."
 )]
 pub(crate) struct Plan {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) selection: ClusterName,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Each sidecar is asked for its locks, which requires permission for pods/portforward or pods/proxy. If a sidecar does \
-                        not show them, the locks whose owner is its pod are counted in the store. `-`: the number is not known."
+    after_help = "Reading the locks of a sidecar requires permission for pods/portforward or pods/proxy. If a sidecar denies \
+     access, the command counts the store's locks that are owned by the pod. `-` means that the number is \
+     unknown."
 )]
 pub(crate) struct Sidecars {
-    /// The StorageCluster, as NAME or NAME.NAMESPACE [default: all that pods of the namespace use]
+    /// The StorageCluster, as NAME or NAME.NAMESPACE [default: all stores that pods in the namespace use]
     pub(crate) cluster: Option<String>,
-    /// How to write the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
 }
@@ -116,13 +125,13 @@ pub(crate) struct Sidecars {
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) selection: ClusterName,
     #[command(flatten)]
     pub(crate) confirm: Confirm,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Named {
+pub(crate) struct MemberNames {
     /// The members, by name
     #[arg(required = true, value_name = "MEMBER")]
     pub(crate) members: Vec<String>,
@@ -132,20 +141,20 @@ pub(crate) struct Named {
     /// Wait until all replicas have moved
     #[arg(long, short)]
     pub(crate) wait: bool,
-    /// Longest time to wait
+    /// Maximum time for --wait
     #[arg(long, default_value = "10m", value_parser = input::duration, value_name = "DURATION")]
     pub(crate) timeout: Duration,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Secrets are never read. Of the environment of pods only the values of variables that begin with ANNULUS_ are \
-                        written. The file tells what is in it, and what could not be read and why."
+    after_help = "Secrets are never read. Values of environment variables are redacted unless their names start with \
+     ANNULUS_. The archive lists its contents, and everything that could not be read with the reason."
 )]
 pub(crate) struct Report {
     #[command(flatten)]
-    pub(crate) which: Which,
-    /// The file, a tar archive [default: annulus-report-NAMESPACE-CLUSTER-TIME.tar here]
+    pub(crate) selection: ClusterName,
+    /// Tar archive to create [default: ./annulus-report-NAMESPACE-CLUSTER-TIME.tar]
     #[arg(long, value_name = "FILE")]
     pub(crate) to: Option<PathBuf>,
 }
@@ -162,24 +171,26 @@ mod tests {
     }
 
     #[test]
-    fn the_grammar_of_the_plugin_is_sound() {
+    fn clap_definition_is_valid() {
         Plugin::command().debug_assert();
     }
 
     #[test]
-    fn where_to_look_may_stand_before_and_behind_the_verb() {
+    fn global_options_work_before_and_after_the_subcommand() {
         for line in ["-n shop status demo --context c", "status demo --namespace shop --context c"] {
             let kube = parse(line).unwrap();
             assert_eq!(kube.target.namespace.as_deref(), Some("shop"), "{line}");
             assert_eq!(kube.target.context.as_deref(), Some("c"), "{line}");
-            let Verb::Status(status) = kube.verb else { panic!("{line}") };
-            assert_eq!(status.which.cluster.as_deref(), Some("demo"));
+            let KubeCommand::Status(status) = kube.command else { panic!("{line}") };
+            assert_eq!(status.selection.cluster.as_deref(), Some("demo"));
         }
     }
 
     #[test]
-    fn members_are_named_and_everything_else_has_a_default() {
-        let Verb::Drain(named) = parse("drain demo-a demo-b --wait --timeout 30s").unwrap().verb else { panic!() };
+    fn only_member_names_are_required() {
+        let KubeCommand::Drain(named) = parse("drain demo-a demo-b --wait --timeout 30s").unwrap().command else {
+            panic!()
+        };
         assert_eq!((named.members.len(), named.cluster, named.wait), (2, None, true));
         assert_eq!(named.timeout, Duration::from_secs(30));
         for right in [

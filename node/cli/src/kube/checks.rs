@@ -1,14 +1,14 @@
-//! What `kube status` checks itself. The status of a StorageCluster is only as recent as the last check of its operator.
+//! Live checks of `kube status`. The status of a StorageCluster is only as recent as the last check of its operator.
 //!
 //! ```text
 //!  Deployment of the operator ──▶ its Lease     is an operator working?
 //!  pods of the store ──┐
 //!  the members ────────┴────────▶ MemberCheck   is the member ready, and how full is its disk?
-//!  one ready member ────────────▶ its ring      has every partition a leader?
+//!  one ready member ────────────▶ its ring      does every partition have a leader?
 //!  StorageAccess resources ─────▶ Rejected      which of them grant nothing?
 //! ```
 //!
-//! A check that fails, or that the user may not make, never fails the command: [`Checks::unchecked`] lists it.
+//! A failed or forbidden check never fails the command. It is listed in [`Checks::unchecked`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,19 +25,17 @@ use tokio::time::{Instant, sleep};
 
 use super::access::{Accesses, Rejected};
 use super::cluster::{Cluster, Disk};
-use super::connect::{Asked, Server, within};
+use super::connect::{ApiError, Server, with_timeout};
 use super::members::{ADMIN_PORT, CLIENT_PORT, Members, SHORT_TIMEOUT};
 use super::operator::{self, Operator};
 use super::ports::Request;
 
-/// Members that are asked at the same time.
-const AT_ONCE: usize = 32;
-/// How long a member that is not ready is asked again.
-const READY_PATIENCE: Duration = Duration::from_secs(1);
-/// The pause before it is asked again.
+/// Maximum number of concurrent requests to members.
+const CONCURRENCY: usize = 32;
+/// Time for which a member that is not ready is polled.
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_POLL: Duration = Duration::from_millis(200);
-/// Most pods that are listed.
-const MOST_PODS: u32 = 1000;
+const MAX_PODS: u32 = 1000;
 
 /// Results of all checks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -47,10 +45,10 @@ pub(super) struct Checks {
     pub(super) status_is_old: bool,
     pub(super) operator: Operator,
     pub(super) members: BTreeMap<String, MemberCheck>,
-    /// Number of partitions without a leader. `None`: no member was asked, or none responded.
+    /// `None` if the check was skipped or no member responded.
     pub(super) partitions_without_leader: Option<usize>,
     pub(super) rejected_accesses: Vec<Rejected>,
-    /// Checks that could not be made, with the reason.
+    /// Checks that could not run, with the reason.
     pub(super) unchecked: Vec<String>,
     /// Time of the checks by the clock of the API server.
     #[serde(skip)]
@@ -62,18 +60,18 @@ pub(super) struct Checks {
 #[serde(rename_all = "camelCase")]
 pub(super) struct MemberCheck {
     pub(super) ready: bool,
-    /// Why it is not ready.
+    /// Empty if the member is ready.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) reason: String,
-    /// How full its disk is, as it reports itself.
+    /// Disk usage as reported by the member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) disk: Option<Disk>,
 }
 
-/// Response of a member to `/admin/v1/status`, as far as it is used here.
+/// The fields of `/admin/v1/status` that the checks use.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct AdminStatus {
     ready: bool,
     not_ready: Vec<String>,
     disk_bytes_free: Option<u64>,
@@ -82,7 +80,7 @@ struct Answer {
 
 impl Checks {
     /// Checks the operator and the members of a cluster.
-    pub(super) async fn make(server: &Server, cluster: &Cluster) -> Self {
+    pub(super) async fn run(server: &Server, cluster: &Cluster) -> Self {
         let now = server.time().await;
         let store = Members::of(server, cluster);
         let accesses = async {
@@ -108,14 +106,14 @@ impl Checks {
         (!self.members.is_empty()).then(|| self.members.values().filter(|member| member.ready).count())
     }
 
-    /// Whether members are not ready that are ready according to the status.
+    /// Returns whether the status lists a member as ready that is not.
     pub(super) fn contradicts(&self, cluster: &Cluster) -> bool {
         let is_lost = |name: &String| self.members.get(name).is_some_and(|member| !member.ready);
         cluster.members().iter().any(|member| member.ready && is_lost(&member.name))
     }
 }
 
-/// Checks every member, by its pod and by asking it. Returns also the checks that could not be made.
+/// Checks the pod and the status endpoint of every member. Also returns the checks that could not run.
 async fn members(
     server: &Server,
     cluster: &Cluster,
@@ -127,63 +125,68 @@ async fn members(
     };
     let known = cluster.members().iter().filter(|member| member.state != "Left").map(|member| member.name.clone());
     let names: BTreeSet<String> = known.chain(pods.iter().flat_map(|pods| pods.keys().cloned())).collect();
-    let asked = names.iter().filter(|name| pods.as_ref().is_none_or(|pods| pods.contains_key(*name)));
-    let answers: BTreeMap<&String, Result<Answer, String>> =
-        stream::iter(asked).map(async |name| (name, ask(store, name).await)).buffer_unordered(AT_ONCE).collect().await;
-    // Where no member can be asked, the reason is a missing permission or a firewall, not the members.
-    let is_reachable = answers.values().any(Result::is_ok);
-    if let Some(error) = answers.values().find_map(|answer| answer.as_ref().err()).filter(|_| !is_reachable) {
+    let targets = names.iter().filter(|name| pods.as_ref().is_none_or(|pods| pods.contains_key(*name)));
+    let results: BTreeMap<&String, Result<AdminStatus, String>> = stream::iter(targets)
+        .map(async |name| (name, poll_status(store, name).await))
+        .buffer_unordered(CONCURRENCY)
+        .collect()
+        .await;
+    // If no member is reachable, the cause is a missing permission or a firewall.
+    let is_reachable = results.values().any(Result::is_ok);
+    if let Some(error) = results.values().find_map(|reported| reported.as_ref().err()).filter(|_| !is_reachable) {
         unchecked.push(format!("responses of the members: {error}"));
     }
     let checks = names.iter().filter_map(|name| {
         let pod = pods.as_ref().map(|pods| pods.get(name));
-        let answer = answers.get(name).filter(|_| is_reachable);
-        Some((name.clone(), check(pod, answer)?))
+        let reported = results.get(name).filter(|_| is_reachable);
+        Some((name.clone(), check(pod, reported)?))
     });
     (checks.collect(), unchecked)
 }
 
 /// Pods of the store by name.
-async fn pods(server: &Server, cluster: &Cluster) -> Result<BTreeMap<String, Pod>, Asked> {
+async fn pods(server: &Server, cluster: &Cluster) -> Result<BTreeMap<String, Pod>, ApiError> {
     let selector = cluster.status.as_ref().map(|status| status.selector.clone()).filter(|text| !text.is_empty());
     let ours = || format!("{}={},{}={}", labels::MANAGED_BY, labels::MANAGER, labels::INSTANCE, cluster.name);
-    let parameters = ListParams::default().labels(&selector.unwrap_or_else(ours)).limit(MOST_PODS);
+    let parameters = ListParams::default().labels(&selector.unwrap_or_else(ours)).limit(MAX_PODS);
     let api = Api::<Pod>::namespaced(server.client.clone(), &server.namespace);
-    let pods = within(api.list(&parameters)).await?;
+    let pods = with_timeout(api.list(&parameters)).await?;
     Ok(pods.items.into_iter().map(|pod| (pod.name_any(), pod)).collect())
 }
 
-/// Asks a member again for up to a second if it is not ready. It is not for some milliseconds whenever a partition gets another leader.
-async fn ask(store: &Members<'_>, name: &str) -> Result<Answer, String> {
-    let until = Instant::now() + READY_PATIENCE;
+/// Fetches a member's status. Polls for up to a second while it is not ready, because each leader change makes it
+/// unready for a few milliseconds.
+async fn poll_status(store: &Members<'_>, name: &str) -> Result<AdminStatus, String> {
+    let until = Instant::now() + READY_TIMEOUT;
     loop {
-        match ask_once(store, name).await {
-            Ok(answer) if !answer.ready && Instant::now() < until => sleep(READY_POLL).await,
-            answer => return answer,
+        match fetch_status(store, name).await {
+            Ok(reported) if !reported.ready && Instant::now() < until => sleep(READY_POLL).await,
+            reported => return reported,
         }
     }
 }
 
-async fn ask_once(store: &Members<'_>, name: &str) -> Result<Answer, String> {
+async fn fetch_status(store: &Members<'_>, name: &str) -> Result<AdminStatus, String> {
     let response = store.send(Request::get(name, ADMIN_PORT, "admin/v1/status"), SHORT_TIMEOUT).await;
     response.and_then(|response| response.json()).map_err(|error| error.to_string())
 }
 
-/// State of a member. `pod`: `None` if pods can't be listed, `Some(None)` if it has none. `answer`: `None` if members can't be asked.
-fn check(pod: Option<Option<&Pod>>, answer: Option<&Result<Answer, String>>) -> Option<MemberCheck> {
+/// Combines the results for one member. `pod` is `None` if pods cannot be listed, and `Some(None)` if the member has no
+/// pod. `reported` is `None` if no member is reachable.
+fn check(pod: Option<Option<&Pod>>, reported: Option<&Result<AdminStatus, String>>) -> Option<MemberCheck> {
     let not_ready = |reason: String| Some(MemberCheck { reason, ..MemberCheck::default() });
-    match (pod, answer) {
+    match (pod, reported) {
         (Some(None), _) => not_ready("it has no pod".to_owned()),
-        (_, Some(Ok(answer))) => Some(MemberCheck {
-            ready: answer.ready,
-            reason: answer.not_ready.join("; "),
-            disk: answer.disk_bytes_total.zip(answer.disk_bytes_free).map(|(total_bytes, free_bytes)| Disk {
+        (_, Some(Ok(reported))) => Some(MemberCheck {
+            ready: reported.ready,
+            reason: reported.not_ready.join("; "),
+            disk: reported.disk_bytes_total.zip(reported.disk_bytes_free).map(|(total_bytes, free_bytes)| Disk {
                 total_bytes,
                 used_bytes: total_bytes.saturating_sub(free_bytes),
             }),
         }),
-        (Some(Some(pod)), answer) => match (trouble(pod), answer) {
-            (Some(trouble), _) => not_ready(trouble),
+        (Some(Some(pod)), reported) => match (unready_reason(pod), reported) {
+            (Some(unready_reason), _) => not_ready(unready_reason),
             (None, Some(Err(error))) => not_ready(format!("it does not respond: {error}")),
             (None, _) => Some(MemberCheck { ready: true, ..MemberCheck::default() }),
         },
@@ -192,8 +195,8 @@ fn check(pod: Option<Option<&Pod>>, answer: Option<&Result<Answer, String>>) -> 
     }
 }
 
-/// Why a pod is not ready; `None`: it is.
-fn trouble(pod: &Pod) -> Option<String> {
+/// Returns the reason why a pod is not ready, or `None` if it is ready.
+fn unready_reason(pod: &Pod) -> Option<String> {
     let status = pod.status.clone().unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
     let condition = |kind: &str| conditions.iter().find(|condition| condition.type_ == kind);
@@ -216,7 +219,7 @@ fn trouble(pod: &Pod) -> Option<String> {
     Some(format!("its pod is not ready ({})", waiting.unwrap_or(phase)))
 }
 
-/// Asks a ready member which partitions have no leader.
+/// Fetches the number of leaderless partitions from a ready member.
 async fn partitions_without_leader(store: &Members<'_>, members: &BTreeMap<String, MemberCheck>) -> Option<usize> {
     let (name, _) = members.iter().find(|(_, member)| member.ready)?;
     let response = store.send(Request::get(name, CLIENT_PORT, "v1/ring"), SHORT_TIMEOUT).await.ok()?;
@@ -236,25 +239,25 @@ mod tests {
     #[test]
     fn a_pod_that_is_not_ready_has_a_reason() {
         let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
-        assert_eq!(trouble(&pod(&ready)), None);
+        assert_eq!(unready_reason(&pod(&ready)), None);
         let crashing = json!({"phase": "Running", "containerStatuses": [
             {"name": "node", "ready": false, "restartCount": 3, "image": "", "imageID": "",
              "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]});
-        assert_eq!(trouble(&pod(&crashing)).unwrap(), "its pod is not ready (CrashLoopBackOff)");
+        assert_eq!(unready_reason(&pod(&crashing)).unwrap(), "its pod is not ready (CrashLoopBackOff)");
         let pending = json!({"phase": "Pending", "conditions": [
             {"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}]});
-        assert!(trouble(&pod(&pending)).unwrap().ends_with("can't be scheduled: 0/3 nodes are available"));
-        assert_eq!(trouble(&pod(&json!({"phase": "Unknown"}))).unwrap(), "its pod is not ready (Unknown)");
+        assert!(unready_reason(&pod(&pending)).unwrap().ends_with("can't be scheduled: 0/3 nodes are available"));
+        assert_eq!(unready_reason(&pod(&json!({"phase": "Unknown"}))).unwrap(), "its pod is not ready (Unknown)");
     }
 
     #[test]
-    fn the_response_of_a_member_counts_more_than_its_pod() {
+    fn a_members_response_overrides_its_pod_status() {
         let ready = pod(&json!({"conditions": [{"type": "Ready", "status": "True"}]}));
-        let behind = Ok(Answer { not_ready: vec!["it is behind".to_owned()], ..Answer::default() });
+        let behind = Ok(AdminStatus { not_ready: vec!["it is behind".to_owned()], ..AdminStatus::default() });
         assert_eq!(check(Some(Some(&ready)), Some(&behind)).unwrap().reason, "it is behind");
         let silent = Err("no response".to_owned());
         assert!(!check(Some(Some(&ready)), Some(&silent)).unwrap().ready);
-        // Where no member can be asked, the pod decides.
+        // If no member is reachable, the pod status decides.
         assert!(check(Some(Some(&ready)), None).unwrap().ready);
         assert_eq!(check(Some(None), None).unwrap().reason, "it has no pod");
         assert_eq!(check(None, None), None);

@@ -1,7 +1,6 @@
-//! A StorageCluster as these verbs see it, and which one is meant.
+//! Reads a StorageCluster, and selects the one that a command applies to.
 //!
-//! Its spec is read field by field: the resource may be of a newer version than this program, which must be able to show it
-//! all the same.
+//! The spec is read field by field, so that this program can also show resources of a newer version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,24 +18,24 @@ use crate::exit::Failure;
 /// The operator checks a store about once per minute. After this time, its status is old.
 const STATUS_LIFETIME: SignedDuration = SignedDuration::from_mins(3);
 
-/// A cluster, as far as people are told of it.
+/// The fields of a StorageCluster that commands use.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Cluster {
     pub(super) namespace: String,
     pub(super) name: String,
-    /// The version of the resource: another one means that something about it has changed.
+    /// `metadata.resourceVersion`.
     #[serde(skip)]
     pub(super) version: String,
     pub(super) generation: i64,
     pub(super) deleting: bool,
     pub(super) paused: bool,
-    /// How many members it should have.
+    /// Desired number of members.
     pub(super) replicas: i64,
     pub(super) replication_factor: i64,
-    /// Members that are to be drained, by name.
+    /// Member names in the drain annotation.
     pub(super) drain: BTreeSet<String>,
-    /// `None`: the operator has not looked at it yet.
+    /// `None` until the operator has reconciled the resource.
     pub(super) status: Option<StorageClusterStatus>,
     /// When the operator last checked the store. Older operators do not report it.
     #[serde(skip)]
@@ -69,7 +68,7 @@ impl Cluster {
             Value::Null => None,
             status => Some(serde_json::from_value(status.clone()).map_err(|error| {
                 Failure::Refused(format!(
-                    "the status of StorageCluster {namespace}/{name} can't be read: {error}.\n  It may be that of a newer \
+                    "the status of StorageCluster {namespace}/{name} can't be read: {error}.\n  It may come from a newer \
                      operator: update this program."
                 ))
             })?),
@@ -79,7 +78,7 @@ impl Cluster {
             generation: object.metadata.generation.unwrap_or_default(),
             deleting: object.metadata.deletion_timestamp.is_some(),
             paused: spec["paused"].as_bool().unwrap_or_default(),
-            // As the schema fills them in.
+            // The defaults of the schema.
             replicas: number("replicas", 3),
             replication_factor: number("replicationFactor", 3),
             drain: names(object.annotations().get(annotations::DRAIN).map_or("", String::as_str)),
@@ -109,7 +108,7 @@ impl Cluster {
         self.status.as_ref()?.security.as_ref()
     }
 
-    /// Whether one of these is its member, or was told to be drained.
+    /// Returns whether any of `members` is in the status or in the drain annotation.
     pub(super) fn has_any(&self, members: &[String]) -> bool {
         members.iter().any(|name| self.drain.contains(name) || self.members().iter().any(|member| member.name == *name))
     }
@@ -139,38 +138,38 @@ fn reported_disks(status: &Value) -> BTreeMap<String, Disk> {
     members.filter_map(disk).collect()
 }
 
-/// Names that are separated by commas.
+/// Parses a comma-separated list of names.
 pub(super) fn names(text: &str) -> BTreeSet<String> {
     text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// The one that is meant where none was named.
+/// Returns the only cluster. Fails if there are none or several.
 pub(super) fn only(mut clusters: Vec<Cluster>, namespace: &str) -> Result<Cluster, Failure> {
     match (clusters.pop(), clusters.len()) {
         (None, _) => Err(Failure::Refused(format!(
-            "there is no StorageCluster in namespace `{namespace}`.\n  -n names another namespace; `kubectl get storageclusters -A` \
-             lists those of all."
+            "there is no StorageCluster in namespace `{namespace}`.\n  Select another namespace with -n. \
+             `kubectl get storageclusters -A` lists all stores."
         ))),
         (Some(cluster), 0) => Ok(cluster),
         (Some(last), _) => {
             clusters.push(last);
             let names = listed(&clusters);
             Err(Failure::Usage(format!(
-                "there are {} StorageClusters in namespace `{namespace}`: {names}. Name one of them.",
+                "there are {} StorageClusters in namespace `{namespace}`: {names}. Specify one of them.",
                 clusters.len()
             )))
         }
     }
 }
 
-/// The one that has these members: their names are those of pods, so that no two clusters have the same.
+/// Returns the cluster that has these members. Member names are pod names, so they are unique in a namespace.
 pub(super) fn with_members(
     mut clusters: Vec<Cluster>,
     members: &[String],
     namespace: &str,
 ) -> Result<Cluster, Failure> {
     if clusters.len() < 2 {
-        // What it does not have is told by name later.
+        // Unknown members are reported later.
         return only(clusters, namespace);
     }
     let all = listed(&clusters);
@@ -182,19 +181,19 @@ pub(super) fn with_members(
             members.join(" or ")
         ))),
         _ => Err(Failure::Usage(format!(
-            "these are members of several StorageClusters ({}); give the command once for each. Nothing was changed.",
+            "these are members of several StorageClusters ({}); run the command once for each. Nothing was changed.",
             listed(&clusters)
         ))),
     }
 }
 
-/// Says that there is no cluster of this name, and which there are.
+/// Returns the error for an unknown cluster, which lists the existing ones.
 pub(super) fn unknown(name: &str, clusters: &[Cluster], namespace: &str) -> Failure {
-    let there = match clusters {
-        [] => "there is none; -n names another namespace".to_owned(),
+    let existing = match clusters {
+        [] => "the namespace has none; select another one with -n".to_owned(),
         clusters => format!("there are {}", listed(clusters)),
     };
-    Failure::Refused(format!("there is no StorageCluster `{name}` in namespace `{namespace}`: {there}."))
+    Failure::Refused(format!("there is no StorageCluster `{name}` in namespace `{namespace}`: {existing}."))
 }
 
 fn listed(clusters: &[Cluster]) -> String {
@@ -209,7 +208,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A cluster in namespace `shop`, made of what the API server would answer.
+    /// Builds a cluster in namespace `shop` from an API server response.
     pub(in crate::kube) fn cluster(name: &str, change: impl FnOnce(&mut Value)) -> Cluster {
         let mut object = json!({
             "apiVersion": "annulus.dev/v1alpha1", "kind": "StorageCluster",
@@ -230,7 +229,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_resource_of_a_newer_version_is_read_as_far_as_it_is_known() {
+    fn unknown_fields_of_a_newer_resource_are_ignored() {
         let cluster = cluster("demo", |object| {
             object["metadata"]["annotations"] = json!({"annulus.dev/drain": "demo-b, demo-a,,"});
             object["spec"]["paused"] = json!(true);
@@ -242,14 +241,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_status_that_can_not_be_read_is_told() {
+    fn an_unreadable_status_is_reported() {
         let object = json!({"metadata": {"name": "demo", "namespace": "shop"}, "status": {"members": 3}});
         let text = Cluster::read(&serde_json::from_value(object).unwrap()).unwrap_err().to_string();
         assert!(text.contains("shop/demo") && text.contains("update this program"), "{text}");
     }
 
     #[test]
-    fn the_only_cluster_need_not_be_named_and_of_several_all_are_told() {
+    fn the_name_is_optional_only_for_a_single_cluster() {
         assert_eq!(only(vec![with("demo", &[])], "shop").unwrap().name, "demo");
         let none = only(Vec::new(), "shop").unwrap_err();
         assert!(matches!(none, Failure::Refused(_)) && none.to_string().contains("namespace `shop`"), "{none}");
@@ -259,7 +258,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn members_tell_which_cluster_is_meant() {
+    fn member_names_select_the_cluster() {
         let both = || vec![with("a", &["a-1", "a-2"]), with("b", &["b-1"])];
         let meant = |members: &[&str]| with_members(both(), &names_of(members), "shop");
         assert_eq!(meant(&["b-1"]).unwrap().name, "b");
@@ -270,9 +269,9 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_cluster_that_is_not_there_is_told_with_those_that_are() {
+    fn the_error_for_an_unknown_cluster_lists_the_existing_ones() {
         assert!(unknown("c", &[with("b", &[]), with("a", &[])], "shop").to_string().ends_with("there are a, b."));
-        assert!(unknown("c", &[], "shop").to_string().contains("there is none"));
+        assert!(unknown("c", &[], "shop").to_string().contains("the namespace has none"));
     }
 
     #[test]

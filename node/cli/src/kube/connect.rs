@@ -1,4 +1,4 @@
-//! The API server: how it is found, and what it means when it says no.
+//! Connects to the Kubernetes API server, and converts its errors to messages with a remedy.
 
 use std::fmt::{Debug, Display};
 use std::future::Future;
@@ -22,26 +22,24 @@ use super::cluster::{self, Cluster};
 use super::transport;
 use crate::exit::Failure;
 
-/// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Largest kubeconfig.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_KUBECONFIG_BYTES: u64 = 16 << 20;
-/// Most objects in a list.
+/// Listing stops after about this many objects.
 const MAX_OBJECTS: usize = 10_000;
 /// Objects in one response.
 const PAGE: u32 = 500;
 
-/// A cluster of Kubernetes, and the namespace in it that is meant.
+/// A connection to an API server, with the selected namespace.
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) client: Client,
     pub(super) namespace: String,
-    /// Where it is, for people.
+    /// Used in error messages.
     url: String,
 }
 
 impl Server {
-    /// Finds it, as kubectl would. Asks nobody yet.
+    /// Loads the configuration as kubectl does. Sends no request.
     pub(super) async fn find(target: &Target) -> Result<Self, Failure> {
         let (config, proxy) = config(target).await?;
         let url = config.cluster_url.to_string();
@@ -84,7 +82,7 @@ impl Server {
         let (api, mut parameters) = (self.clusters(), ListParams::default().limit(PAGE));
         let mut clusters = Vec::new();
         loop {
-            let page = self.asked("list StorageClusters", api.list(&parameters)).await?;
+            let page = self.read("list StorageClusters", api.list(&parameters)).await?;
             for object in &page.items {
                 clusters.push(Cluster::read(object)?);
             }
@@ -97,10 +95,10 @@ impl Server {
 
     async fn named(&self, name: &str) -> Result<Cluster, Failure> {
         let api = self.clusters();
-        match within(api.get(name)).await {
+        match with_timeout(api.get(name)).await {
             Ok(object) => Cluster::read(&object),
-            Err(Asked::Refused(Error::Api(status))) if is_absent(&status) => {
-                // Who may read one by its name need not be allowed to list them.
+            Err(ApiError::Failed(Error::Api(status))) if is_absent(&status) => {
+                // A user with the `get` permission may lack `list`.
                 Err(cluster::unknown(name, &self.all().await.unwrap_or_default(), &self.namespace))
             }
             Err(error) => Err(self.failure("read the StorageCluster", error)),
@@ -109,57 +107,57 @@ impl Server {
 
     /// Time of the API server, because the clock of this machine can be wrong.
     pub(super) async fn time(&self) -> Timestamp {
-        let asking = async {
+        let future = async {
             let request = http::Request::get("/version").body(Body::empty()).map_err(Error::HttpError)?;
             self.client.send(request).await
         };
-        let response = within(asking).await.ok();
+        let response = with_timeout(future).await.ok();
         let date = response.as_ref().and_then(|response| response.headers().get(http::header::DATE)?.to_str().ok());
         let date = date.and_then(|date| rfc2822::parse(date).ok());
         date.map_or_else(Timestamp::now, |date| date.timestamp())
     }
 
-    /// Waits for an answer, which reads.
-    pub(super) async fn asked<T>(
+    /// Awaits a read request. `what` describes it in errors.
+    pub(super) async fn read<T>(
         &self,
         what: &str,
-        asking: impl Future<Output = Result<T, Error>>,
+        future: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Failure> {
-        within(asking).await.map_err(|error| self.failure(what, error))
+        with_timeout(future).await.map_err(|error| self.failure(what, error))
     }
 
-    /// Waits for an answer to a change: if none comes, it may have been made.
-    pub(super) async fn changed<T>(
+    /// Awaits a write request. Without a response, the outcome is unknown.
+    pub(super) async fn write<T>(
         &self,
         what: &str,
-        asking: impl Future<Output = Result<T, Error>>,
+        future: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Failure> {
-        within(asking).await.map_err(|error| match self.failure(what, error) {
-            Failure::Unavailable(told) => Failure::OutcomeUnknown(format!(
-                "{told}\n  The change may have been made; it is safe to give the command again."
+        with_timeout(future).await.map_err(|error| match self.failure(what, error) {
+            Failure::Unavailable(reason) => Failure::OutcomeUnknown(format!(
+                "{reason}\n  The change may have been made; it is safe to run the command again."
             )),
             failure => failure,
         })
     }
 
-    fn failure(&self, what: &str, error: Asked) -> Failure {
+    fn failure(&self, what: &str, error: ApiError) -> Failure {
         match error {
-            Asked::TooLong => Failure::Unavailable(format!(
-                "the API server {} did not answer within {} s when asked to {what}",
+            ApiError::Timeout => Failure::Unavailable(format!(
+                "the API server {} did not respond within {} s to a request to {what}",
                 self.url,
-                PATIENCE.as_secs()
+                REQUEST_TIMEOUT.as_secs()
             )),
-            Asked::Refused(Error::Api(status)) => refused(what, &self.namespace, &status),
-            Asked::Refused(error @ Error::Auth(_)) => Failure::Refused(format!(
+            ApiError::Failed(Error::Api(status)) => refused(what, &self.namespace, &status),
+            ApiError::Failed(error @ Error::Auth(_)) => Failure::Refused(format!(
                 "there are no credentials for {}: {}.\n  Does `kubectl get pods` work with the same kubeconfig and context?",
                 self.url,
                 chain(&error)
             )),
-            Asked::Refused(Error::SerdeError(error)) => {
-                Failure::Refused(format!("the API server {} answered with what can't be read: {error}", self.url))
+            ApiError::Failed(Error::SerdeError(error)) => {
+                Failure::Refused(format!("the API server {} sent an invalid response: {error}", self.url))
             }
-            Asked::Refused(error) => Failure::Unavailable(format!(
-                "the API server {} can't be asked to {what}: {}.\n  Is it the right context? --context and --kubeconfig name others.",
+            ApiError::Failed(error) => Failure::Unavailable(format!(
+                "the API server {} can't be reached to {what}: {}.\n  Check the context, or select another one with --context or --kubeconfig.",
                 self.url,
                 chain(&error)
             )),
@@ -167,30 +165,30 @@ impl Server {
     }
 }
 
-/// Why there is no answer.
+/// Error of a request to the API server.
 #[derive(Debug)]
-pub(super) enum Asked {
-    TooLong,
-    Refused(Error),
+pub(super) enum ApiError {
+    Timeout,
+    Failed(Error),
 }
 
-/// An answer, or none in time.
-pub(super) async fn within<T>(asking: impl Future<Output = Result<T, Error>>) -> Result<T, Asked> {
-    match tokio::time::timeout(PATIENCE, asking).await {
-        Ok(answer) => answer.map_err(Asked::Refused),
-        Err(_) => Err(Asked::TooLong),
+/// Awaits a request for at most [`REQUEST_TIMEOUT`].
+pub(super) async fn with_timeout<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, ApiError> {
+    match tokio::time::timeout(REQUEST_TIMEOUT, future).await {
+        Ok(answer) => answer.map_err(ApiError::Failed),
+        Err(_) => Err(ApiError::Timeout),
     }
 }
 
 /// All objects of a kind, up to about [`MAX_OBJECTS`].
-pub(super) async fn list<K>(api: Api<K>, parameters: &ListParams) -> Result<Vec<K>, Asked>
+pub(super) async fn list<K>(api: Api<K>, parameters: &ListParams) -> Result<Vec<K>, ApiError>
 where
     K: Clone + DeserializeOwned + Debug,
 {
     let mut parameters = parameters.clone().limit(PAGE);
     let mut objects = Vec::new();
     loop {
-        let page = within(api.list(&parameters)).await?;
+        let page = with_timeout(api.list(&parameters)).await?;
         objects.extend(page.items);
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) if objects.len() < MAX_OBJECTS => parameters = parameters.continue_token(&token),
@@ -199,42 +197,42 @@ where
     }
 }
 
-impl Display for Asked {
+impl Display for ApiError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::TooLong => write!(f, "no answer within {} s", PATIENCE.as_secs()),
-            Self::Refused(Error::Api(status)) if status.code == 403 => write!(f, "forbidden: {}", status.message),
-            Self::Refused(Error::Api(status)) => write!(f, "{} ({})", status.message.trim_end(), status.code),
-            Self::Refused(error) => f.write_str(&chain(error)),
+            Self::Timeout => write!(f, "no response within {} s", REQUEST_TIMEOUT.as_secs()),
+            Self::Failed(Error::Api(status)) if status.code == 403 => write!(f, "forbidden: {}", status.message),
+            Self::Failed(Error::Api(status)) => write!(f, "{} ({})", status.message.trim_end(), status.code),
+            Self::Failed(error) => f.write_str(&chain(error)),
         }
     }
 }
 
-/// Whether the named object is not there, though its kind is.
+/// Returns whether a 404 refers to the object, and not to its kind.
 fn is_absent(status: &Status) -> bool {
     status.code == 404 && status.details.as_ref().is_some_and(|details| !details.name.is_empty())
 }
 
-/// What the API server says, and what to do.
+/// Converts an error response to a failure with a remedy.
 fn refused(what: &str, namespace: &str, status: &Status) -> Failure {
     let message = status.message.trim_end();
     Failure::Refused(match status.code {
         401 => format!(
-            "the API server does not accept who you are: {message}.\n  Log in again; does `kubectl get pods` work with the same \
+            "the API server rejected your credentials: {message}.\n  Log in again; does `kubectl get pods` work with the same \
              kubeconfig and context?"
         ),
         403 => format!(
-            "you may not {what} in namespace `{namespace}`: {message}.\n  Ask for that permission, or name another namespace \
+            "you may not {what} in namespace `{namespace}`: {message}.\n  Ask for that permission, or select another namespace \
              with -n."
         ),
         404 if !is_absent(status) => {
-            "the custom resource StorageCluster is not installed in this cluster: install the chart annulus-crds.\n  Is it the \
-             right context? --context names another."
+            "the custom resource StorageCluster is not installed in this cluster: install the chart annulus-crds.\n  If this is the \
+             wrong cluster, select another one with --context."
                 .to_owned()
         }
-        409 => format!("somebody else changed it at the same time, again and again: {message}. Try again."),
+        409 => format!("another client changed the resource at the same time: {message}. Try again."),
         500.. => return Failure::Unavailable(format!("the API server could not {what}: {message} ({})", status.code)),
-        code => format!("the API server would not {what}: {message} ({code})"),
+        code => format!("the API server refused to {what}: {message} ({code})"),
     })
 }
 
@@ -243,20 +241,17 @@ async fn config(target: &Target) -> Result<(Config, Option<String>), Failure> {
     let unusable = |reason: &dyn Display| Failure::Usage(format!("the kubeconfig can't be used: {reason}"));
     let paths = paths(target);
     for path in &paths {
-        // kube panics at half a character of UTF-16.
+        // kube panics on a truncated UTF-16 character.
         if let Err(error @ FileError::Mistake { .. }) = load(path, MAX_KUBECONFIG_BYTES) {
             return Err(unusable(&error));
         }
     }
     let kubeconfig = match read(&paths) {
         Ok(kubeconfig) => kubeconfig,
-        // In a pod there is none, and need not be.
+        // In a pod, the in-cluster configuration replaces the kubeconfig.
         Err(error) if target.kubeconfig.is_none() && target.context.is_none() && is_missing(&error) => {
             let config = Config::incluster().map_err(|_| {
-                Failure::Usage(format!(
-                    "there is no kubeconfig: {}.\n  --kubeconfig or KUBECONFIG names one.",
-                    chain(&error)
-                ))
+                Failure::Usage(format!("there is no kubeconfig: {}.\n  Set --kubeconfig or KUBECONFIG.", chain(&error)))
             })?;
             return Ok((config, None));
         }
@@ -277,13 +272,13 @@ async fn config(target: &Target) -> Result<(Config, Option<String>), Failure> {
 
 /// Reads and merges kubeconfigs. Missing ones are skipped, unless all are missing.
 fn read(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
-    let is_there = |path: &&PathBuf| path.try_exists().unwrap_or(true);
-    let there: Vec<&PathBuf> = paths.iter().filter(is_there).collect();
-    match (there.is_empty(), paths.first()) {
+    let exists = |path: &&PathBuf| path.try_exists().unwrap_or(true);
+    let existing: Vec<&PathBuf> = paths.iter().filter(exists).collect();
+    match (existing.is_empty(), paths.first()) {
         (true, None) => Err(KubeconfigError::FindPath),
         (true, Some(first)) => Kubeconfig::read_from(first),
         (false, _) => {
-            there.iter().try_fold(Kubeconfig::default(), |merged, path| merged.merge(Kubeconfig::read_from(path)?))
+            existing.iter().try_fold(Kubeconfig::default(), |merged, path| merged.merge(Kubeconfig::read_from(path)?))
         }
     }
 }
@@ -301,7 +296,7 @@ fn paths(target: &Target) -> Vec<PathBuf> {
     std::env::home_dir().map(|home| home.join(".kube/config")).into_iter().collect()
 }
 
-/// The mistake in a kubeconfig that kube has rejected. Its own message is for programmers.
+/// Locates the mistake in a kubeconfig that kube has rejected, because kube's own message is hard to read.
 fn mistake(path: &Path) -> Option<FileError> {
     let text = load(path, MAX_KUBECONFIG_BYTES).ok()?;
     let read = || Documents::parse(&text)?.iter().try_for_each(|document| document.read::<Kubeconfig>().map(drop));
@@ -316,32 +311,32 @@ fn is_missing(error: &KubeconfigError) -> bool {
     }
 }
 
-/// Says which contexts there are when the wanted one is not among them.
+/// Returns an error that lists the existing contexts if the selected one is missing.
 fn wrong_context(kubeconfig: &Kubeconfig, wanted: Option<&str>) -> Option<Failure> {
     let names: Vec<&str> = kubeconfig.contexts.iter().map(|context| context.name.as_str()).collect();
-    let there = if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
+    let existing = if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
     match wanted.or(kubeconfig.current_context.as_deref()).filter(|name| !name.is_empty()) {
         Some(name) if names.contains(&name) => None,
-        Some(name) => Some(Failure::Usage(format!("there is no context `{name}` in the kubeconfig; {there}."))),
+        Some(name) => Some(Failure::Usage(format!("there is no context `{name}` in the kubeconfig; {existing}."))),
         None => Some(Failure::Usage(format!(
-            "the kubeconfig has no current context: name one with --context, or set it with `kubectl config use-context`; {there}."
+            "the kubeconfig has no current context: select one with --context, or set it with `kubectl config use-context`; {existing}."
         ))),
     }
 }
 
-/// An error with what lies behind it. Many of kube's repeat their source.
+/// Formats an error with its sources. Skips repeated text, because many kube errors include their source.
 pub(super) fn chain(error: &dyn std::error::Error) -> String {
-    let mut told = error.to_string();
+    let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
         let cause_text = cause.to_string();
-        if !told.contains(&cause_text) {
-            told.push_str(": ");
-            told.push_str(&cause_text);
+        if !text.contains(&cause_text) {
+            text.push_str(": ");
+            text.push_str(&cause_text);
         }
         source = cause.source();
     }
-    told
+    text
 }
 
 #[cfg(test)]
@@ -357,25 +352,27 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_was_asked_and_what_to_do() {
-        let told = |code, name| refused("list StorageClusters", "shop", &status(code, name));
-        assert!(told(404, None).to_string().contains("install the chart annulus-crds"));
-        assert!(told(403, None).to_string().contains("may not list StorageClusters in namespace `shop`: it says no"));
-        assert!(told(401, None).to_string().contains("Log in again"));
-        assert!(told(422, Some("demo")).to_string().contains("it says no (422)"));
-        assert!(matches!(told(503, None), Failure::Unavailable(_)));
+    fn api_errors_name_the_request_and_a_remedy() {
+        let failure = |code, name| refused("list StorageClusters", "shop", &status(code, name));
+        assert!(failure(404, None).to_string().contains("install the chart annulus-crds"));
+        assert!(
+            failure(403, None).to_string().contains("may not list StorageClusters in namespace `shop`: it says no")
+        );
+        assert!(failure(401, None).to_string().contains("Log in again"));
+        assert!(failure(422, Some("demo")).to_string().contains("it says no (422)"));
+        assert!(matches!(failure(503, None), Failure::Unavailable(_)));
         assert!(is_absent(&status(404, Some("demo"))) && !is_absent(&status(404, None)));
     }
 
     #[test]
-    fn a_context_that_is_not_there_is_told_with_those_that_are() {
+    fn the_error_for_an_unknown_context_lists_the_existing_ones() {
         let text =
             "contexts: [{name: a, context: {cluster: c}}, {name: b, context: {cluster: c}}]\ncurrent-context: b\n";
         let kubeconfig = Kubeconfig::from_yaml(text).unwrap();
         assert!(wrong_context(&kubeconfig, None).is_none() && wrong_context(&kubeconfig, Some("a")).is_none());
         let wrong = wrong_context(&kubeconfig, Some("x")).unwrap();
         assert!(
-            matches!(&wrong, Failure::Usage(told) if told.contains("`x`") && told.contains("it has a, b")),
+            matches!(&wrong, Failure::Usage(message) if message.contains("`x`") && message.contains("it has a, b")),
             "{wrong}"
         );
         let none = wrong_context(&Kubeconfig::default(), None).unwrap().to_string();
@@ -383,14 +380,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_kubeconfig_that_is_named_has_to_be_there() {
+    async fn an_explicit_kubeconfig_must_exist() {
         let target = Target { namespace: None, context: None, kubeconfig: Some("/nowhere/kubeconfig".into()) };
         let failure = config(&target).await.unwrap_err();
-        assert!(matches!(&failure, Failure::Usage(told) if told.contains("/nowhere/kubeconfig")), "{failure}");
+        assert!(matches!(&failure, Failure::Usage(message) if message.contains("/nowhere/kubeconfig")), "{failure}");
     }
 
     #[tokio::test]
-    async fn a_kubeconfig_is_read_as_people_save_it_and_a_mistake_has_its_line() {
+    async fn kubeconfig_encodings_are_accepted_and_errors_have_a_line() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config");
         let text = "clusters: [{name: c, cluster: {server: 'http://127.0.0.1:1', insecure-skip-tls-verify: yes}}]\r\n\

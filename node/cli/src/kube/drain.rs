@@ -1,4 +1,4 @@
-//! `kube drain` and `kube undrain`: which members hold no replicas. They write an annotation of the cluster, which the operator carries out.
+//! `kube drain` and `kube undrain`. Both edit an annotation of the StorageCluster, and the operator moves the replicas.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -13,7 +13,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::args::Named;
+use super::args::MemberNames;
 use super::cluster::{self, Cluster};
 use super::connect::Server;
 use super::members::Members;
@@ -21,14 +21,13 @@ use super::operator::{self, Operator};
 use super::status::moves_left;
 use crate::exit::Failure;
 
-/// How often the status is looked at.
-const LOOK: Duration = Duration::from_secs(1);
-/// How often a change is tried of a cluster that somebody else changes at the same time: the operator writes its status often.
-const TRIES: u32 = 20;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum attempts after update conflicts. Conflicts are common, because the operator writes the status often.
+const MAX_ATTEMPTS: u32 = 20;
 
-/// What is to become of members.
+/// The subcommand to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum Action {
     Drain,
     Undrain,
 }
@@ -36,14 +35,14 @@ pub(super) enum What {
 /// An edit of the annotation.
 #[derive(Debug, PartialEq, Eq)]
 struct Edit {
-    /// Who is to be drained then.
+    /// New content of the annotation.
     drain: BTreeSet<String>,
-    /// Of those that were named, for whom that is new.
+    /// Members that this edit adds or removes.
     changed: Vec<String>,
 }
 
-/// Drains members, or takes that back.
-pub(super) async fn run(server: &Server, named: &Named, what: What) -> Result<(), Failure> {
+/// Drains or undrains members.
+pub(super) async fn run(server: &Server, named: &MemberNames, action: Action) -> Result<(), Failure> {
     let began = Instant::now();
     let mut cluster = match &named.cluster {
         Some(name) => server.cluster(Some(name)).await?,
@@ -51,67 +50,67 @@ pub(super) async fn run(server: &Server, named: &Named, what: What) -> Result<()
     };
     let mut tries = 0;
     let edit = loop {
-        let edit = edit(&cluster, &named.members, what)?;
+        let edit = edit(&cluster, &named.members, action)?;
         if edit.changed.is_empty() {
             break edit;
         }
         tries += 1;
         match write(server, &cluster, &edit).await {
             Ok(()) => break edit,
-            Err(Written::Meanwhile) if tries < TRIES => cluster = server.cluster(Some(&cluster.name)).await?,
-            Err(Written::Meanwhile) => {
+            Err(WriteError::Conflict) if tries < MAX_ATTEMPTS => cluster = server.cluster(Some(&cluster.name)).await?,
+            Err(WriteError::Conflict) => {
                 return Err(Failure::Refused(format!(
                     "another client changed {} during each attempt. Nothing was changed. Try again.",
                     cluster.name
                 )));
             }
-            Err(Written::Failed(failure)) => return Err(failure),
+            Err(WriteError::Failed(failure)) => return Err(failure),
         }
     };
-    for line in told(&cluster, &edit, named, what) {
+    for line in describe(&cluster, &edit, named, action) {
         eprintln!("{line}");
     }
     operator::warn(server, Some(&cluster)).await;
-    if named.wait { wait(server, &cluster.name, named, what, began).await } else { Ok(()) }
+    if named.wait { wait(server, &cluster.name, named, action, began).await } else { Ok(()) }
 }
 
-/// What the annotation should be. Nobody else's members are touched.
-fn edit(cluster: &Cluster, members: &[String], what: What) -> Result<Edit, Failure> {
+/// Computes the new annotation. Entries for other members are preserved.
+fn edit(cluster: &Cluster, members: &[String], action: Action) -> Result<Edit, Failure> {
     let mut drain = cluster.drain.clone();
     let mut changed = Vec::new();
     for name in members {
         let is_member = cluster.members().iter().any(|member| member.name == *name && member.state != "Left");
-        let is_left_over = what == What::Undrain && drain.contains(name);
+        let is_left_over = action == Action::Undrain && drain.contains(name);
         if !is_member && !is_left_over {
-            return Err(stranger(cluster, name));
+            return Err(unknown_member(cluster, name));
         }
-        let is_new = match what {
-            What::Drain => drain.insert(name.clone()),
-            What::Undrain => drain.remove(name),
+        let is_new = match action {
+            Action::Drain => drain.insert(name.clone()),
+            Action::Undrain => drain.remove(name),
         };
         if is_new {
             changed.push(name.clone());
         }
     }
-    if what == What::Drain && !changed.is_empty() {
+    if action == Action::Drain && !changed.is_empty() {
         enough_left(cluster, &drain)?;
     }
     Ok(Edit { drain, changed })
 }
 
-fn stranger(cluster: &Cluster, name: &str) -> Failure {
+fn unknown_member(cluster: &Cluster, name: &str) -> Failure {
     let names: Vec<&str> = cluster.members().iter().map(|member| member.name.as_str()).collect();
-    let there = match names.as_slice() {
-        [] => "the operator tells of none yet".to_owned(),
+    let existing = match names.as_slice() {
+        [] => "the operator has not reported any yet".to_owned(),
         names => format!("the members are {}", names.join(", ")),
     };
     Failure::Refused(format!(
-        "there is no member `{name}` in {}/{}; {there}. Nothing was changed.",
+        "there is no member `{name}` in {}/{}; {existing}. Nothing was changed.",
         cluster.namespace, cluster.name
     ))
 }
 
-/// The store refuses to drain whom it can't do without, and the operator would try for ever.
+/// Rejects a drain that leaves too few members. The store would reject it too, and the operator would retry forever.
 fn enough_left(cluster: &Cluster, drain: &BTreeSet<String>) -> Result<(), Failure> {
     let stays = |member: &&MemberStatus| !drain.contains(&member.name) && !matches!(&*member.state, "Left" | "Leaving");
     let left = cluster.members().iter().filter(stays).count();
@@ -120,7 +119,7 @@ fn enough_left(cluster: &Cluster, drain: &BTreeSet<String>) -> Result<(), Failur
         return Ok(());
     }
     Err(Failure::Refused(format!(
-        "only {left} members would be left to hold keys, and every key is on {needed}. Nothing was changed.\n  Raise \
+        "only {left} members would be left to hold keys, but each key needs {needed}. Nothing was changed.\n  Raise \
          spec.replicas of {}/{} first (`kubectl scale storagecluster/{} --replicas={}`), or undrain others.",
         cluster.namespace,
         cluster.name,
@@ -129,15 +128,15 @@ fn enough_left(cluster: &Cluster, drain: &BTreeSet<String>) -> Result<(), Failur
     )))
 }
 
-/// Why the annotation was not written.
-enum Written {
-    /// The cluster is another by now.
-    Meanwhile,
+/// Failure to write the annotation.
+enum WriteError {
+    /// The resource has changed since it was read.
+    Conflict,
     Failed(Failure),
 }
 
-/// Writes the annotation, if the cluster is still as it was read.
-async fn write(server: &Server, cluster: &Cluster, edit: &Edit) -> Result<(), Written> {
+/// Writes the annotation if the resource version is unchanged.
+async fn write(server: &Server, cluster: &Cluster, edit: &Edit) -> Result<(), WriteError> {
     let names = edit.drain.iter().cloned().collect::<Vec<_>>().join(",");
     let names = if names.is_empty() { json!(null) } else { json!(names) };
     let patch = json!({"metadata": {"resourceVersion": cluster.version, "annotations": {annotations::DRAIN: names}}});
@@ -150,30 +149,30 @@ async fn write(server: &Server, cluster: &Cluster, edit: &Edit) -> Result<(), Wr
             Err(error) => Err(error),
         }
     };
-    match server.changed("change the StorageCluster", patching).await {
+    match server.write("change the StorageCluster", patching).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(Written::Meanwhile),
-        Err(failure) => Err(Written::Failed(failure)),
+        Ok(false) => Err(WriteError::Conflict),
+        Err(failure) => Err(WriteError::Failed(failure)),
     }
 }
 
-/// What was done, and what happens next.
-fn told(cluster: &Cluster, edit: &Edit, named: &Named, what: What) -> Vec<String> {
+/// Describes the edit and its effect for the user.
+fn describe(cluster: &Cluster, edit: &Edit, named: &MemberNames, action: Action) -> Vec<String> {
     let mut lines = Vec::new();
     for name in named.members.iter().filter(|name| !edit.changed.contains(name)) {
-        lines.push(match what {
-            What::Drain => format!("{name} is already drained, or being drained"),
-            What::Undrain => format!("{name} is not drained, so nothing was changed"),
+        lines.push(match action {
+            Action::Drain => format!("{name} is already drained, or being drained"),
+            Action::Undrain => format!("{name} is not drained, so nothing was changed"),
         });
     }
     if !edit.changed.is_empty() {
         let names = edit.changed.join(", ");
-        lines.push(match what {
-            What::Drain => format!(
-                "{names}: draining. The operator moves all replicas and leaders to the other members, while the store serves. A \
+        lines.push(match action {
+            Action::Drain => format!(
+                "{names}: draining. The operator moves all replicas and leaders to the other members, without downtime. A \
                  drained member stays a member without replicas until `kubectl annulus undrain`."
             ),
-            What::Undrain => format!("{names}: no longer draining. The operator moves replicas back."),
+            Action::Undrain => format!("{names}: no longer draining. The operator moves replicas back."),
         });
     }
     if cluster.paused {
@@ -182,52 +181,52 @@ fn told(cluster: &Cluster, edit: &Edit, named: &Named, what: What) -> Vec<String
     lines
 }
 
-/// Waits until all that were named are as they should be.
-async fn wait(server: &Server, name: &str, named: &Named, what: What, began: Instant) -> Result<(), Failure> {
+/// Waits until all named members have reached the requested state.
+async fn wait(server: &Server, name: &str, named: &MemberNames, action: Action, began: Instant) -> Result<(), Failure> {
     let bar = if io::stderr().is_terminal() { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
     let style = ProgressStyle::with_template("{spinner} {msg}");
     let bar = bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
     let deadline = began + named.timeout;
     let ended = loop {
-        let outlook = match server.cluster(Some(name)).await {
+        let progress_text = match server.cluster(Some(name)).await {
             Ok(cluster) => {
-                let mut open = open(&cluster, &named.members, what);
-                if open.is_empty() {
-                    open = open_in_store(server, &cluster, &named.members, what).await;
+                let mut pending = pending(&cluster, &named.members, action);
+                if pending.is_empty() {
+                    pending = pending_in_store(server, &cluster, &named.members, action).await;
                 }
-                if open.is_empty() {
+                if pending.is_empty() {
                     break Ok(());
                 }
-                outlook(&cluster, &open)
+                progress_text(&cluster, &pending)
             }
-            // An API server comes back.
-            Err(Failure::Unavailable(told)) => told,
+            // Keep polling: the API server may recover.
+            Err(Failure::Unavailable(reason)) => reason,
             Err(failure) => break Err(failure),
         };
-        bar.set_message(outlook.clone());
+        bar.set_message(progress_text.clone());
         bar.tick();
         if Instant::now() >= deadline {
             let seconds = named.timeout.as_secs();
             break Err(Failure::Unavailable(format!(
-                "not finished after {seconds} s: {outlook}.\n  The operator continues: `kubectl annulus status` shows the progress."
+                "not finished after {seconds} s: {progress_text}.\n  The operator continues: `kubectl annulus status` shows the progress."
             )));
         }
-        sleep(LOOK.min(deadline - Instant::now())).await;
+        sleep(POLL_INTERVAL.min(deadline - Instant::now())).await;
     };
     bar.finish_and_clear();
     if ended.is_ok() {
-        let state = if what == What::Drain { "drained" } else { "active, and all replicas have moved" };
+        let state = if action == Action::Drain { "drained" } else { "active, and all replicas have moved" };
         eprintln!("{}: {state} after {:.0} s", named.members.join(", "), began.elapsed().as_secs_f64());
     }
     ended
 }
 
-/// What is still to be done according to the status. A member that has left holds nothing either.
-fn open(cluster: &Cluster, members: &[String], what: What) -> Vec<String> {
-    let wanted = if what == What::Drain { "Drained" } else { "Active" };
+/// Lists the unfinished work according to the status. A member that has left counts as finished.
+fn pending(cluster: &Cluster, members: &[String], action: Action) -> Vec<String> {
+    let wanted = if action == Action::Drain { "Drained" } else { "Active" };
     let named = cluster.members().iter().filter(|member| members.contains(&member.name));
     let unfinished = named.filter(|member| member.state != wanted && member.state != "Left");
-    let mut open: Vec<String> = unfinished
+    let mut pending: Vec<String> = unfinished
         .map(|member| match member.replicas {
             1 => format!("{} is {} (1 replica)", member.name, member.state),
             replicas => format!("{} is {} ({replicas} replicas)", member.name, member.state),
@@ -235,42 +234,42 @@ fn open(cluster: &Cluster, members: &[String], what: What) -> Vec<String> {
         .collect();
     // An undrained member is active at once. Its replicas return later.
     let is_moving = cluster.status.as_ref().is_some_and(|status| status.ring != "Balanced");
-    if open.is_empty() && what == What::Undrain && is_moving {
-        open.push("replicas are moving".to_owned());
+    if pending.is_empty() && action == Action::Undrain && is_moving {
+        pending.push("replicas are moving".to_owned());
     }
-    open
+    pending
 }
 
-/// What is still to be done according to the store itself, because the status can be from before the change. If no member can be asked, the
-/// status counts, unless no operator updates it.
-async fn open_in_store(server: &Server, cluster: &Cluster, members: &[String], what: What) -> Vec<String> {
+/// Lists the unfinished work according to the store, because the status can be older than the change. If no member is
+/// reachable, trusts the status unless the operator has stopped.
+async fn pending_in_store(server: &Server, cluster: &Cluster, members: &[String], action: Action) -> Vec<String> {
     match Members::of(server, cluster).plan().await {
-        Ok(plan) => open_in_plan(&plan, members, what),
+        Ok(plan) => pending_in_plan(&plan, members, action),
         Err(why) => match operator::check(server, cluster, server.time().await).await.0 {
-            Operator::Stopped { .. } => vec![format!("the status is old, and no member can be asked ({why})")],
+            Operator::Stopped { .. } => vec![format!("the status is old, and no member is reachable ({why})")],
             Operator::Working | Operator::Unknown => Vec::new(),
         },
     }
 }
 
-fn open_in_plan(plan: &Plan, members: &[String], what: What) -> Vec<String> {
+fn pending_in_plan(plan: &Plan, members: &[String], action: Action) -> Vec<String> {
     let named = plan.members.iter().filter(|member| members.contains(&member.name));
-    let unfinished = named.filter(|member| match what {
-        What::Drain => member.state == MemberState::Active || member.replicas > 0,
-        What::Undrain => member.state == MemberState::Draining,
+    let unfinished = named.filter(|member| match action {
+        Action::Drain => member.state == MemberState::Active || member.replicas > 0,
+        Action::Undrain => member.state == MemberState::Draining,
     });
-    let mut open: Vec<String> = unfinished
+    let mut pending: Vec<String> = unfinished
         .map(|member| format!("{} is {} ({} replicas)", member.name, state_text(member.state), member.replicas))
         .collect();
-    if open.is_empty() && what == What::Undrain && !plan.settled {
-        open.push(format!("replicas are moving, {} are left", plan.moves_left));
+    if pending.is_empty() && action == Action::Undrain && !plan.settled {
+        pending.push(format!("replicas are moving, {} are left", plan.moves_left));
     }
-    open
+    pending
 }
 
-/// How far it is, in words.
-fn outlook(cluster: &Cluster, open: &[String]) -> String {
-    let mut parts = vec![open.join(", ")];
+/// Formats the progress as one line.
+fn progress_text(cluster: &Cluster, pending: &[String]) -> String {
+    let mut parts = vec![pending.join(", ")];
     if let Some(plan) = cluster.status.as_ref().and_then(|status| status.plan.as_ref()) {
         parts.extend(moves_left(plan));
         if !plan.gate.is_empty() {
@@ -304,58 +303,58 @@ mod tests {
         names.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    fn edited(cluster: &Cluster, members: &[&str], what: What) -> (String, Vec<String>) {
-        let edit = edit(cluster, &names(members), what).unwrap();
+    fn edited(cluster: &Cluster, members: &[&str], action: Action) -> (String, Vec<String>) {
+        let edit = edit(cluster, &names(members), action).unwrap();
         (edit.drain.into_iter().collect::<Vec<_>>().join(","), edit.changed)
     }
 
     #[test]
     fn a_member_is_added_to_the_annotation_and_taken_from_it() {
-        assert_eq!(edited(&four(""), &["demo-b"], What::Drain), ("demo-b".into(), names(&["demo-b"])));
-        assert_eq!(edited(&four("demo-b"), &["demo-b"], What::Drain), ("demo-b".into(), Vec::new()));
-        assert_eq!(edited(&four("demo-b"), &["demo-b"], What::Undrain), (String::new(), names(&["demo-b"])));
-        assert_eq!(edited(&four(""), &["demo-b"], What::Undrain), (String::new(), Vec::new()));
-        // What others have put there stays.
-        assert_eq!(edited(&four("gone-x, demo-b"), &["demo-b"], What::Undrain).0, "gone-x");
+        assert_eq!(edited(&four(""), &["demo-b"], Action::Drain), ("demo-b".into(), names(&["demo-b"])));
+        assert_eq!(edited(&four("demo-b"), &["demo-b"], Action::Drain), ("demo-b".into(), Vec::new()));
+        assert_eq!(edited(&four("demo-b"), &["demo-b"], Action::Undrain), (String::new(), names(&["demo-b"])));
+        assert_eq!(edited(&four(""), &["demo-b"], Action::Undrain), (String::new(), Vec::new()));
+        // Other entries are preserved.
+        assert_eq!(edited(&four("gone-x, demo-b"), &["demo-b"], Action::Undrain).0, "gone-x");
     }
 
     #[test]
-    fn a_stranger_is_refused_unless_it_is_taken_from_the_annotation() {
-        let text = edit(&four(""), &names(&["demo-x"]), What::Drain).unwrap_err().to_string();
+    fn an_unknown_member_can_only_be_removed_from_the_annotation() {
+        let text = edit(&four(""), &names(&["demo-x"]), Action::Drain).unwrap_err().to_string();
         assert!(text.contains("`demo-x` in shop/demo") && text.contains("demo-a, demo-b, demo-c, demo-d"), "{text}");
-        assert!(edit(&four(""), &names(&["demo-x"]), What::Undrain).is_err());
-        assert_eq!(edited(&four("demo-x"), &["demo-x"], What::Undrain).0, "");
+        assert!(edit(&four(""), &names(&["demo-x"]), Action::Undrain).is_err());
+        assert_eq!(edited(&four("demo-x"), &["demo-x"], Action::Undrain).0, "");
         let left = demo("", &[("demo-a", "Left")]);
-        assert!(edit(&left, &names(&["demo-a"]), What::Drain).is_err());
-        let none = edit(&cluster("demo", |_| {}), &names(&["demo-a"]), What::Drain).unwrap_err().to_string();
-        assert!(none.contains("tells of none yet"), "{none}");
+        assert!(edit(&left, &names(&["demo-a"]), Action::Drain).is_err());
+        let none = edit(&cluster("demo", |_| {}), &names(&["demo-a"]), Action::Drain).unwrap_err().to_string();
+        assert!(none.contains("has not reported any yet"), "{none}");
     }
 
     #[test]
-    fn as_many_members_stay_as_every_key_has_replicas() {
-        let text = edit(&four("demo-a"), &names(&["demo-b"]), What::Drain).unwrap_err().to_string();
+    fn a_drain_must_leave_enough_members_for_all_replicas() {
+        let text = edit(&four("demo-a"), &names(&["demo-b"]), Action::Drain).unwrap_err().to_string();
         assert!(text.contains("only 2 members would be left") && text.contains("--replicas=5"), "{text}");
-        // What was so before is not refused again.
-        assert!(edit(&four("demo-a,demo-b"), &names(&["demo-b"]), What::Drain).is_ok());
+        // An existing entry is not checked again.
+        assert!(edit(&four("demo-a,demo-b"), &names(&["demo-b"]), Action::Drain).is_ok());
     }
 
     #[test]
-    fn a_wait_is_over_when_all_are_drained_or_members_no_more() {
+    fn the_wait_ends_when_all_members_are_drained_or_removed() {
         let members = names(&["demo-a", "demo-b", "demo-x"]);
         let under_way = demo("", &[("demo-a", "Drained"), ("demo-b", "Draining"), ("demo-c", "Active")]);
-        assert_eq!(open(&under_way, &members, What::Drain), ["demo-b is Draining (0 replicas)"]);
+        assert_eq!(pending(&under_way, &members, Action::Drain), ["demo-b is Draining (0 replicas)"]);
         let done = demo("", &[("demo-a", "Drained"), ("demo-b", "Left"), ("demo-c", "Active")]);
-        assert!(open(&done, &members, What::Drain).is_empty());
-        assert_eq!(open(&done, &members, What::Undrain), ["demo-a is Drained (0 replicas)"]);
+        assert!(pending(&done, &members, Action::Drain).is_empty());
+        assert_eq!(pending(&done, &members, Action::Undrain), ["demo-a is Drained (0 replicas)"]);
         let mut active = four("");
-        assert_eq!(open(&active, &members, What::Undrain), ["replicas are moving"]);
+        assert_eq!(pending(&active, &members, Action::Undrain), ["replicas are moving"]);
         active.status.as_mut().unwrap().ring = "Balanced".to_owned();
-        assert!(open(&active, &members, What::Undrain).is_empty());
+        assert!(pending(&active, &members, Action::Undrain).is_empty());
     }
 
     #[test]
-    fn it_is_told_what_happens_next_and_that_a_paused_cluster_waits() {
-        let named = Named {
+    fn the_output_explains_the_next_step_and_a_pause() {
+        let named = MemberNames {
             members: names(&["demo-a", "demo-b"]),
             cluster: None,
             wait: false,
@@ -364,7 +363,7 @@ mod tests {
         let mut cluster = four("demo-a");
         cluster.paused = true;
         let edit = Edit { drain: BTreeSet::new(), changed: names(&["demo-b"]) };
-        let lines = told(&cluster, &edit, &named, What::Drain);
+        let lines = describe(&cluster, &edit, &named, Action::Drain);
         assert_eq!(lines[0], "demo-a is already drained, or being drained");
         assert!(lines[1].starts_with("demo-b: draining.") && lines[2].contains("is paused"), "{lines:?}");
     }

@@ -1,6 +1,6 @@
 //! Requests to the members of one store, with credentials on the ports that need them.
 //!
-//! The status of the StorageCluster decides that. It can be old, so a plain request that a member rejects is repeated with credentials.
+//! The status of the StorageCluster shows which ports do. It can be stale, so a plain request that a member rejects is repeated with credentials.
 //! A request that fails with TLS is never repeated without.
 
 use std::collections::BTreeMap;
@@ -25,8 +25,8 @@ pub(super) const ADMIN_PORT: u16 = 7071;
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a response that can be large.
 pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of members that get a request before it fails.
-const TRIED: usize = 3;
+/// Maximum number of members to try for one request.
+const MAX_TRIED_MEMBERS: usize = 3;
 const LOCKS_PER_PAGE: usize = 1000;
 const MAX_LOCK_PAGES: usize = 100;
 
@@ -95,7 +95,7 @@ impl<'a> Members<'a> {
     /// The response of the first ready member that has one, or the last error.
     async fn get_from_any<T: DeserializeOwned>(&self, port: u16, path: &str) -> Result<T, Error> {
         let mut last = "no member is ready".to_owned();
-        for member in self.cluster.members().iter().filter(|member| member.ready).take(TRIED) {
+        for member in self.cluster.members().iter().filter(|member| member.ready).take(MAX_TRIED_MEMBERS) {
             let response = self.send(Request::get(&member.name, port, path), LONG_TIMEOUT).await;
             match response.and_then(|response| response.json()) {
                 Err(Error::Failed(reason)) => last = format!("{}: {reason}", member.name),

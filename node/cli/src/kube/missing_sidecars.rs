@@ -1,6 +1,7 @@
 //! Pods that ask for a sidecar and run without one, with the reason and the remedy.
 //!
-//! A pod asks by its annotation, or by the label of its namespace. It gets its sidecar when it is created, and never later.
+//! A pod requests a sidecar with its annotation or its namespace's label. Sidecars are injected only when a pod is
+//! created.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +14,20 @@ use kube::api::{Api, ListParams};
 use serde::Serialize;
 
 use super::cluster::Cluster;
-use super::connect::{Server, within};
+use super::connect::{Server, with_timeout};
 use super::operator;
 use crate::exit::Failure;
 use crate::output;
 
 /// Pods that are listed with one request.
 const PAGE: u32 = 500;
-/// Most pods that are searched.
-const MOST: usize = 10_000;
+/// Maximum number of pods to search.
+const MAX_PODS: usize = 10_000;
 /// Namespaces whose pods never get a sidecar, besides the operator's own.
 const EXCLUDED_NAMESPACES: [&str; 3] = ["kube-system", "kube-node-lease", "kube-public"];
 /// Annotation of a pod that a kubelet created from a file.
 const MIRROR: &str = "kubernetes.io/config.mirror";
-/// A change of a pod this long after its creation does not belong to its creation.
+/// Field updates within this time after a pod's creation count as part of the creation.
 const CREATION: SignedDuration = SignedDuration::from_secs(2);
 
 /// A pod without the sidecar that it asks for.
@@ -40,24 +41,24 @@ pub(super) struct Missing {
     remedy: String,
 }
 
-/// Pods of the namespace without their sidecar, and a check that could not be made.
+/// Returns the namespace's pods that lack their sidecar, and a note if a check could not run.
 pub(super) async fn find(server: &Server, cluster: Option<&str>) -> Result<(Vec<Missing>, Option<String>), Failure> {
     if EXCLUDED_NAMESPACES.contains(&server.namespace.as_str()) {
         return Ok((Vec::new(), None));
     }
     let namespaces = Api::<Namespace>::all(server.client.clone());
-    let (default, unchecked) = match within(namespaces.get(&server.namespace)).await {
+    let (default, unchecked) = match with_timeout(namespaces.get(&server.namespace)).await {
         Ok(namespace) => (namespace.labels().get(inject::INJECT).cloned(), None),
         Err(error) => (None, Some(format!("the label {} of the namespace: {error}", inject::INJECT))),
     };
-    let mut asking = asking(server, default.as_deref()).await?;
+    let mut requesting = requesting(server, default.as_deref()).await?;
     let store = cluster.map(|cluster| split_reference(cluster, &server.namespace));
-    asking.retain(|(_, wanted)| store.is_none_or(|store| store == split_reference(wanted, &server.namespace)));
-    if asking.is_empty() || operator::is_in(server).await {
+    requesting.retain(|(_, wanted)| store.is_none_or(|store| store == split_reference(wanted, &server.namespace)));
+    if requesting.is_empty() || operator::is_in(server).await {
         return Ok((Vec::new(), unchecked));
     }
     let (mut clusters, mut found) = (BTreeMap::new(), Vec::new());
-    for (pod, wanted) in &asking {
+    for (pod, wanted) in &requesting {
         let (name, namespace) = split_reference(wanted, &server.namespace);
         if !clusters.contains_key(namespace) {
             clusters.insert(namespace, server.in_namespace(namespace).all().await.ok());
@@ -88,23 +89,24 @@ impl Store {
 }
 
 /// Pods that ask for a sidecar and have none, with the cluster that they ask for.
-async fn asking(server: &Server, default: Option<&str>) -> Result<Vec<(Pod, String)>, Failure> {
+async fn requesting(server: &Server, default: Option<&str>) -> Result<Vec<(Pod, String)>, Failure> {
     let api = Api::<Pod>::namespaced(server.client.clone(), &server.namespace);
     let selector = format!("!{},{}!={}", inject::SIDECAR, labels::MANAGED_BY, labels::MANAGER);
     let mut parameters = ListParams::default().labels(&selector).limit(PAGE);
-    let (mut asking, mut searched) = (Vec::new(), 0);
+    let (mut requesting, mut searched) = (Vec::new(), 0);
     loop {
-        let page = server.asked("list pods", api.list(&parameters)).await?;
+        let page = server.read("list pods", api.list(&parameters)).await?;
         searched += page.items.len();
-        asking.extend(page.items.into_iter().filter_map(|pod| wanted(&pod, default).map(|cluster| (pod, cluster))));
+        requesting.extend(page.items.into_iter().filter_map(|pod| wanted(&pod, default).map(|cluster| (pod, cluster))));
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
-            Some(token) if searched < MOST => parameters = parameters.continue_token(&token),
-            _ => return Ok(asking),
+            Some(token) if searched < MAX_PODS => parameters = parameters.continue_token(&token),
+            _ => return Ok(requesting),
         }
     }
 }
 
-/// The cluster whose sidecar a pod asks for; `None`: it asks for none, has ended, or can't have one.
+/// Returns the cluster whose sidecar a pod requests. `None` if the pod requests none, has terminated, or cannot have
+/// one.
 fn wanted(pod: &Pod, default: Option<&str>) -> Option<String> {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     let has_ended = matches!(phase, Some("Succeeded" | "Failed")) || pod.metadata.deletion_timestamp.is_some();
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_annotation_of_a_pod_counts_more_than_the_label_of_its_namespace() {
+    fn the_pod_annotation_overrides_the_namespace_label() {
         assert_eq!(wanted(&pod(|_| {}), Some("other")).as_deref(), Some("demo"));
         let plain = pod(|pod| pod["metadata"]["annotations"] = json!({}));
         assert_eq!((wanted(&plain, Some("other")).as_deref(), wanted(&plain, None)), (Some("other"), None));

@@ -1,17 +1,20 @@
-//! `annulus kube …`, and the same as `kubectl annulus …`: what an operator of a store in Kubernetes needs to see and to steer.
+//! `annulus kube` and `kubectl annulus`: inspect and manage stores on Kubernetes.
 //!
 //! ```text
 //!  status, plan   ◀── the StorageCluster's status, which the operator updates
 //!  status         ◀── the operator's Lease, the pods and the members, because that status can be old
-//!  drain, undrain ──▶ an annotation of it ─┐
+//!  drain, undrain ──▶ a drain annotation  ─┐
 //!  pause, resume  ──▶ a field of its spec ─┴─▶ the operator acts
-//!  sidecars       ◀── pods that have one or ask for one, and what each sidecar responds
+//!  sidecars       ◀── pods that have one or request one, and the sidecars' locks
 //!  recover        ──▶ a member, because the operator never decides to lose data
-//!  report         ◀── everything that helps, in one file
+//!  report         ◀── resources, logs and metrics
 //! ```
 //!
-//! What it never does: change a pod itself, which is for the operator; read a Secret; send a token to a pod that has not shown
-//! the certificate of a member.
+//! # Invariants
+//!
+//! - No command changes a pod. Only the operator does.
+//! - No command reads a Secret.
+//! - A token is sent only to a pod that has presented a member certificate.
 
 mod access;
 pub(crate) mod args;
@@ -36,24 +39,24 @@ mod status;
 mod transport;
 
 use crate::exit::Failure;
-use args::{Kube, Verb};
+use args::{Kube, KubeCommand};
 use connect::Server;
 
-/// Whoever changes a field is named with it.
+/// Field manager name for patches.
 const MANAGER: &str = "kubectl-annulus";
 
-/// Does what the verb says.
+/// Runs a subcommand.
 pub(crate) async fn run(kube: Kube) -> Result<(), Failure> {
     let server = Server::find(&kube.target).await?;
-    match kube.verb {
-        Verb::Status(status) => status::run(&server, &status).await,
-        Verb::Plan(plan) => plan::run(&server, &plan).await,
-        Verb::Drain(named) => drain::run(&server, &named, drain::What::Drain).await,
-        Verb::Undrain(named) => drain::run(&server, &named, drain::What::Undrain).await,
-        Verb::Pause(which) => pause::run(&server, &which, true).await,
-        Verb::Resume(which) => pause::run(&server, &which, false).await,
-        Verb::Sidecars(which) => sidecars::run(&server, &which).await,
-        Verb::Recover(recover) => recover::run(&server, &recover).await,
-        Verb::Report(report) => report::run(&server, &report).await,
+    match kube.command {
+        KubeCommand::Status(status) => status::run(&server, &status).await,
+        KubeCommand::Plan(plan) => plan::run(&server, &plan).await,
+        KubeCommand::Drain(named) => drain::run(&server, &named, drain::Action::Drain).await,
+        KubeCommand::Undrain(named) => drain::run(&server, &named, drain::Action::Undrain).await,
+        KubeCommand::Pause(selection) => pause::run(&server, &selection, true).await,
+        KubeCommand::Resume(selection) => pause::run(&server, &selection, false).await,
+        KubeCommand::Sidecars(selection) => sidecars::run(&server, &selection).await,
+        KubeCommand::Recover(recover) => recover::run(&server, &recover).await,
+        KubeCommand::Report(report) => report::run(&server, &report).await,
     }
 }

@@ -1,4 +1,4 @@
-//! Whether an operator is working: it renews its Lease every few seconds.
+//! Checks whether an operator is running. A working operator renews its Lease every few seconds.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use kube::api::{Api, ListParams};
 use serde::Serialize;
 
 use super::cluster::Cluster;
-use super::connect::{Asked, Server, within};
+use super::connect::{ApiError, Server, with_timeout};
 use crate::output;
 
-/// Duration of a Lease that names none.
+/// Used if the Lease has no duration.
 const DEFAULT_DURATION_S: i32 = 15;
 
 /// State of the operator that serves a namespace.
@@ -23,7 +23,7 @@ const DEFAULT_DURATION_S: i32 = 15;
 pub(super) enum Operator {
     Working,
     Stopped {
-        /// Time of its last sign, in RFC 3339.
+        /// Time of the last Lease renewal, in RFC 3339.
         #[serde(skip_serializing_if = "Option::is_none")]
         since: Option<String>,
         reason: String,
@@ -34,7 +34,7 @@ pub(super) enum Operator {
 }
 
 impl Operator {
-    /// Says that no operator is working, with the effect and the remedy. Empty: one is working, or that is not known.
+    /// Returns a warning with the effect and the remedy if the operator has stopped. Empty otherwise.
     pub(super) fn warning(&self, now: Timestamp) -> Vec<String> {
         let Self::Stopped { since, reason, remedy } = self else { return Vec::new() };
         let state = match since {
@@ -47,7 +47,7 @@ impl Operator {
         vec![
             format!("{state}: {reason}"),
             format!(
-                "  Until one works, lost members are not replaced, and changes of the StorageCluster have no effect. {remedy}."
+                "  Without an operator, lost members are not replaced, and changes of the StorageCluster have no effect. {remedy}."
             ),
         ]
     }
@@ -70,7 +70,7 @@ pub(super) async fn warn(server: &Server, cluster: Option<&Cluster>) {
     }
 }
 
-/// Checks the operator. Returns also why that was not possible.
+/// Checks the operator. Also returns the reason if the check could not run.
 pub(super) async fn check(server: &Server, cluster: &Cluster, now: Timestamp) -> (Operator, Vec<String>) {
     let has_checked = cluster.last_checked.is_some() && !cluster.is_unchecked_at(now);
     match find(server, now).await {
@@ -85,7 +85,7 @@ pub(super) async fn check(server: &Server, cluster: &Cluster, now: Timestamp) ->
 pub(super) async fn is_in(server: &Server) -> bool {
     let api = Api::<Deployment>::namespaced(server.client.clone(), &server.namespace);
     let parameters = ListParams::default().labels(&selector());
-    within(api.list(&parameters)).await.is_ok_and(|found| !found.items.is_empty())
+    with_timeout(api.list(&parameters)).await.is_ok_and(|found| !found.items.is_empty())
 }
 
 /// Selector of the operator's objects.
@@ -94,10 +94,10 @@ fn selector() -> String {
 }
 
 /// Finds the operators that serve the namespace and reads their Leases. One that is working is enough.
-async fn find(server: &Server, now: Timestamp) -> Result<Operator, Asked> {
+async fn find(server: &Server, now: Timestamp) -> Result<Operator, ApiError> {
     let selector = selector();
     let api = Api::<Deployment>::all(server.client.clone());
-    let deployments = within(api.list(&ListParams::default().labels(&selector))).await?.items;
+    let deployments = with_timeout(api.list(&ListParams::default().labels(&selector))).await?.items;
     let mut found = None;
     for deployment in deployments.iter().filter(|deployment| serves(deployment, &server.namespace)) {
         let operator = lease(server, deployment, &selector, now).await?;
@@ -114,10 +114,10 @@ async fn find(server: &Server, now: Timestamp) -> Result<Operator, Asked> {
 }
 
 /// State of the operator of a Deployment, by its Lease.
-async fn lease(server: &Server, deployment: &Deployment, selector: &str, now: Timestamp) -> Result<Operator, Asked> {
+async fn lease(server: &Server, deployment: &Deployment, selector: &str, now: Timestamp) -> Result<Operator, ApiError> {
     let namespace = deployment.namespace().unwrap_or_default();
     let name = variable(deployment, "ANNULUS_LEASE_NAME").unwrap_or_else(|| deployment.name_any());
-    let lease = within(Api::<Lease>::namespaced(server.client.clone(), &namespace).get_opt(&name)).await?;
+    let lease = with_timeout(Api::<Lease>::namespaced(server.client.clone(), &namespace).get_opt(&name)).await?;
     let spec = lease.and_then(|lease| lease.spec).unwrap_or_default();
     let renewed = spec.renew_time.map(|time| time.0);
     let lasts = SignedDuration::from_secs(spec.lease_duration_seconds.unwrap_or(DEFAULT_DURATION_S).into());

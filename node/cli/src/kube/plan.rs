@@ -1,4 +1,4 @@
-//! `kube plan`: what is still to be done, by the operator and by the store itself.
+//! `kube plan`: the operator's next step and the store's pending moves.
 
 use std::io::{self, Write};
 
@@ -12,16 +12,16 @@ use crate::plan;
 
 /// Shows the plan.
 pub(super) async fn run(server: &Server, arguments: &args::Plan) -> Result<(), Failure> {
-    let cluster = server.cluster(arguments.which.cluster.as_deref()).await?;
-    let checks = Checks::make(server, &cluster).await;
-    let said = cluster.status.as_ref().and_then(|status| status.plan.as_ref());
+    let cluster = server.cluster(arguments.selection.cluster.as_deref()).await?;
+    let checks = Checks::run(server, &cluster).await;
+    let operator_plan = cluster.status.as_ref().and_then(|status| status.plan.as_ref());
     let mut lines = status::corrections(&cluster, &checks);
     if lines.is_empty() {
         lines.push(format!("{}/{}", cluster.namespace, cluster.name));
     }
     match &cluster.status {
         None => lines.push("the operator has not checked it yet".to_owned()),
-        Some(_) => lines.extend(status::next(said)),
+        Some(_) => lines.extend(status::next(operator_plan)),
     }
     match Members::of(server, &cluster).plan().await {
         Ok(plan) => {
@@ -29,9 +29,9 @@ pub(super) async fn run(server: &Server, arguments: &args::Plan) -> Result<(), F
             lines.extend(plan::text(&plan, plan::LISTED));
         }
         Err(why) => {
-            // What the operator knows of it has to do.
-            lines.extend(said.and_then(status::moves_left));
-            lines.extend([String::new(), format!("the store's own plan can't be had: {why}")]);
+            // Fall back to the operator's summary.
+            lines.extend(operator_plan.and_then(status::moves_left));
+            lines.extend([String::new(), format!("the store's own plan can't be read: {why}")]);
         }
     }
     let mut out = io::stdout().lock();

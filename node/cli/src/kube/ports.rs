@@ -20,7 +20,7 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tower::BoxError;
 
-use super::connect::{Asked, Server, chain};
+use super::connect::{ApiError, Server, chain};
 use super::credentials::Credentials;
 
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -61,7 +61,7 @@ impl Error {
             kube::Error::Api(status) if status.code == 403 => {
                 Self::Forbidden { permission: permission.to_owned(), namespace: server.namespace.clone() }
             }
-            error => Self::Failed(Asked::Refused(error).to_string()),
+            error => Self::Failed(ApiError::Failed(error).to_string()),
         }
     }
 
@@ -75,7 +75,7 @@ impl<'a> Request<'a> {
         Self { pod, port, method: Method::GET, path, body: Bytes::new() }
     }
 
-    /// Sends it at most once. The caller limits the time.
+    /// Sends the request at most once. The caller sets the timeout.
     pub(super) async fn send(&self, server: &Server, credentials: Option<&Credentials>) -> Result<Response, Error> {
         let pods = Api::<Pod>::namespaced(server.client.clone(), &server.namespace);
         let error = match pods.portforward(self.pod, &[self.port]).await {

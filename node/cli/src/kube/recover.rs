@@ -13,11 +13,12 @@ use super::members::{ADMIN_PORT, Members, SHORT_TIMEOUT};
 use super::ports::{Error, Request};
 use crate::exit::Failure;
 use crate::recover::{RECOVERY_TIMEOUT, confirm, interrupted, report};
+use crate::troubleshooting;
 
 const PATH: &str = "admin/v1/recovery";
 
 pub(super) async fn run(server: &Server, arguments: &args::Recover) -> Result<(), Failure> {
-    let cluster = server.cluster(arguments.which.cluster.as_deref()).await?;
+    let cluster = server.cluster(arguments.selection.cluster.as_deref()).await?;
     let members = Members::of(server, &cluster);
     let pod = coordinator(&members, &cluster).await?;
     let preview: Preview = call(&members, Request::get(&pod, ADMIN_PORT, PATH)).await?;
@@ -29,12 +30,12 @@ pub(super) async fn run(server: &Server, arguments: &args::Recover) -> Result<()
         Failure::Unavailable(reason) => interrupted(&reason),
         failure => failure,
     })?;
-    let which = format!("{} --namespace {}", cluster.name, cluster.namespace);
+    let selection = format!("{} --namespace {}", cluster.name, cluster.namespace);
     let next = if cluster.paused {
-        format!("The operator replaces the lost members after `kubectl annulus resume {which}`.")
+        format!("The operator replaces the lost members after `kubectl annulus resume {selection}`.")
     } else {
         format!(
-            "The operator replaces the lost members and replicas. `kubectl annulus status {which} --watch` shows the progress."
+            "The operator replaces the lost members and replicas. `kubectl annulus status {selection} --watch` shows the progress."
         )
     };
     report(&preview, &recovered, &next, arguments.confirm.output)
@@ -61,7 +62,8 @@ async fn coordinator(members: &Members<'_>, cluster: &Cluster) -> Result<String,
     Err(Failure::Unavailable(format!(
         "a recovery needs a member that has data of the store, and none responds. Nothing was changed.{}",
         errors.collect::<String>()
-    )))
+    ))
+    .see(troubleshooting::CANNOT_CONNECT))
 }
 
 async fn call<T: DeserializeOwned>(members: &Members<'_>, request: Request<'_>) -> Result<T, Failure> {

@@ -1,15 +1,15 @@
-//! What of Kubernetes' objects must not leave their cluster in a report.
+//! Removes sensitive data from Kubernetes objects before they are written to a report.
 
 use serde_json::{Value, json};
 
-/// Put in the place of what is left out.
+/// Replacement for redacted values.
 const REDACTED: &str = "(left out of the report)";
-/// Variables that begin with this are settings of members, and no secrets.
-const OURS: &str = "ANNULUS_";
-/// The object as it was applied last: all that is redacted stands in it once more, as text.
+/// Variables with this prefix are member settings, not secrets.
+const SETTINGS_PREFIX: &str = "ANNULUS_";
+/// This annotation holds a text copy of the object, including the values that are redacted.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// Takes out of an object what may be secret, and what only takes room:
+/// Removes fields that may be secret or only take up space:
 ///
 /// - values of variables in any `env`, unless their names begin with `ANNULUS_` and they are neither tokens nor private keys;
 /// - the annotation that holds the object as it was last applied, and `managedFields`.
@@ -32,7 +32,7 @@ pub(super) fn redact(value: &mut Value) {
     }
 }
 
-/// Leaves out the value of a variable. Where it comes from (`valueFrom`) is only a name, and stays.
+/// Redacts the value of a variable. Keeps `valueFrom`, which is only a reference.
 fn variable(variable: &mut Value) {
     let Value::Object(fields) = variable else {
         *variable = json!(REDACTED);
@@ -41,8 +41,8 @@ fn variable(variable: &mut Value) {
     let is_ours = fields
         .get("name")
         .and_then(Value::as_str)
-        .is_some_and(|name| name.starts_with(OURS) && !name.contains("TOKEN"));
-    // A setting for the file of a key can contain the key itself by mistake.
+        .is_some_and(|name| name.starts_with(SETTINGS_PREFIX) && !name.contains("TOKEN"));
+    // A setting that expects the path of a key may contain the key itself by mistake.
     let is_key = fields.get("value").and_then(Value::as_str).is_some_and(|value| value.contains("PRIVATE KEY"));
     if (!is_ours || is_key)
         && let Some(value) = fields.get_mut("value")
@@ -51,7 +51,7 @@ fn variable(variable: &mut Value) {
     }
 }
 
-/// What of a node is told: where it is, and whether members can run on it.
+/// Reduces a node to its topology labels, taints, schedulability and conditions.
 pub(super) fn node(node: &Value, zone_key: &str) -> Value {
     let keeps =
         |key: &str| key == zone_key || key == "kubernetes.io/hostname" || key.starts_with("topology.kubernetes.io/");
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_variables_are_left_out_unless_they_are_ours() {
+    fn only_annulus_variables_keep_their_values() {
         let mut pod = json!({
             "metadata": {"name": "demo-a", "managedFields": [1], "annotations": {
                 LAST_APPLIED: "{\"env\": \"hunter2\"}", "annulus.dev/ordinal": "1",
@@ -114,8 +114,8 @@ mod tests {
     }
 
     #[test]
-    fn of_a_node_only_its_place_and_its_state_are_told() {
-        let told = node(
+    fn a_node_is_reduced_to_its_topology_and_state() {
+        let reduced = node(
             &json!({
                 "metadata": {"name": "n1", "labels": {
                     "topology.kubernetes.io/zone": "a", "kubernetes.io/hostname": "n1", "rack": "7", "customer": "x",
@@ -126,10 +126,10 @@ mod tests {
             "rack",
         );
         assert_eq!(
-            told["labels"],
+            reduced["labels"],
             json!({"topology.kubernetes.io/zone": "a", "kubernetes.io/hostname": "n1", "rack": "7"})
         );
-        assert_eq!(told["conditions"], json!([{"type": "Ready", "status": "True", "reason": "r"}]));
-        assert!(told.get("status").is_none() && !told.to_string().contains("secret"), "{told}");
+        assert_eq!(reduced["conditions"], json!([{"type": "Ready", "status": "True", "reason": "r"}]));
+        assert!(reduced.get("status").is_none() && !reduced.to_string().contains("secret"), "{reduced}");
     }
 }

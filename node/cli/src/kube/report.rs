@@ -1,7 +1,7 @@
-//! `kube report`: all that helps to find out what is wrong with a store, in one tar archive.
+//! `kube report`: collects diagnostic data about a store in a tar archive.
 //!
-//! What never gets into it: Secrets, and what [`super::redact`] leaves out. What can't be read does not end it: the archive
-//! says what is missing, and why.
+//! The archive never contains Secrets or the values that [`super::redact`] removes. An unreadable source does not fail
+//! the command. The archive lists it with the reason.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -23,26 +23,24 @@ use crate::output;
 /// An archive that is being written.
 pub(super) struct Archive {
     tar: Builder<BufWriter<File>>,
-    /// The folder that everything in it is in.
+    /// Top-level folder inside the archive.
     folder: String,
     modified: u64,
-    /// What is in it: name and bytes.
+    /// Name and size of each file.
     written: Vec<(String, usize)>,
-    /// What could not be read, and why.
+    /// Name of each unreadable source, with the reason.
     missing: Vec<(String, String)>,
 }
 
-/// Something for the archive.
+/// A file for the archive, or the reason why it is missing.
 #[derive(Debug)]
 pub(super) enum Entry {
-    /// A file.
     File { name: String, content: Vec<u8> },
-    /// One that there can't be, and why.
     Missing { name: String, why: String },
 }
 
 impl Entry {
-    /// What was read, or why it could not be.
+    /// Creates an entry from the result of a read.
     pub(super) fn of(name: impl Into<String>, read: Result<String, impl ToString>) -> Self {
         let name = name.into();
         match read {
@@ -51,7 +49,7 @@ impl Entry {
         }
     }
 
-    /// An object as YAML, without what must not be told.
+    /// Creates an entry with the redacted object as YAML.
     pub(super) fn object(name: impl Into<String>, object: &impl Serialize) -> Self {
         let yaml = serde_json::to_value(object).map_err(|error| error.to_string()).and_then(|mut value: Value| {
             redact(&mut value);
@@ -63,8 +61,8 @@ impl Entry {
 
 /// Writes a report.
 pub(super) async fn run(server: &Server, arguments: &args::Report) -> Result<(), Failure> {
-    let cluster = server.cluster(arguments.which.cluster.as_deref()).await?;
-    let object: DynamicObject = server.asked("read the StorageCluster", server.clusters().get(&cluster.name)).await?;
+    let cluster = server.cluster(arguments.selection.cluster.as_deref()).await?;
+    let object: DynamicObject = server.read("read the StorageCluster", server.clusters().get(&cluster.name)).await?;
     let now = Timestamp::now();
     let folder = format!("annulus-report-{}-{}-{}", cluster.namespace, cluster.name, now.strftime("%Y%m%dT%H%M%SZ"));
     let path = arguments.to.clone().unwrap_or_else(|| PathBuf::from(format!("{folder}.tar")));
@@ -76,7 +74,7 @@ pub(super) async fn run(server: &Server, arguments: &args::Report) -> Result<(),
     let lines = match done.await {
         Ok(lines) => lines,
         Err(error) => {
-            // Half an archive helps nobody.
+            // Do not leave a partial archive.
             let _ = fs::remove_file(&path);
             return Err(Failure::system(format!("`{}` can't be written", path.display()), &error));
         }
@@ -90,20 +88,20 @@ pub(super) async fn run(server: &Server, arguments: &args::Report) -> Result<(),
 }
 
 impl Archive {
-    /// Makes the file, which must not be there yet.
+    /// Creates the file. Fails if it exists.
     fn create(path: &Path, folder: String, now: Timestamp) -> Result<Self, Failure> {
         let file = File::create_new(path).map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => {
-                Failure::Usage(format!("`{}` is there already; name another file with --to", path.display()))
+                Failure::Usage(format!("`{}` already exists; choose another file with --to", path.display()))
             }
-            _ => Failure::system(format!("`{}` can't be made", path.display()), &error),
+            _ => Failure::system(format!("`{}` can't be created", path.display()), &error),
         })?;
         let modified = u64::try_from(now.as_second()).unwrap_or_default();
         let tar = Builder::new(BufWriter::new(file));
         Ok(Self { tar, folder, modified, written: Vec::new(), missing: Vec::new() })
     }
 
-    /// Writes an entry, or takes note of one that is missing.
+    /// Writes a file, or records that it is missing.
     pub(super) fn add(&mut self, entry: Entry) -> io::Result<()> {
         match entry {
             Entry::File { name, content } => {
@@ -123,7 +121,7 @@ impl Archive {
         self.tar.append_data(&mut header, format!("{}/{name}", self.folder), content)
     }
 
-    /// Ends the archive with a list of what is in it; returns that list.
+    /// Appends the table of contents, finishes the archive, and returns that table.
     fn close(&mut self) -> io::Result<Vec<String>> {
         let lines = contents(&self.written, &self.missing);
         let mut text = lines.join("\n");
@@ -136,23 +134,23 @@ impl Archive {
     }
 }
 
-/// What is in an archive, and what is not.
+/// Formats the table of contents.
 fn contents(written: &[(String, usize)], missing: &[(String, String)]) -> Vec<String> {
     let rows: Vec<Vec<String>> =
         written.iter().map(|(name, bytes)| vec![format!("  {name}"), bytes.to_string()]).collect();
-    let mut lines = output::table(&["in it", "bytes"], &[1], &rows);
+    let mut lines = output::table(&["included", "bytes"], &[1], &rows);
     if !missing.is_empty() {
         lines.push(String::new());
-        lines.push("not in it".to_owned());
+        lines.push("not included".to_owned());
         lines.extend(missing.iter().map(|(name, why)| format!("  {name}: {}", why.replace('\n', " "))));
     }
     lines.push(String::new());
-    lines.push(LEFT_OUT.to_owned());
+    lines.push(PRIVACY_NOTE.to_owned());
     lines
 }
 
-const LEFT_OUT: &str = "Secrets are not in it, nor values of environment variables whose names do not begin with ANNULUS_. Logs are as \
-                        they were written: read them before you pass them on.";
+const PRIVACY_NOTE: &str = "The archive contains no Secrets, and no values of environment variables unless their names start with \
+ ANNULUS_. Logs are not redacted: review them before you share the archive.";
 
 #[cfg(test)]
 mod tests {
@@ -167,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_holds_what_was_read_and_tells_what_was_not() {
+    fn an_archive_contains_its_files_and_lists_missing_ones() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("report.tar");
         let mut archive = archive(&path);
@@ -200,11 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_there_is_not_written_over() {
+    fn an_existing_file_is_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("report.tar");
         drop(archive(&path));
         let failure = Archive::create(&path, String::new(), Timestamp::UNIX_EPOCH).err().unwrap();
-        assert!(matches!(&failure, Failure::Usage(told) if told.contains("--to")), "{failure}");
+        assert!(matches!(&failure, Failure::Usage(message) if message.contains("--to")), "{failure}");
     }
 }

@@ -1,4 +1,4 @@
-//! `kube sidecars`: the pods that have a store on their localhost, the locks that each of them holds, and the pods whose sidecar is missing.
+//! `kube sidecars`: lists pods with a sidecar and their lock counts, and pods whose sidecar is missing.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -21,23 +21,22 @@ use super::{args, missing_sidecars, operator};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 
-/// Pods that are asked for at once.
+/// Pods per list request.
 const PAGE: u32 = 500;
-/// Most pods that are listed.
-const MOST: usize = 10_000;
-/// Sidecars that are asked at once.
-const AT_ONCE: usize = 16;
-/// How long a sidecar has for its answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
-/// How long all of them have: after that those that are left are not asked any more.
-const ALL_LIMIT: Duration = Duration::from_secs(20);
+const MAX_PODS: usize = 10_000;
+/// Maximum number of concurrent requests to sidecars.
+const CONCURRENCY: usize = 16;
+/// Timeout for one sidecar.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for all sidecars. The remaining ones are skipped.
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A pod with a sidecar.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct Row {
     pod: String,
     node: String,
-    /// The version that the sidecar tells, else that of the operator that put it there.
+    /// Version reported by the sidecar, or else the version of the operator that injected it.
     version: String,
     /// `NAME`, or `NAME.NAMESPACE` for a store of another namespace.
     cluster: String,
@@ -52,28 +51,28 @@ struct Row {
     ready: bool,
     /// The pod's phase, such as `Running`.
     phase: String,
-    /// How many locks it holds; `None`: it does not tell.
+    /// Number of held locks, if known.
     locks: Option<usize>,
-    /// Why it does not.
+    /// Reason why `locks` is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     silent: Option<String>,
     #[serde(skip)]
     port: u16,
 }
 
-/// What a sidecar tells, as far as it matters here.
+/// The fields of `/sidecar/locks` that this command uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Told {
+struct LocksResponse {
     version: String,
     locks: Vec<serde::de::IgnoredAny>,
 }
 
-/// Shows them.
+/// Runs `kube sidecars`.
 pub(super) async fn run(server: &Server, arguments: &args::Sidecars) -> Result<(), Failure> {
     let (mut rows, is_cut) = listed(server, arguments.cluster.as_deref()).await?;
-    ask(server, &mut rows).await;
-    ask_stores(server, &mut rows).await;
+    fetch_locks(server, &mut rows).await;
+    add_store_details(server, &mut rows).await;
     let (missing, unchecked) = missing_sidecars::find(server, arguments.cluster.as_deref()).await?;
     let mut out = io::stdout().lock();
     match arguments.output {
@@ -101,7 +100,7 @@ pub(super) async fn run(server: &Server, arguments: &args::Sidecars) -> Result<(
         eprintln!("annulus: not checked: {check}");
     }
     if is_cut {
-        eprintln!("annulus: there are more pods than {MOST}; name a cluster to see fewer");
+        eprintln!("annulus: there are more than {MAX_PODS} pods; specify a cluster to shorten the list");
     }
     Ok(out.flush()?)
 }
@@ -115,10 +114,10 @@ async fn listed(server: &Server, cluster: Option<&str>) -> Result<(Vec<Row>, boo
     let mut parameters = ListParams::default().labels(&selector).limit(PAGE);
     let mut rows = Vec::new();
     loop {
-        let page = server.asked("list pods", api.list(&parameters)).await?;
+        let page = server.read("list pods", api.list(&parameters)).await?;
         rows.extend(page.items.iter().map(row).filter(is_wanted));
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
-            Some(_) if rows.len() >= MOST => return Ok((rows, true)),
+            Some(_) if rows.len() >= MAX_PODS => return Ok((rows, true)),
             Some(token) => parameters = parameters.continue_token(&token),
             None => return Ok((rows, false)),
         }
@@ -149,27 +148,27 @@ fn row(pod: &Pod) -> Row {
     }
 }
 
-/// Asks all that run, some at once, for the locks that they hold.
-async fn ask(server: &Server, rows: &mut [Row]) {
-    let asked = rows.iter_mut().filter(|row| matches!(row.phase.as_str(), "Running" | "Terminating"));
-    let mut answers = stream::iter(asked)
+/// Fetches the locks of all running sidecars concurrently.
+async fn fetch_locks(server: &Server, rows: &mut [Row]) {
+    let running = rows.iter_mut().filter(|row| matches!(row.phase.as_str(), "Running" | "Terminating"));
+    let mut requests = stream::iter(running)
         .map(async |row| {
             let request = Request::get(&row.pod, row.port, "sidecar/locks");
-            let response = timeout(ANSWER_LIMIT, request.send(server, None)).await;
-            let response = response.unwrap_or_else(|_| Err(Error::Failed(too_long())));
+            let response = timeout(REQUEST_TIMEOUT, request.send(server, None)).await;
+            let response = response.unwrap_or_else(|_| Err(Error::Failed(timeout_message())));
             row.hides_locks = match &response {
                 Ok(response) => response.status == StatusCode::FORBIDDEN,
                 Err(error) => matches!(error, Error::Forbidden { .. }),
             };
-            take(row, response.and_then(|response| response.text()).map_err(|error| error.to_string()));
+            apply_response(row, response.and_then(|response| response.text()).map_err(|error| error.to_string()));
         })
-        .buffer_unordered(AT_ONCE);
-    // Those that have not been asked by then do not tell.
-    let _ = timeout(ALL_LIMIT, async { while answers.next().await.is_some() {} }).await;
+        .buffer_unordered(CONCURRENCY);
+    // After the timeout, the remaining lock counts stay unknown.
+    let _ = timeout(TOTAL_TIMEOUT, async { while requests.next().await.is_some() {} }).await;
 }
 
 /// Adds what only the stores know: the locks that sidecars hide, and whether sidecars should have credentials.
-async fn ask_stores(server: &Server, rows: &mut [Row]) {
+async fn add_store_details(server: &Server, rows: &mut [Row]) {
     let mut by_store = BTreeMap::<String, Vec<&mut Row>>::new();
     for row in rows.iter_mut().filter(|row| row.hides_locks || !row.credentials) {
         by_store.entry(row.cluster.clone()).or_default().push(row);
@@ -198,28 +197,28 @@ async fn ask_stores(server: &Server, rows: &mut [Row]) {
     }
 }
 
-fn too_long() -> String {
-    format!("no answer within {} s", ANSWER_LIMIT.as_secs())
+fn timeout_message() -> String {
+    format!("no response within {} s", REQUEST_TIMEOUT.as_secs())
 }
 
-fn take(row: &mut Row, answer: Result<String, String>) {
-    match answer.and_then(|text| serde_json::from_str::<Told>(&text).map_err(|error| error.to_string())) {
-        Ok(told) => {
-            row.locks = Some(told.locks.len());
-            if !told.version.is_empty() {
-                row.version = told.version;
+fn apply_response(row: &mut Row, body: Result<String, String>) {
+    match body.and_then(|text| serde_json::from_str::<LocksResponse>(&text).map_err(|error| error.to_string())) {
+        Ok(parsed) => {
+            row.locks = Some(parsed.locks.len());
+            if !parsed.version.is_empty() {
+                row.version = parsed.version;
             }
         }
         Err(why) => row.silent = Some(why),
     }
 }
 
-/// The table, and why some do not tell their locks.
+/// Formats the table, followed by notes on unknown lock counts and missing credentials.
 fn screen(rows: &[Row], namespace: &str, cluster: Option<&str>) -> Vec<String> {
     if rows.is_empty() {
         let of = cluster.map(|cluster| format!(" of {cluster}")).unwrap_or_default();
         return vec![format!(
-            "no pod of namespace {namespace} has a sidecar{of}; a pod gets one by the annotation {}: CLUSTER",
+            "no pod of namespace {namespace} has a sidecar{of}; to add one, annotate the pod with {}: CLUSTER",
             inject::INJECT
         )];
     }
@@ -244,13 +243,13 @@ fn screen(rows: &[Row], namespace: &str, cluster: Option<&str>) -> Vec<String> {
     if let Some((pod, why)) = silent.next() {
         let more = match silent.count() {
             0 => String::new(),
-            1 => "; 1 more does not either".to_owned(),
-            more => format!("; {more} more do not either"),
+            1 => " (and 1 more pod)".to_owned(),
+            more => format!(" (and {more} more pods)"),
         };
-        lines.extend([String::new(), format!("{pod} does not tell its locks: {why}{more}")]);
+        lines.extend([String::new(), format!("{pod} does not report its locks: {why}{more}")]);
     }
     if rows.iter().any(|row| row.hides_locks && row.locks.is_some()) {
-        let note = "Where a sidecar does not show its locks, the number is that of the store's locks whose owner is the pod's name.";
+        let note = "For sidecars that deny access, the table counts the store's locks whose owner is the pod's name.";
         lines.extend([String::new(), note.to_owned()]);
     }
     let plain: Vec<&str> = rows.iter().filter(|row| row.needs_restart).map(|row| row.pod.as_str()).collect();
@@ -281,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_are_told_with_their_locks_or_with_why_not() {
+    fn pods_are_listed_with_their_locks_or_an_error() {
         let mut rows = [
             pod("web-1", |_| {}),
             pod("web-2", |pod| pod["status"]["initContainerStatuses"][0]["ready"] = json!(false)),
@@ -289,12 +288,12 @@ mod tests {
             pod("web-3", |pod| pod["metadata"]["deletionTimestamp"] = json!("2026-01-02T03:04:05Z")),
             pod("web-4", |pod| (pod["spec"], pod["status"]) = (Value::Null, Value::Null)),
         ];
-        take(
+        apply_response(
             &mut rows[0],
             Ok(json!({"version": "0.5.0", "owner": "web-1", "locks": [{"name": "a"}, {"name": "b"}]}).to_string()),
         );
-        take(&mut rows[1], Err(too_long()));
-        take(&mut rows[3], Ok("junk".to_owned()));
+        apply_response(&mut rows[1], Err(timeout_message()));
+        apply_response(&mut rows[3], Ok("junk".to_owned()));
         let screen = screen(&rows, "shop", None);
         let golden = "
             pod    node      version  cluster  ready        locks
@@ -304,7 +303,7 @@ mod tests {
             web-3  worker-a  0.4.0    demo     Terminating      -
             web-4  -         0.4.0    demo     -                -
 
-            web-2 does not tell its locks: no answer within 3 s; 1 more does not either";
+            web-2 does not report its locks: no response within 3 s (and 1 more pod)";
         assert_eq!(screen, golden.lines().skip(1).map(str::trim).collect::<Vec<_>>(), "\n{}", screen.join("\n"));
     }
 
@@ -318,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_none_it_is_said_how_to_get_one() {
+    fn an_empty_list_explains_how_to_add_a_sidecar() {
         assert!(screen(&[], "shop", Some("demo"))[0].contains("annulus.dev/inject: CLUSTER"));
     }
 }

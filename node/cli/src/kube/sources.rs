@@ -1,4 +1,4 @@
-//! What a report is made of: asked for one after the other, members a few at a time.
+//! Collects the contents of a report. Sources are read one by one, and members concurrently.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::access::Accesses;
 use super::cluster::Cluster;
-use super::connect::{Asked, Server, list, within};
+use super::connect::{ApiError, Server, list, with_timeout};
 use super::members::{ADMIN_PORT, LONG_TIMEOUT, Members};
 use super::ports::Request;
 use super::redact;
@@ -26,17 +26,17 @@ use super::report::{Archive, Entry};
 
 /// The container that a member runs in.
 const CONTAINER: &str = "node";
-/// Lines of each log, from its end.
+/// Number of lines to read from the end of each log.
 const LOG_LINES: i64 = 10_000;
-/// Bytes of each log at most.
+/// Maximum size of each log.
 const LOG_BYTES: i64 = 32 * 1024 * 1024;
-/// Members that are asked at once.
-const AT_ONCE: usize = 8;
-/// What members answer at their port for the operator, and the file that it becomes. The policy is left out: it has hashes of tokens.
-const ANSWERS: [(&str, &str); 3] =
+/// Maximum number of members to read concurrently.
+const CONCURRENCY: usize = 8;
+/// File name and admin path of each member endpoint. The policy is omitted, because it contains token hashes.
+const ENDPOINTS: [(&str, &str); 3] =
     [("metrics.txt", "metrics"), ("status.json", "admin/v1/status"), ("plan.json", "admin/v1/plan")];
 
-/// Reads everything into an archive. What can't be read is noted there; only writing may fail.
+/// Writes all sources to the archive. Read errors are recorded in it, so only write errors are returned.
 pub(super) async fn collect(
     server: &Server,
     cluster: &Cluster,
@@ -82,38 +82,38 @@ pub(super) async fn collect(
 }
 
 async fn versions(server: &Server) -> Entry {
-    let version = within(server.client.apiserver_version()).await;
+    let version = with_timeout(server.client.apiserver_version()).await;
     let version = version.map(|version| {
         format!("annulus {}\nKubernetes {} ({})\n", env!("CARGO_PKG_VERSION"), version.git_version, version.platform)
     });
     Entry::of("versions.txt", version)
 }
 
-/// Whether an event is about the cluster, or something that was made for it.
+/// Returns whether an event is about the cluster or one of its objects.
 fn is_about(name: Option<&str>, cluster: &str) -> bool {
     let rest = name.and_then(|name| name.strip_prefix(cluster));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
-fn listed(name: &str, objects: &Result<Vec<impl Serialize>, Asked>) -> Entry {
+fn listed(name: &str, objects: &Result<Vec<impl Serialize>, ApiError>) -> Entry {
     match objects {
         Ok(objects) => Entry::object(name, &json!({"items": objects})),
         Err(error) => Entry::Missing { name: name.to_owned(), why: error.to_string() },
     }
 }
 
-/// The nodes that members run on: their places, and whether they are well.
+/// Collects the topology and conditions of the nodes that members run on.
 async fn nodes(server: &Server, object: &DynamicObject, pods: &[Pod]) -> Entry {
     let name = "nodes.yaml";
     let used = pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.clone()).collect::<BTreeSet<_>>();
     let zone_key = object.data["spec"]["topology"]["zoneKey"].as_str().unwrap_or("topology.kubernetes.io/zone");
     let nodes = list(Api::<Node>::all(server.client.clone()), &ListParams::default()).await;
-    let told = nodes.map(|nodes| {
+    let reduced = nodes.map(|nodes| {
         let used = nodes.iter().filter(|node| used.contains(&node.name_any()));
-        let told = used.filter_map(|node| Some(redact::node(&serde_json::to_value(node).ok()?, zone_key)));
-        told.collect::<Vec<Value>>()
+        let reduced = used.filter_map(|node| Some(redact::node(&serde_json::to_value(node).ok()?, zone_key)));
+        reduced.collect::<Vec<Value>>()
     });
-    listed(name, &told)
+    listed(name, &reduced)
 }
 
 /// The operator's pods and logs, wherever it runs.
@@ -148,15 +148,15 @@ fn containers(pod: &Pod) -> Vec<String> {
     containers.map(|container| container.name.clone()).collect()
 }
 
-/// What the members themselves tell, and their logs.
+/// Collects the logs, metrics, status and plan of each member.
 async fn members(server: &Server, cluster: &Cluster, pods: &[Pod], archive: &mut Archive) -> io::Result<()> {
     let names = pods.iter().map(ResourceExt::name_any).collect::<BTreeSet<_>>();
     for member in cluster.members().iter().filter(|member| !names.contains(&member.name)) {
         archive.add(Entry::Missing { name: format!("members/{}/", member.name), why: "it has no pod".to_owned() })?;
     }
     let members = Members::of(server, cluster);
-    let mut told = stream::iter(pods).map(|pod| member(server, &members, pod)).buffered(AT_ONCE);
-    while let Some(entries) = told.next().await {
+    let mut results = stream::iter(pods).map(|pod| member(server, &members, pod)).buffered(CONCURRENCY);
+    while let Some(entries) = results.next().await {
         for entry in entries {
             archive.add(entry)?;
         }
@@ -168,14 +168,14 @@ async fn member(server: &Server, members: &Members<'_>, pod: &Pod) -> Vec<Entry>
     let name = pod.name_any();
     let folder = format!("members/{name}");
     let mut entries = logs(server, &server.namespace, pod, CONTAINER, &folder).await;
-    for (file, path) in ANSWERS {
+    for (file, path) in ENDPOINTS {
         let response = members.send(Request::get(&name, ADMIN_PORT, path), LONG_TIMEOUT).await;
         entries.push(Entry::of(format!("{folder}/{file}"), response.and_then(|response| response.text())));
     }
     entries
 }
 
-/// The log of a container, and that of the one before it if there was one.
+/// Collects a container's log, and its previous log if it has restarted.
 async fn logs(server: &Server, namespace: &str, pod: &Pod, container: &str, folder: &str) -> Vec<Entry> {
     let api = Api::<Pod>::namespaced(server.client.clone(), namespace);
     let name = pod.name_any();
@@ -187,9 +187,9 @@ async fn logs(server: &Server, namespace: &str, pod: &Pod, container: &str, fold
             limit_bytes: Some(LOG_BYTES),
             ..LogParams::default()
         };
-        let log = within(async {
+        let log = with_timeout(async {
             let mut log = Vec::new();
-            // Not as text: the limit cuts between bytes, and containers log what they want.
+            // Read bytes: the limit can split a character, and logs need not be UTF-8.
             let read = pin!(api.log_stream(&name, &parameters).await?).read_to_end(&mut log).await;
             read.map(|_| log).map_err(|error| Error::Service(Box::new(error)))
         });
@@ -202,7 +202,7 @@ async fn logs(server: &Server, namespace: &str, pod: &Pod, container: &str, fold
     entries
 }
 
-/// How often a container was started again.
+/// Returns the restart count of a container.
 fn restarts(pod: &Pod, container: &str) -> i32 {
     let statuses = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     statuses.filter(|status| status.name == container).map(|status| status.restart_count).sum()
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_of_a_cluster_are_told_from_those_of_another() {
+    fn events_of_other_clusters_are_excluded() {
         for ours in ["demo", "demo-members", "demo-7f3a"] {
             assert!(is_about(Some(ours), "demo"), "{ours}");
         }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_container_that_was_started_again_has_a_log_before_its_own() {
+    fn restarts_are_counted_per_container() {
         let pod: Pod = serde_json::from_value(json!({
             "metadata": {"name": "demo-a"},
             "spec": {"containers": [{"name": "node"}, {"name": "sidecar"}]},

@@ -21,13 +21,14 @@ use super::{args, security};
 use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::progress::Live;
+use crate::troubleshooting;
 
-/// How often the status is looked at while it is watched.
-const LOOK: Duration = Duration::from_secs(1);
-/// How often the checks are repeated while the status is watched. They take a request for each member.
+/// Refresh interval of `--watch`.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of the checks under `--watch`. It is longer, because they cost one request per member.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// A cluster and the results of the checks, as programs read them.
+/// A cluster and its check results. This is also the JSON output.
 #[derive(Debug, Clone, Serialize)]
 struct View {
     #[serde(flatten)]
@@ -37,8 +38,8 @@ struct View {
 
 /// Shows the state of a store.
 pub(super) async fn run(server: &Server, arguments: &args::Status) -> Result<(), Failure> {
-    let cluster = server.cluster(arguments.which.cluster.as_deref()).await?;
-    let checks = Checks::make(server, &cluster).await;
+    let cluster = server.cluster(arguments.selection.cluster.as_deref()).await?;
+    let checks = Checks::run(server, &cluster).await;
     let view = View { cluster, checks };
     if arguments.watch {
         return watch(server, arguments, view).await;
@@ -47,15 +48,15 @@ pub(super) async fn run(server: &Server, arguments: &args::Status) -> Result<(),
     availability(&view)
 }
 
-/// Shows the state repeatedly, until the process is ended. Without a terminal: each time it has changed.
+/// Refreshes the status until the process is interrupted. Without a terminal, prints only changes.
 async fn watch(server: &Server, arguments: &args::Status, first: View) -> Result<(), Failure> {
     let live = Live::new();
-    let seen = live.seen() && arguments.output == Format::Text;
+    let is_interactive = live.is_interactive() && arguments.output == Format::Text;
     let (name, mut checks, mut checked) = (first.cluster.name.clone(), first.checks.clone(), Instant::now());
     let (mut last, mut next) = (None, Ok(first));
     loop {
         match next {
-            Ok(view) if seen => {
+            Ok(view) if is_interactive => {
                 live.show(&screen(&view));
                 last = Some(view);
             }
@@ -65,25 +66,25 @@ async fn watch(server: &Server, arguments: &args::Status, first: View) -> Result
                     last = Some(view);
                 }
             }
-            // The last screen stays, with why it is not the newest; an API server comes back.
-            Err(Failure::Unavailable(told)) => match &last {
-                Some(view) if seen => {
+            // Keep the last screen and show the error, because the API server may recover.
+            Err(Failure::Unavailable(reason)) => match &last {
+                Some(view) if is_interactive => {
                     let mut lines = screen(view);
-                    lines.extend([String::new(), format!("not current: {told}")]);
+                    lines.extend([String::new(), format!("not current: {reason}")]);
                     live.show(&lines);
                 }
-                _ => eprintln!("annulus: {told}"),
+                _ => eprintln!("annulus: {reason}"),
             },
             Err(failure) => {
                 live.end();
                 return Err(failure);
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         next = match server.cluster(Some(&name)).await {
             Ok(cluster) => {
                 if checked.elapsed() >= CHECK_EVERY {
-                    (checks, checked) = (Checks::make(server, &cluster).await, Instant::now());
+                    (checks, checked) = (Checks::run(server, &cluster).await, Instant::now());
                 }
                 Ok(View { cluster, checks: checks.clone() })
             }
@@ -92,14 +93,14 @@ async fn watch(server: &Server, arguments: &args::Status, first: View) -> Result
     }
 }
 
-/// Everything of a view whose change is worth a new output.
+/// Returns the parts of a view that are compared to detect a change.
 fn content(view: &View) -> Value {
     let mut content = serde_json::to_value(view).unwrap_or_default();
     ignore_steady_changes(&mut content);
     content
 }
 
-/// The time of the last check and the used bytes of disks change all the time. Of a disk, the percentage counts.
+/// Removes `lastChecked` and rounds disk usage to a percentage, because both change constantly.
 fn ignore_steady_changes(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(ignore_steady_changes),
@@ -134,7 +135,8 @@ fn write(view: &View, format: Format) -> Result<(), Failure> {
 
 /// Fails if the store is not available: according to the checks where the status is wrong, else according to the operator.
 fn availability(View { cluster, checks }: &View) -> Result<(), Failure> {
-    let unavailable = |reason: &str| Err(Failure::Unavailable(format!("the store is not available: {reason}")));
+    let unavailable =
+        |reason: &str| Err(Failure::Unavailable(format!("the store is not available: {reason}")).see("Available"));
     if checks.status_is_old || checks.contradicts(cluster) {
         match (checks.ready(), checks.partitions_without_leader) {
             (Some(0), _) => return unavailable("no member is ready"),
@@ -157,7 +159,7 @@ fn without_leader(partitions: usize) -> String {
     }
 }
 
-/// The screen, line by line.
+/// Formats the text output.
 fn screen(View { cluster, checks }: &View) -> Vec<String> {
     let name = format!("{}/{}", cluster.namespace, cluster.name);
     let Some(status) = &cluster.status else {
@@ -202,7 +204,8 @@ fn ready_of(ready: i64, existing: i64, wanted: i64) -> String {
     format!("{ready} of {existing} members are ready{wanted}")
 }
 
-/// Results of the checks that the status lacks, and the reason why it is old. Empty: the status is right.
+/// Returns the check results that contradict the status, and the reason why it is stale. Empty if the status is
+/// current.
 pub(super) fn corrections(cluster: &Cluster, checks: &Checks) -> Vec<String> {
     let is_stopped = matches!(checks.operator, Operator::Stopped { .. });
     if !is_stopped && !checks.status_is_old && !checks.contradicts(cluster) {
@@ -225,26 +228,32 @@ pub(super) fn corrections(cluster: &Cluster, checks: &Checks) -> Vec<String> {
         lines.push(String::new());
         lines.push(match cluster.last_checked {
             Some(time) if checks.status_is_old => {
-                format!("What follows is old. The operator last checked the store at {time}{}.", ago(time, checks.now))
+                format!(
+                    "The status below is stale. The operator last checked the store at {time}{}.",
+                    ago(time, checks.now)
+                )
             }
-            None if checks.status_is_old => "What follows is old. The operator wrote it before it stopped.".to_owned(),
+            None if checks.status_is_old => {
+                "The status below is stale. The operator wrote it before it stopped.".to_owned()
+            }
             _ if checks.operator == Operator::Unknown => {
-                "What follows is older. The operator has not noticed the change yet, or it is not working.".to_owned()
+                "The status below is behind. The operator has not noticed the change yet, or it is not working."
+                    .to_owned()
             }
-            _ => "What follows is older. The operator has not noticed the change yet.".to_owned(),
+            _ => "The status below is behind. The operator has not noticed the change yet.".to_owned(),
         });
     }
     lines
 }
 
-/// One line for each check that could not be made.
+/// Returns one line for each check that could not run.
 fn unchecked(checks: &Checks) -> Vec<String> {
     let lines = checks.unchecked.iter().map(|check| format!("not checked: {}", check.replace('\n', " ")));
     let lines: Vec<String> = lines.collect();
     if lines.is_empty() { lines } else { [vec![String::new()], lines].concat() }
 }
 
-/// Where the keys are.
+/// Formats the line about the ring.
 fn ring(status: &StorageClusterStatus) -> String {
     let epoch = status.map_epoch.map(|epoch| format!(", epoch {epoch}")).unwrap_or_default();
     let plan = status.plan.clone().unwrap_or_default();
@@ -257,7 +266,7 @@ fn ring(status: &StorageClusterStatus) -> String {
     format!("ring: {ring}{epoch}{left}")
 }
 
-/// What is still to be moved; `None`: nothing.
+/// Describes the remaining moves, if any.
 pub(super) fn moves_left(plan: &PlanStatus) -> Option<String> {
     let moves = match plan.moves_left {
         ..=0 => return None,
@@ -270,7 +279,7 @@ pub(super) fn moves_left(plan: &PlanStatus) -> Option<String> {
     }
 }
 
-/// What the operator is about to do, and what it waits for.
+/// Describes the operator's next step and the gate that blocks it.
 pub(super) fn next(plan: Option<&PlanStatus>) -> Vec<String> {
     let Some(plan) = plan.filter(|plan| !plan.step.is_empty() || !plan.gate.is_empty() || !plan.message.is_empty())
     else {
@@ -278,27 +287,28 @@ pub(super) fn next(plan: Option<&PlanStatus>) -> Vec<String> {
     };
     let about = if plan.member.is_empty() { String::new() } else { format!(" ({})", plan.member) };
     let colon = |head: String| if plan.message.is_empty() { head } else { format!("{head}: {}", plan.message) };
+    let link = troubleshooting::link(&plan.gate);
     match (plan.step.as_str(), plan.gate.as_str()) {
         ("", "") => vec![format!("next: {}", plan.message)],
-        ("", gate) => vec![colon(format!("waits for: {gate}{about}"))],
+        ("", gate) => vec![colon(format!("waits for: {gate}{about}")), link],
         (step, "") => vec![colon(format!("next: {step}{about}"))],
-        (step, gate) => vec![format!("next: {step}{about}"), colon(format!("waits for: {gate}"))],
+        (step, gate) => vec![format!("next: {step}{about}"), colon(format!("waits for: {gate}")), link],
     }
 }
 
-/// What is not as it should be.
+/// Lists everything that needs attention.
 fn notes(cluster: &Cluster, status: &StorageClusterStatus) -> Vec<String> {
     let mut notes = Vec::new();
     if cluster.deleting {
-        notes.push("it is being deleted".to_owned());
+        notes.push("the store is being deleted".to_owned());
     }
     if cluster.paused {
-        notes.push("it is paused: the operator changes nothing until `kubectl annulus resume`".to_owned());
+        notes.push("the store is paused: the operator changes nothing until `kubectl annulus resume`".to_owned());
     }
     if status.observed_generation < cluster.generation {
-        notes.push("the operator has not checked the newest spec yet; this status is of an older one".to_owned());
+        notes.push("the operator has not checked the newest spec yet; this status describes an older one".to_owned());
     }
-    notes.extend(status.conditions.iter().filter_map(wrong));
+    notes.extend(status.conditions.iter().filter_map(describe_problem));
     if cluster.missing_sidecars > 0 {
         let elsewhere = format!(".{} --namespace NAMESPACE", cluster.namespace);
         notes.push(format!(
@@ -311,17 +321,17 @@ fn notes(cluster: &Cluster, status: &StorageClusterStatus) -> Vec<String> {
     notes
 }
 
-/// A condition in words, if it is not as it should be. That replicas move stands in the line about the ring.
-fn wrong(condition: &Condition) -> Option<String> {
+/// Describes a condition if it indicates a problem. Moving replicas are covered by [`ring`].
+fn describe_problem(condition: &Condition) -> Option<String> {
     let words = match (condition.type_.as_str(), condition.status.as_str()) {
         ("Available", "False") => "not available",
-        ("Available", "Unknown") => "it is not known whether it is available",
+        ("Available", "Unknown") => "availability unknown",
         ("Degraded", "True") => "degraded",
         ("QuorumAtRisk", "True") if condition.reason == "QuorumLost" => "quorum lost",
         ("QuorumAtRisk", "True") => "quorum at risk",
         ("DiskPressure", "True") => "a disk is nearly full",
         ("ZonesBalanced", "False") => "zones are uneven",
-        ("ScaleDownBlocked", "True") => "can't become smaller",
+        ("ScaleDownBlocked", "True") => "scale-down blocked",
         ("Progressing", "False") if condition.reason == "Failed" => "the operator's last step failed",
         ("Progressing", "False") if condition.reason == "InvalidSpec" => "part of the spec has no effect",
         _ => return None,
@@ -329,7 +339,7 @@ fn wrong(condition: &Condition) -> Option<String> {
     Some(format!("{words}: {}", condition.message))
 }
 
-/// The members as a table. Whether one is ready, and how full its disk is, comes from the member itself if it could be asked.
+/// Formats the member table. Readiness and disk usage come from the member itself if it is reachable.
 fn members(cluster: &Cluster, checks: &BTreeMap<String, MemberCheck>) -> Vec<String> {
     let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
     let disk = |member: &MemberStatus| {
@@ -339,7 +349,7 @@ fn members(cluster: &Cluster, checks: &BTreeMap<String, MemberCheck>) -> Vec<Str
     let has_disks = cluster.members().iter().any(|member| disk(member).is_some());
     let row = |member: &MemberStatus| {
         let is_ready = checks.get(&member.name).map_or(member.ready, |check| check.ready);
-        let unheard = member.unheard_since.as_ref().map(|since| format!("not heard since {since}"));
+        let unheard = member.unheard_since.as_ref().map(|since| format!("no contact since {since}"));
         let checked = checks.get(&member.name).map(|check| &check.reason);
         let reason = [Some(&member.message), checked].into_iter().flatten().find(|reason| !reason.is_empty());
         let message = [reason.cloned(), unheard];
@@ -383,8 +393,8 @@ mod tests {
         json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": "2026-01-02T03:04:05Z"})
     }
 
-    /// What the operator says of a store that is well.
-    fn well() -> Value {
+    /// Returns the status of a healthy store.
+    fn healthy() -> Value {
         json!({
             "observedGeneration": 2, "phase": "Running", "replicas": 3, "readyReplicas": 3, "selector": "", "mapEpoch": 41,
             "ring": "Balanced", "image": "registry.example/annulus:1.2.0", "lastOrdinal": 3,
@@ -410,7 +420,7 @@ mod tests {
         View { cluster: cluster.clone(), checks: Checks::default() }
     }
 
-    /// Compares with the lines of a text, whose indentation does not count.
+    /// Compares the output with `golden`, ignoring indentation.
     fn assert_screen(cluster: &Cluster, golden: &str) {
         let golden: Vec<&str> = golden.lines().map(str::trim).collect();
         let screen = shown(cluster);
@@ -418,13 +428,13 @@ mod tests {
     }
 
     #[test]
-    fn no_more_members_are_ready_than_exist() {
+    fn the_ready_count_never_exceeds_the_total() {
         assert_eq!(ready_of(5, 5, 3), "5 of 5 members are ready (the spec wants 3)");
     }
 
     #[test]
-    fn a_store_that_is_well_is_told_in_a_few_lines() {
-        let cluster = cluster("demo", |object| object["status"] = well());
+    fn a_healthy_store_has_a_short_status() {
+        let cluster = cluster("demo", |object| object["status"] = healthy());
         assert_screen(
             &cluster,
             "
@@ -443,12 +453,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_what_the_operator_waits_for() {
+    fn problems_are_shown_with_the_operators_gate() {
         let cluster = cluster("demo", |object| {
             object["metadata"]["generation"] = json!(3);
             object["metadata"]["annotations"] = json!({"annulus.dev/drain": "demo-c"});
             object["spec"]["replicas"] = json!(4);
-            let mut status = well();
+            let mut status = healthy();
             (status["phase"], status["ring"], status["readyReplicas"]) = (json!("Scaling"), json!("Moving"), json!(2));
             status["plan"] = json!({"step": "", "member": "demo-b", "gate": "MemberNotReady", "movesLeft": 12,
                                     "bytesLeft": 180_000_000, "message": "demo-b does not answer; look at its log"});
@@ -477,33 +487,34 @@ mod tests {
             ring: moving, epoch 41: 12 moves left, about 171.66 MiB to copy
             image: registry.example/annulus:1.2.0
             waits for: MemberNotReady (demo-b): demo-b does not answer; look at its log
+            See docs/troubleshooting.md#membernotready
             draining or drained: demo-c
 
-            the operator has not checked the newest spec yet; this status is of an older one
+            the operator has not checked the newest spec yet; this status describes an older one
             not available: 3 partitions have no quorum
             degraded: 1 of 3 members are not ready: pod demo-b can't be placed
             quorum lost: 3 partitions have no quorum; bring back demo-b
-            can't become smaller: there is no room
+            scale-down blocked: there is no room
 
             member  zone  node      state        ready  replicas  leaders  version  message
             demo-a  a     worker-a  Active       yes         128       42  1.2.0
-            demo-b  -     -         Unreachable  NO            0        0  -        pod demo-b can't be placed; not heard since 2026-01-02T03:04:05Z
+            demo-b  -     -         Unreachable  NO            0        0  -        pod demo-b can't be placed; no contact since 2026-01-02T03:04:05Z
             demo-c  c     worker-c  Draining     yes          12        4  1.2.0
             ",
         );
         let failure = availability(&unchecked_view(&cluster)).unwrap_err();
-        assert!(matches!(&failure, Failure::Unavailable(told) if told.contains("no quorum")), "{failure}");
+        assert!(matches!(&failure, Failure::Unavailable(text) if text.contains("no quorum")), "{failure}");
     }
 
     #[test]
-    fn a_store_that_no_operator_has_looked_at_says_so() {
+    fn a_store_without_a_status_is_shown_as_unchecked() {
         let lines = shown(&cluster("demo", |_| {}));
         assert_eq!(lines[0], "shop/demo: 3 members are wanted");
         assert!(lines[1].contains("has not checked it yet"), "{lines:?}");
     }
 
     #[test]
-    fn a_disk_that_fills_slowly_is_no_change() {
+    fn small_changes_in_disk_usage_are_ignored() {
         let disk = |used: u64| {
             let mut content =
                 json!({"checks": [{"disk": {"totalBytes": 1000, "usedBytes": used}}], "lastChecked": used});
@@ -515,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_is_told_with_its_member_and_its_gate() {
+    fn a_step_is_shown_with_its_member_and_gate() {
         let plan = |step: &str, gate: &str, message: &str| PlanStatus {
             step: step.into(),
             gate: gate.into(),
@@ -524,25 +535,32 @@ mod tests {
             ..PlanStatus::default()
         };
         assert_eq!(
-            next(Some(&plan("RollMember", "", "it is made anew"))),
-            ["next: RollMember (demo-a): it is made anew"]
+            next(Some(&plan("RollMember", "", "recreating the pod"))),
+            ["next: RollMember (demo-a): recreating the pod"]
         );
         let both = next(Some(&plan("RollMember", "QuorumAtRisk", "bring back demo-b")));
-        assert_eq!(both, ["next: RollMember (demo-a)", "waits for: QuorumAtRisk: bring back demo-b"]);
+        assert_eq!(
+            both,
+            [
+                "next: RollMember (demo-a)",
+                "waits for: QuorumAtRisk: bring back demo-b",
+                "See docs/troubleshooting.md#quorumatrisk"
+            ]
+        );
         assert_eq!(next(Some(&plan("", "", "it failed"))), ["next: it failed"]);
         assert_eq!(next(Some(&PlanStatus { moves_left: 3, ..PlanStatus::default() })), ["next: nothing to do"]);
     }
 
     #[test]
-    fn a_paused_store_and_a_step_that_failed_are_told() {
+    fn a_pause_and_a_failed_step_are_shown() {
         let cluster = cluster("demo", |object| {
-            (object["spec"]["paused"], object["status"]) = (json!(true), well());
+            (object["spec"]["paused"], object["status"]) = (json!(true), healthy());
             object["status"]["sidecars"] = json!({"total": 3, "outdated": 0, "missing": 2});
             object["status"]["conditions"] =
                 json!([condition("Progressing", "False", "Failed", "the API server said no")]);
         });
         let lines = shown(&cluster);
-        assert!(lines.iter().any(|line| line.starts_with("it is paused")), "{lines:?}");
+        assert!(lines.iter().any(|line| line.starts_with("the store is paused")), "{lines:?}");
         assert!(lines.iter().any(|line| line.contains("run without one: 2.")), "{lines:?}");
         assert!(lines.contains(&"the operator's last step failed: the API server said no".to_owned()), "{lines:?}");
     }

@@ -100,7 +100,7 @@ fn with_token(path: PathBuf, service: Http) -> Result<Http, Error> {
     Ok(layer.layer(service).boxed())
 }
 
-/// The header with the token of a file. Editors and `echo` end a file with a line break, which is no part of the token.
+/// The header with the token of a file. Editors and `echo` end a file with a line break, which is not part of the token.
 fn read_token(path: &Path) -> io::Result<HeaderValue> {
     let token = std::fs::read_to_string(path)?;
     let mut header = HeaderValue::try_from(format!("Bearer {}", token.trim())).map_err(io::Error::other)?;
@@ -119,7 +119,7 @@ pub(super) fn named_proxy(kubeconfig: &Kubeconfig, context: Option<&str>) -> Opt
 /// The error leaves out user and password.
 fn invalid_proxy(setting: &str, url: &str) -> String {
     let url = url.rsplit_once('@').map_or(url.to_owned(), |(_, host)| format!("…@{host}"));
-    format!("{setting} is `{url}`, which is no URL of a proxy")
+    format!("{setting} is `{url}`, which is not a valid proxy URL")
 }
 
 /// The proxy for an API server: the one that the kubeconfig names, else that of the environment.
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_break_is_no_part_of_a_token() {
+    fn a_trailing_newline_is_removed_from_a_token() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("token");
         std::fs::write(&path, "abc\r\n").unwrap();

@@ -1,11 +1,13 @@
-//! The command that runs under a lock: started, told, ended.
+//! Starts, signals and terminates the command that runs under a lock.
 //!
-//! It gets a process group of its own, so that it can be ended with all its children, and a Ctrl-C reaches it once, by way of
-//! this process. With `--foreground` it stays in this one's, as `timeout --foreground` has it: it can read from the terminal
-//! and gets its signals, but is ended without its children.
+//! The command gets its own process group. It can then be terminated with all its children, and receives Ctrl-C exactly
+//! once, forwarded by this process. With `--foreground` it stays in this process's group, as with `timeout
+//! --foreground`. It can then use the terminal and receives the terminal's signals, but its children are not terminated
+//! with it.
 //!
-//! On Linux it is also ended (SIGTERM) when this process is killed: it is started by way of `annulus tied`, which asks the
-//! system for that and then becomes the command. Its children are not, nor anything that changes its user.
+//! On Linux, the command also receives SIGTERM when this process is killed. It is started through `annulus tied`, which
+//! sets the parent-death signal and then calls `exec`. This does not cover the command's children, or a command that
+//! changes its user.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal};
@@ -20,12 +22,12 @@ use rustix::process::{Pid, Signal, getppid, kill_process, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
-use super::signals::{Signals, ends};
+use super::signals::{Signals, is_termination};
 use crate::args;
 use crate::exit::Failure;
 use crate::{input, output};
 
-/// This program, also when its file was replaced or deleted since.
+/// Works even if the executable was replaced or deleted.
 const THIS_PROGRAM: &str = "/proc/self/exe";
 
 /// A command that was started.
@@ -33,13 +35,13 @@ const THIS_PROGRAM: &str = "/proc/self/exe";
 pub(super) struct Running {
     child: Child,
     pid: Pid,
-    /// Whether it has a process group of its own.
+    /// Whether the command has its own process group.
     is_grouped: bool,
 }
 
 impl Running {
-    /// Starts the command, and tells it the lock by its environment.
-    pub(super) fn start(arguments: &args::Holding, lock: &Lock) -> Result<Self, Failure> {
+    /// Starts the command, with the lock's name and token in its environment.
+    pub(super) fn start(arguments: &args::LockedCommand, lock: &Lock) -> Result<Self, Failure> {
         let program = match Path::new(THIS_PROGRAM).exists() {
             true => THIS_PROGRAM.into(),
             false => std::env::current_exe().map_err(|error| Failure::system("this program can't be found", &error))?,
@@ -50,7 +52,7 @@ impl Running {
             .env("ANNULUS_LOCK", lock_name(&input::name(&arguments.name)))
             .env("ANNULUS_TOKEN", lock.token().to_string());
         command.env("ANNULUS_FENCE", lock.fence().to_string());
-        // What it does with the store is done where the lock is.
+        // The command must use the store that holds the lock.
         command.env("ANNULUS_ENDPOINT", arguments.connect.endpoint.join(","));
         for (name, path) in arguments.connect.credentials.environment() {
             match path {
@@ -60,53 +62,58 @@ impl Running {
         }
         if !arguments.foreground {
             command.process_group(0);
-            // Outside of the terminal's foreground group, reading from it would stop the command without a word.
+            // A background process group that reads from the terminal is silently stopped.
             if io::stdin().is_terminal() {
                 command.stdin(Stdio::null());
             }
         }
         let child = command.spawn().map_err(|error| Failure::system("the command can't be started", &error))?;
-        let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).expect("it was not waited for yet");
+        let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).expect("the child has not been reaped");
         Ok(Self { child, pid, is_grouped: !arguments.foreground })
     }
 
-    /// Waits for its end; its exit code, as shells have it.
+    /// Waits for the command to exit. Returns the exit code as a shell would report it.
     pub(super) async fn ended(&mut self) -> Result<u8, Failure> {
         let status = self.child.wait().await;
         status.map(code).map_err(|error| Failure::system("the command can't be waited for", &error))
     }
 
-    /// Tells it what this process was told. What a terminal tells a whole foreground group it knows already.
-    pub(super) fn pass_on(&self, signal: Signal) {
+    /// Forwards a signal, unless the terminal has already sent it to the whole foreground group.
+    pub(super) fn forward(&self, signal: Signal) {
         let by_terminal = [Signal::INT, Signal::QUIT].contains(&signal);
         if signal != Signal::TSTP && (self.is_grouped || !by_terminal) {
-            self.tell(signal);
+            self.send(signal);
         }
     }
 
-    /// Ends it: asks, waits for so long, kills; kills at once when this process is told again to end.
-    pub(super) async fn end(&mut self, grace: Duration, signals: &mut Signals, told: &mut bool) -> Result<(), Failure> {
-        self.tell(Signal::TERM);
+    /// Sends SIGTERM, then SIGKILL after `grace`. Another termination signal skips the wait and sets `signalled`.
+    pub(super) async fn end(
+        &mut self,
+        grace: Duration,
+        signals: &mut Signals,
+        signalled: &mut bool,
+    ) -> Result<(), Failure> {
+        self.send(Signal::TERM);
         let killed = sleep(grace);
         tokio::pin!(killed);
         loop {
             tokio::select! {
-                // What it has left behind in its group goes too.
+                // Also kill any processes that remain in the group.
                 ended = self.ended() => return ended.map(|_| self.kill_group()),
                 () = &mut killed => break,
-                signal = signals.next() => if ends(signal) {
-                    *told = true;
+                signal = signals.next() => if is_termination(signal) {
+                    *signalled = true;
                     break;
                 },
             }
         }
-        self.tell(Signal::KILL);
+        self.send(Signal::KILL);
         self.ended().await.map(|_| self.kill_group())
     }
 
-    /// It may just have ended by itself; then nobody is there to be told.
-    fn tell(&self, signal: Signal) {
-        // While it was not waited for, its process id is its own.
+    /// Sends a signal. Ignores errors, because the command may have just exited.
+    fn send(&self, signal: Signal) {
+        // The process id cannot be reused until the child is reaped.
         let _ = match (self.child.id(), self.is_grouped) {
             (None, _) => return,
             (_, true) => kill_process_group(self.pid, signal),
@@ -114,7 +121,7 @@ impl Running {
         };
     }
 
-    /// Its id stays that of its group for as long as one of the group is left.
+    /// The group id cannot be reused while any process remains in the group.
     fn kill_group(&self) {
         if self.is_grouped {
             let _ = kill_process_group(self.pid, Signal::KILL);
@@ -122,7 +129,8 @@ impl Running {
     }
 }
 
-/// The name of a lock for a variable, which can't contain NUL: every verb accepts it as our output writes it, too.
+/// Returns the value of `ANNULUS_LOCK`. A variable cannot contain NUL, so such a name is percent-encoded, which every
+/// command accepts.
 fn lock_name(name: &[u8]) -> OsString {
     if name.contains(&0) { output::name(name).into() } else { OsString::from_vec(name.to_vec()) }
 }
@@ -132,17 +140,17 @@ fn code(status: ExitStatus) -> u8 {
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
 
-/// Becomes a command that ends when the process that started it ends. Returns only when it can't: with 127 when there is no
-/// such command, else with 126, as shells have it.
+/// Executes a command that is terminated when its parent exits. Returns only on failure. As in shells, the exit code is
+/// 127 if the command is not found, and otherwise 126.
 pub(crate) fn tied(arguments: args::Tied) -> Result<(), Failure> {
     let Some((program, rest)) = arguments.command.split_first() else {
-        return Err(Failure::Usage("name the command".to_owned()));
+        return Err(Failure::Usage("the command is missing".to_owned()));
     };
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::TERM)) {
-        return Err(Failure::system("the system does not tie processes", &error.into()));
+        return Err(Failure::system("the parent-death signal can't be set", &error.into()));
     }
-    // The one that started it may have ended before it was tied to it.
+    // The parent may have exited before the signal was set.
     if getppid().map(Pid::as_raw_pid) != Some(arguments.parent) {
         return Err(Failure::Code(super::code(Signal::TERM)));
     }

@@ -1,4 +1,4 @@
-//! `annulus locks`: who holds which lock, and who waits for it.
+//! `annulus locks`: lists locks with their holders and waiters.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::args;
 use crate::exit::Failure;
 use crate::input;
-use crate::output::{self, Format, insert_bytes, on_a_line, span};
+use crate::output::{self, Format, escape_line, insert_bytes, span};
 
 /// Lists locks.
 pub(crate) async fn list(arguments: args::Locks) -> Result<(), Failure> {
@@ -25,7 +25,7 @@ pub(crate) async fn list(arguments: args::Locks) -> Result<(), Failure> {
                 Format::Text => rows.extend(holders(lock)),
             }
         }
-        // A reader that looks on sees page after page.
+        // Show each page as soon as it arrives.
         out.flush()?;
     }
     let (head, right): (&[&str], &[usize]) = match arguments.waiters {
@@ -37,28 +37,28 @@ pub(crate) async fn list(arguments: args::Locks) -> Result<(), Failure> {
             writeln!(out, "{line}")?;
         }
     } else if arguments.output == Format::Text && io::stderr().is_terminal() {
-        eprintln!("nobody holds a lock");
+        eprintln!("no locks are held");
     }
     Ok(out.flush()?)
 }
 
-/// A row for each that holds a lock; how many wait stands in the first.
+/// Returns one row per holder. The first row also summarizes the queue.
 fn holders(lock: &View) -> impl Iterator<Item = Vec<String>> {
     lock.holders.iter().enumerate().map(|(at, holder)| {
         vec![
             output::name(&lock.name),
             mode_text(holder.mode).to_owned(),
-            on_a_line(&holder.owner),
+            escape_line(&holder.owner),
             holder.token.to_string(),
             span(holder.since),
             span(holder.left),
             if at == 0 { queue(lock) } else { String::new() },
-            on_a_line(&holder.description),
+            escape_line(&holder.description),
         ]
     })
 }
 
-/// How many wait, and how long the first of them has.
+/// Formats the number of waiters and the longest wait.
 fn queue(lock: &View) -> String {
     match lock.waiting.iter().map(|waiting| waiting.since).max() {
         Some(longest) => format!("{}, longest {}", lock.waiting_count, span(longest)),
@@ -66,22 +66,22 @@ fn queue(lock: &View) -> String {
     }
 }
 
-/// A row for each that holds a lock or waits for it, as far as the store names them.
+/// Returns one row for each holder and waiter that the store lists.
 fn places(lock: &View) -> Vec<Vec<String>> {
     let row = |place: &Place, what: String, left: String| {
         vec![
             output::name(&lock.name),
             if place.is_disconnected { format!("{what}, disconnected") } else { what },
             mode_text(place.mode).to_owned(),
-            on_a_line(&place.owner),
+            escape_line(&place.owner),
             place.token.to_string(),
             span(place.since),
             left,
-            on_a_line(&place.description),
+            escape_line(&place.description),
         ]
     };
     let holders = lock.holders.iter().map(|holder| row(holder, "holds".to_owned(), span(holder.left)));
-    // A client that waits repeats its request, so the rest of that request's wait says nothing about the client.
+    // A connected waiter repeats its request, so the request's remaining time is meaningless.
     let left = |place: &Place| if place.is_disconnected { span(place.left) } else { String::new() };
     let waiting =
         lock.waiting.iter().zip(1..).map(|(place, number)| row(place, format!("waits {number}"), left(place)));

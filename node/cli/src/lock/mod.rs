@@ -1,13 +1,14 @@
 //! `annulus lock` and `annulus elect`: a command that runs only while a lock is held.
 //!
 //! ```text
-//!  waits ──granted──▶ command runs ─┬─ ends ──▶ lock given up ──▶ its exit code (elect --again: waits again)
+//!  waits ──granted──▶ command runs ─┬─ ends ──▶ lock released ──▶ its exit code (elect --again: waits again)
 //!    ▲                              └─ lease lost ──▶ command ended ──▶ exit code 1
 //!    └──────────────────────────────────────────────────┘ elect
 //! ```
 //!
-//! What it never does: let the command go on once it knows that the lock is lost. It can't know while it is stopped itself
-//! (SIGSTOP), nor end what has left the command's process group; what such a command writes under its fence is refused.
+//! The command is terminated as soon as this process knows that the lock is lost. That cannot happen while this process
+//! is stopped (SIGSTOP), and does not reach processes that have left the command's group. The store rejects their
+//! fenced writes.
 
 mod child;
 mod list;
@@ -24,32 +25,33 @@ use tokio::time::{Instant, sleep, timeout};
 use child::Running;
 pub(crate) use child::tied;
 pub(crate) use list::list;
-use signals::{Signals, code, ends};
+use signals::{Signals, code, is_termination};
 
 use crate::args;
 use crate::exit::Failure;
 use crate::input;
 use crate::output::{self, span};
+use crate::troubleshooting;
 
-/// How long the store may take to respond after the wait that `--wait` allows.
+/// Extra time for the store's response after `--wait` has elapsed.
 const GRACE: Duration = Duration::from_secs(1);
 /// A first response that takes longer than this is reported.
 const NOTICE_AFTER: Duration = Duration::from_millis(300);
-/// Longest time for leaving the queue after a signal.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(2);
-/// The pause before a command is run again that has ended by itself.
+/// Timeout for leaving the queue after a signal.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before `elect --again` rejoins the election.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How a command ended that ran under a lock.
+/// Result of running a command under a lock. `signalled` is set if this process received a termination signal.
 #[derive(Debug)]
 enum Ended {
-    /// With this exit code, while the lock was held; because this process received a signal, or on its own.
+    /// The command exited while the lock was held.
     Exited { code: u8, signalled: bool },
     /// The lock was lost.
     Lost { loss: Loss, signalled: bool },
 }
 
-/// How long to wait for a lock.
+/// Maximum time to wait for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wait {
     No,
@@ -74,57 +76,65 @@ pub(crate) async fn lock(arguments: args::Lock) -> Result<(), Failure> {
         (false, Some(wait)) => Wait::For(wait),
         (false, None) => Wait::Forever,
     };
-    let mut post = Post::new(&arguments.holding)?;
-    post.shared = arguments.shared;
-    let lock = post.acquire(wait).await?;
-    post.once = arguments.once;
+    let mut runner = Runner::new(&arguments.locked)?;
+    runner.shared = arguments.shared;
+    let lock = runner.acquire(wait).await?;
+    runner.once = arguments.once;
     if arguments.once.is_some()
-        && let Some(ago) = post.last_success().await?
+        && let Some(ago) = runner.last_success().await?
     {
         eprintln!(
-            "annulus: the command of the lock {} has succeeded {} ago, and does not run again",
-            post.name,
+            "annulus: skipping the command of the lock {}, because it succeeded {} ago (--once)",
+            runner.name,
             span(ago)
         );
-        post.give_up(lock).await;
+        runner.release_lock(lock).await;
         return Ok(());
     }
-    match post.run_under(lock).await? {
+    match runner.run_under(lock).await? {
         Ended::Exited { code: 0, .. } => Ok(()),
         Ended::Exited { code, .. } => Err(Failure::Code(code)),
-        Ended::Lost { loss, .. } => {
-            Err(Failure::LockLost(format!("the lock {} was lost, and the command with it: {loss}", post.name)))
-        }
+        Ended::Lost { loss, .. } => Err(Failure::LockLost(format!(
+            "the lock {} was lost, and the command is no longer running: {loss}",
+            runner.name
+        ))),
     }
 }
 
-/// Runs a command whenever it leads: while it holds a lock that others stand in line for.
+/// Queues for a lock, and runs the command whenever this process holds it.
 pub(crate) async fn elect(arguments: args::Elect) -> Result<(), Failure> {
-    let mut post = Post::new(&arguments.holding)?;
-    let mut lock = post.acquire(Wait::Forever).await?;
+    let mut runner = Runner::new(&arguments.locked)?;
+    let mut lock = runner.acquire(Wait::Forever).await?;
     loop {
-        eprintln!("annulus: leads {} with token {}", post.name, lock.token());
-        let again = match post.run_under(lock).await? {
+        eprintln!("annulus: elected leader of {} with token {}", runner.name, lock.token());
+        let again = match runner.run_under(lock).await? {
             Ended::Exited { signalled: true, code } | Ended::Exited { code, .. } if !arguments.again => Some(code),
             Ended::Exited { signalled: true, code } => Some(code),
             Ended::Lost { signalled: true, loss } => {
-                return Err(Failure::Refused(format!("{} was lost while its command ended: {loss}", post.name)));
+                return Err(Failure::Refused(format!(
+                    "the lock {} was lost while its command was exiting: {loss}",
+                    runner.name
+                )));
             }
             Ended::Exited { code, .. } => {
-                eprintln!("annulus: the command ended with code {code}; stands for {} again", post.name);
-                post.pause().await?;
+                eprintln!("annulus: the command exited with code {code}; rejoining the election {}", runner.name);
+                runner.pause().await?;
                 None
             }
             Ended::Lost { loss, .. } => {
-                eprintln!("annulus: {} was lost, and the command with it: {loss}. Stands again.", post.name);
+                eprintln!(
+                    "annulus: the lock {} was lost, and the command is no longer running: {loss}. Rejoining the \
+                 election.",
+                    runner.name
+                );
                 None
             }
         };
         match again {
             Some(0) => return Ok(()),
             Some(code) => return Err(Failure::Code(code)),
-            // That the store is away for now is no reason to stop standing.
-            None => lock = post.wait(post.request(Wait::Forever)).await?,
+            // Keep waiting even if the store is temporarily unavailable.
+            None => lock = runner.wait(runner.request(Wait::Forever)).await?,
         }
     }
 }
@@ -132,21 +142,21 @@ pub(crate) async fn elect(arguments: args::Elect) -> Result<(), Failure> {
 /// Time for which a success is remembered. `--once` can't be longer.
 pub(crate) const SUCCESS_KEPT: Duration = Duration::from_hours(366 * 24);
 
-/// Where a lock is asked for, and what is run under it.
-struct Post<'a> {
-    arguments: &'a args::Holding,
+/// Acquires a lock and runs the command under it.
+struct Runner<'a> {
+    arguments: &'a args::LockedCommand,
     client: Client,
     signals: Signals,
-    /// The lock's name, for people.
+    /// The lock's name, formatted for messages.
     name: String,
     owner: String,
     shared: bool,
-    /// For how long a success is remembered.
+    /// Value of `--once`.
     once: Option<Duration>,
 }
 
-impl<'a> Post<'a> {
-    fn new(arguments: &'a args::Holding) -> Result<Self, Failure> {
+impl<'a> Runner<'a> {
+    fn new(arguments: &'a args::LockedCommand) -> Result<Self, Failure> {
         let client = arguments.connect.silent_client()?;
         let owner = arguments
             .owner
@@ -157,7 +167,7 @@ impl<'a> Post<'a> {
         Ok(Self { arguments, client, signals, name, owner, shared: false, once: None })
     }
 
-    /// A wish of its own, which finds its place again however often it is asked.
+    /// Builds a request with a new idempotency key, so that its retries keep their place in the queue.
     fn request(&self, wait: Wait) -> Request {
         let request = self.client.lock(input::name(&self.arguments.name)).owner(&self.owner).ttl(self.arguments.ttl);
         let request = request.description(&self.arguments.description);
@@ -166,34 +176,34 @@ impl<'a> Post<'a> {
         waiting(request, wait)
     }
 
-    /// Asks for the lock. Reports who holds it if it has to wait, and a store that does not respond.
+    /// Acquires the lock. Prints a notice if another client holds it or the store does not respond.
     async fn acquire(&mut self, wait: Wait) -> Result<Lock, Failure> {
         let began = Instant::now();
         let request = self.request(Wait::No);
-        let patience = self.arguments.connect.timeout;
+        let limit = self.arguments.connect.timeout;
         let first = match wait {
-            Wait::For(wait) => request.clone().grace(patience.min(wait + GRACE)),
+            Wait::For(wait) => request.clone().grace(limit.min(wait + GRACE)),
             Wait::No | Wait::Forever => request.clone(),
         };
-        match self.first_asked(first).await? {
+        match self.send_first(first).await? {
             Ok(lock) => return Ok(lock),
             Err(Error::LockHeld(held)) if wait != Wait::No => {
-                eprintln!("annulus: waits for the lock {}, which is {held}", self.name);
+                eprintln!("annulus: waiting for the lock {}, which is {held}", self.name);
             }
-            Err(error) if may_pass(&error) && wait.outlasts(began.elapsed()) => {}
+            Err(error) if is_retryable(&error) && wait.outlasts(began.elapsed()) => {}
             Err(error) => return Err(self.failure(error)),
         }
         let request = match wait {
-            Wait::For(wait) => request.wait(wait.saturating_sub(began.elapsed())).grace(patience.min(GRACE)),
+            Wait::For(wait) => request.wait(wait.saturating_sub(began.elapsed())).grace(limit.min(GRACE)),
             Wait::No | Wait::Forever => waiting(request, wait),
         };
         self.wait(request).await
     }
 
-    /// Asks for the lock, and reports it if the store takes long to respond.
-    async fn first_asked(&mut self, request: Request) -> Result<Result<Lock, Error>, Failure> {
+    /// Sends the first request, and prints a notice if the response is slow.
+    async fn send_first(&mut self, request: Request) -> Result<Result<Lock, Error>, Failure> {
         let (client, lock, name) = (self.client.clone(), input::name(&self.arguments.name), self.name.clone());
-        let asked = self.asked(request);
+        let sending = self.send(request);
         let reported = async {
             sleep(NOTICE_AFTER).await;
             // Without a response the ring that was read last may still be known.
@@ -201,29 +211,29 @@ impl<'a> Post<'a> {
             let partition = ring.ok().and_then(Result::ok).map(|ring| (ring.partition_of(&lock), ring));
             match partition {
                 Some((partition, ring)) if ring.is_leaderless(partition) => eprintln!(
-                    "annulus: waits for the lock {name}: its partition {} has no leader; `annulus status` lists the members",
+                    "annulus: waiting for the lock {name}: its partition {} has no leader; `annulus status` lists the members",
                     partition.0
                 ),
-                _ => eprintln!("annulus: waits for the lock {name}: the store has not responded yet"),
+                _ => eprintln!("annulus: waiting for the lock {name}: the store has not responded yet"),
             }
             std::future::pending::<Infallible>().await
         };
         tokio::select! {
-            asked = asked => asked,
+            result = sending => result,
             never = reported => match never {},
         }
     }
 
     async fn wait(&mut self, request: Request) -> Result<Lock, Failure> {
-        self.asked(request).await?.map_err(|error| self.failure(error))
+        self.send(request).await?.map_err(|error| self.failure(error))
     }
 
-    /// Asks for the lock. A signal ends the wait, and the command leaves the queue.
-    async fn asked(&mut self, request: Request) -> Result<Result<Lock, Error>, Failure> {
+    /// Sends a request. On a termination signal, leaves the queue and fails.
+    async fn send(&mut self, request: Request) -> Result<Result<Lock, Error>, Failure> {
         let place = request.clone();
         let acquired = tokio::select! {
             acquired = request.acquire() => Ok(acquired),
-            signal = self.signals.next_end() => Err(signal),
+            signal = self.signals.next_termination() => Err(signal),
         };
         match acquired {
             Ok(acquired) => Ok(acquired),
@@ -234,11 +244,11 @@ impl<'a> Post<'a> {
         }
     }
 
-    /// Leaves the queue, so that the next client does not wait for this one. Another signal ends that, too.
+    /// Leaves the queue, so that the next client does not wait for this one. Another signal cancels the attempt.
     async fn leave(&mut self, place: Request) {
         let left = tokio::select! {
-            left = timeout(LEAVE_PATIENCE, place.leave()) => left.is_ok_and(|left| left.is_ok()),
-            _ = self.signals.next_end() => false,
+            left = timeout(LEAVE_TIMEOUT, place.leave()) => left.is_ok_and(|left| left.is_ok()),
+            _ = self.signals.next_termination() => false,
         };
         if !left {
             eprintln!(
@@ -255,12 +265,13 @@ impl<'a> Post<'a> {
             Error::OutcomeUnknown { reason } => Failure::OutcomeUnknown(format!(
                 "outcome unknown: {reason}\n  The lock {} may be held by `{}` until its lease ends, in at most {:?}.",
                 self.name, self.owner, self.arguments.ttl
-            )),
+            ))
+            .see(troubleshooting::OUTCOME_UNKNOWN),
             error => error.into(),
         }
     }
 
-    /// The key that remembers the last success of a command that runs once in a while.
+    /// Returns the key that records the last success for `--once`.
     fn success_key(&self) -> Vec<u8> {
         [b"once/", &*input::name(&self.arguments.name)].concat()
     }
@@ -272,7 +283,7 @@ impl<'a> Post<'a> {
         Ok(self.once.filter(|once| ago < *once).map(|_| ago))
     }
 
-    /// Remembers a success, unless the lock was lost meanwhile. The remaining time of the key shows how long ago it was.
+    /// Records a success with a fenced write. The key's remaining TTL shows how long ago it was.
     async fn remember_success(&self, lock: &Lock) {
         if self.once.is_none() {
             return;
@@ -280,31 +291,31 @@ impl<'a> Post<'a> {
         let name = format!("{:032x}", rand::random::<u128>());
         let (ttl, fence, idempotency_key) = (Some(SUCCESS_KEPT), Some(lock.fence()), Some(name));
         // After the end of the lease, the store rejects the write.
-        let deadline = Some(useful_time(lock));
+        let deadline = Some(lease_timeout(lock));
         let options = PutOptions { ttl, fence, idempotency_key, deadline, ..PutOptions::default() };
         if let Err(error) = self.client.put_with(self.success_key(), self.owner.clone(), &options).await {
             eprintln!(
-                "annulus: the success of {} may not be remembered, so the command may run again: {error}",
+                "annulus: the success of {} may not have been recorded, so the command may run again: {error}",
                 self.name
             );
         }
     }
 
-    /// Waits for a moment, unless a signal ends that.
+    /// Sleeps for [`PAUSE`]. Fails on a termination signal.
     async fn pause(&mut self) -> Result<(), Failure> {
         tokio::select! {
             () = sleep(PAUSE) => Ok(()),
-            signal = self.signals.next_end() => Err(Failure::Code(code(signal))),
+            signal = self.signals.next_termination() => Err(Failure::Code(code(signal))),
         }
     }
 
-    /// Runs the command to its end, or to that of the lock, which is given up then.
+    /// Runs the command until it exits or the lock is lost. Releases the lock if it is still held.
     async fn run_under(&mut self, lock: Lock) -> Result<Ended, Failure> {
         let mut signalled = false;
         let mut running = match Running::start(self.arguments, &lock) {
             Ok(running) => running,
             Err(failure) => {
-                self.give_up(lock).await;
+                self.release_lock(lock).await;
                 return Err(failure);
             }
         };
@@ -316,8 +327,8 @@ impl<'a> Post<'a> {
                     return Ok(Ended::Lost { loss, signalled });
                 }
                 signal = self.signals.next() => {
-                    signalled |= ends(signal);
-                    running.pass_on(signal);
+                    signalled |= is_termination(signal);
+                    running.forward(signal);
                 }
             }
         };
@@ -325,16 +336,16 @@ impl<'a> Post<'a> {
         if code == 0 && !signalled && loss.is_none() {
             self.remember_success(&lock).await;
         }
-        let loss = self.give_up(lock).await.or(loss);
+        let loss = self.release_lock(lock).await.or(loss);
         Ok(match loss {
             Some(loss) => Ended::Lost { loss, signalled },
             None => Ended::Exited { code, signalled },
         })
     }
 
-    /// Gives the lock up; says why if it was lost before.
-    async fn give_up(&self, lock: Lock) -> Option<Loss> {
-        let time = useful_time(&lock);
+    /// Releases the lock. Returns the cause if it had already been lost.
+    async fn release_lock(&self, lock: Lock) -> Option<Loss> {
+        let time = lease_timeout(&lock);
         let released = timeout(time, lock.release()).await.unwrap_or_else(|_| {
             let reason = "the store did not respond before the end of the lease".to_owned();
             Err(Error::Unavailable { reason, overloaded: false, attempts: 1 })
@@ -344,22 +355,21 @@ impl<'a> Post<'a> {
             Err(Error::LockNotHeld(problem)) => Some(Loss::Refused(problem.to_string())),
             Err(error) => {
                 let (name, ttl) = (&self.name, self.arguments.ttl);
-                eprintln!(
-                    "annulus: {name} could not be given up: {error}. It is free when its lease ends, within {ttl:?}."
-                );
+                eprintln!("annulus: the lock {name} could not be released: {error}. Its lease expires within {ttl:?}.");
                 None
             }
         }
     }
 }
 
-/// Time in which it is useful to send requests under a lock: without a response, it is free when its lease ends. `--timeout` can be much longer.
-fn useful_time(lock: &Lock) -> Duration {
-    lock.valid_for().max(LEAVE_PATIENCE)
+/// Returns the timeout for requests under a lock. Waiting beyond the lease is pointless, and `--timeout` can be much
+/// longer.
+fn lease_timeout(lock: &Lock) -> Duration {
+    lock.valid_for().max(LEAVE_TIMEOUT)
 }
 
 /// Whether the same request may get the lock later: the store was found, but it has no leader, or the response was lost.
-fn may_pass(error: &Error) -> bool {
+fn is_retryable(error: &Error) -> bool {
     match error {
         Error::OutcomeUnknown { .. } => true,
         Error::Unavailable { overloaded, .. } => {

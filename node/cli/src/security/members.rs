@@ -20,11 +20,11 @@ pub(crate) struct Reports(Vec<(String, Result<Option<MemberSecurity>, Error>)>);
 
 impl Reports {
     pub(crate) async fn collect(nodes: &Nodes, ring: &Ring) -> Self {
-        let ask = async |member: &Member| {
+        let fetch = async |member: &Member| {
             let Some(address) = &member.admin_address else { return (member.name.clone(), Ok(None)) };
             (member.name.clone(), nodes.status(address).await.map(|status| status.security()))
         };
-        Self(join_all(ring::by_name(ring).into_iter().map(ask)).await)
+        Self(join_all(ring::by_name(ring).into_iter().map(fetch)).await)
     }
 
     fn known(&self) -> impl Iterator<Item = (&String, &MemberSecurity)> {
@@ -118,17 +118,17 @@ mod tests {
 
     #[test]
     fn members_with_an_old_policy_or_a_certificate_problem_are_named() {
-        let well =
+        let healthy =
             MemberSecurity { policy_version: 4, expires_at: Some(EXPIRY_WARNING_S), ..MemberSecurity::default() };
         let failed =
             |reason: &str| Err(Error::Unavailable { reason: reason.to_owned(), overloaded: false, attempts: 1 });
         let results = [
-            Ok(Some(MemberSecurity { policy_version: 3, ..well.clone() })),
-            Ok(Some(MemberSecurity { problem: Some("the key is damaged".to_owned()), ..well.clone() })),
-            Ok(Some(MemberSecurity { expires_at: Some(60), ..well.clone() })),
+            Ok(Some(MemberSecurity { policy_version: 3, ..healthy.clone() })),
+            Ok(Some(MemberSecurity { problem: Some("the key is damaged".to_owned()), ..healthy.clone() })),
+            Ok(Some(MemberSecurity { expires_at: Some(60), ..healthy.clone() })),
             failed("TLS failed: the certificate expired"),
             failed("no connection (refused)"),
-            Ok(Some(well)),
+            Ok(Some(healthy)),
             Ok(None),
         ];
         let reports = Reports((1..).map(|number| format!("node-{number}")).zip(results).collect());

@@ -8,16 +8,16 @@ use annulus_access::{Clients, MemberTlsStep, Policy, Tls, VersionedPolicy};
 use annulus_tls::unix_time;
 use serde_json::json;
 
-use crate::args::{self, Connect, SecurityVerb, Settings, Show};
+use crate::args::{self, Connect, SecurityCommand, Settings, Show};
 use crate::exit::Failure;
 use crate::output::Format;
 use crate::policy::Editor;
 pub(crate) use members::Reports;
 
 pub(crate) async fn run(arguments: args::Security) -> Result<(), Failure> {
-    match arguments.verb {
+    match arguments.command {
         None => show(&arguments.show).await,
-        Some(SecurityVerb::Set { settings, connect }) => set(settings, &connect).await,
+        Some(SecurityCommand::Set { settings, connect }) => set(settings, &connect).await,
     }
 }
 
@@ -60,7 +60,7 @@ async fn set(settings: Settings, connect: &Connect) -> Result<(), Failure> {
     Ok(writeln!(io::stdout(), "{}", settings_text(policy.clients, policy.tls))?)
 }
 
-/// Rejects settings that the last step would fail on, before the first one.
+/// Rejects invalid target settings before the first step changes anything.
 fn check(settings: Settings, mut policy: Policy, uses_tls: bool) -> Result<(), Failure> {
     let target = settings.tls_members.unwrap_or(policy.tls.members);
     let is_final = std::mem::replace(&mut policy.tls.members, target) == MemberTlsStep::Required;

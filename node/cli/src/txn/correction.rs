@@ -1,5 +1,5 @@
-//! A correct form of a transaction file with common mistakes, such as `"ttl": 30` or YAML instead of JSON. It is only shown: a file with a
-//! mistake is never sent.
+//! Suggests a correction for common mistakes in a transaction file, such as `"ttl": 30` or YAML instead of JSON. The
+//! correction is only displayed, never sent.
 
 use serde_json::{Map, Value, json};
 
@@ -9,11 +9,11 @@ use crate::input;
 const MAX_SHOWN_BYTES: usize = 2000;
 /// The fields of a transaction, in the order in which people read them.
 const FIELDS: [&str; 4] = ["id", "if", "then", "else"];
-/// What an empty transaction could be.
+/// Shown if there is no correction.
 const EXAMPLE: &str = r#"{"then": [{"put": {"key": "a", "value": "1"}}]}"#;
 
-/// Lines for an error message: the transaction in this text without common mistakes. Empty if it has none, or if `is_valid` says that the
-/// result can't be sent either.
+/// Returns the corrected transaction as lines for an error message. Returns an empty string if there is nothing to
+/// correct, or if `is_valid` rejects the result.
 pub(super) fn correction(text: &str, is_valid: impl Fn(&str) -> bool) -> String {
     let corrected = read(text).map(transaction).filter(|transaction| !is_empty(transaction));
     let is_changed = |corrected: &Map<String, Value>| {
@@ -43,7 +43,7 @@ pub(super) fn is_yaml(text: &str) -> bool {
     !text.trim_start().starts_with(['{', '[']) && serde_yaml::from_str(text).is_ok_and(is_tree)
 }
 
-/// What a text means, if that is certain.
+/// Parses the text leniently. Returns `None` if parsing could have changed a value.
 fn read(text: &str) -> Option<Value> {
     let plain = text.replace(['“', '”', '„', '‟'], "\"");
     let json: Option<Value> = [text, &plain].into_iter().find_map(|text| serde_json::from_str(text).ok());
@@ -52,7 +52,7 @@ fn read(text: &str) -> Option<Value> {
     ((value.is_object() || value.is_array()) && has_numbers(text, &value)).then_some(value)
 }
 
-/// Whether all strings are in the text as they are. YAML removes line breaks and spaces from some.
+/// Returns whether all strings appear verbatim in the text. YAML can remove line breaks and spaces.
 fn has_texts(text: &str, value: &Value) -> bool {
     match value {
         Value::String(string) => text.contains(string.as_str()) && !string.contains(['“', '”', '„', '‟']),
@@ -62,7 +62,7 @@ fn has_texts(text: &str, value: &Value) -> bool {
     }
 }
 
-/// Whether all numbers are in the text as they would be written. `1.10` and numbers with many digits are read as others.
+/// Returns whether all numbers round-trip. `1.10` and numbers with many digits do not.
 fn has_numbers(text: &str, value: &Value) -> bool {
     match value {
         Value::Number(number) => {

@@ -1,4 +1,4 @@
-//! `annulus txn` and `annulus txns`: several keys at once, what became of it, and what is still open.
+//! `annulus txn` and `annulus txns`: run a transaction, query its outcome, and list open transactions.
 
 mod correction;
 
@@ -13,17 +13,18 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use crate::args::{self, KeyValue};
-use crate::data::{print, say, unless_interrupted};
+use crate::data::{print, print_status, unless_interrupted};
 use crate::exit::Failure;
 use crate::input;
-use crate::output::{self, Format, insert_bytes, on_a_line, span};
+use crate::output::{self, Format, escape_line, insert_bytes, span};
+use crate::troubleshooting;
 
-/// The longest part of a value that a table shows.
+/// Maximum number of characters of a value in a table.
 const SHOWN: usize = 60;
-/// Largest file, in bytes. The store's own limit counts what the transaction contains.
+/// File size limit. The store applies its own limit to the transaction's content.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
-/// Has a transaction done, or tells what became of one.
+/// Runs a transaction, or shows its outcome with `--status`.
 pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
     if arguments.file.is_none() && arguments.status.is_none() && arguments.steps.is_empty() {
         let ways = "annulus txn --put KEY=VALUE … (see --help)\n  annulus txn -f FILE\n  annulus txn --status ID";
@@ -55,10 +56,10 @@ pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
     }
     let branch = if done.committed { "then" } else { "else" };
     if done.results.is_none() {
-        eprintln!("annulus: `{branch}` was done before under this id, and what came of it was too long to be kept");
+        eprintln!("annulus: `{branch}` was already applied under this id, and its results were too large to keep");
     }
     if done.committed {
-        say(&arguments.write, &format!("committed as `{}`", done.id));
+        print_status(&arguments.write, &format!("committed as `{}`", done.id));
         return Ok(());
     }
     let instead = if operations.is_empty() { "nothing" } else { "`else`" };
@@ -67,10 +68,10 @@ pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
         true => String::new(),
         false => format!(". That is the outcome of `{}` for ten minutes; use a new id to try again", done.id),
     };
-    Err(Failure::Conflict(format!("a condition did not hold; {instead} was done{again}")))
+    Err(Failure::Conflict(format!("a condition failed; {instead} was applied{again}")))
 }
 
-/// The text of a file with a transaction.
+/// Reads a transaction file.
 fn text(file: &Path) -> Result<String, Failure> {
     load(file, MAX_FILE_BYTES).map_err(|error| nothing_sent(&error))
 }
@@ -79,12 +80,12 @@ fn nothing_sent(error: &dyn Display) -> Failure {
     Failure::Usage(format!("{error}. Nothing was sent."))
 }
 
-/// The transaction in a file with this text, or in the arguments.
+/// Builds the request from the file's text, or else from the flags.
 fn request(client: &Client, arguments: &args::Txn, json: Option<&str>) -> Result<Request, Failure> {
     let args::Txn { steps, id, fence, .. } = arguments;
     let mut request = match arguments.file.as_deref().zip(json) {
         Some((file, json)) => read(client, file, json)?,
-        None => spelled(client.txn(), steps),
+        None => from_flags(client.txn(), steps),
     };
     if let Some(id) = id {
         request = request.id(id);
@@ -95,7 +96,7 @@ fn request(client: &Client, arguments: &args::Txn, json: Option<&str>) -> Result
     })
 }
 
-/// The transaction in a file. The error shows how to write it.
+/// Parses a transaction file. Errors include a correction or an example.
 fn read(client: &Client, file: &Path, json: &str) -> Result<Request, Failure> {
     let mistake = match client.txn_from_json(json.as_bytes()) {
         Ok(_) if correction::has_nothing(json) => Mistake::first("the transaction has no operation and no condition"),
@@ -131,7 +132,7 @@ fn mistake(client: &Client, problem: &Problem, source: Option<(&Path, &str)>) ->
     Failure::Usage(format!("{mistake}. Nothing was changed.{correction}"))
 }
 
-fn spelled(mut request: Request, steps: &args::Steps) -> Request {
+fn from_flags(mut request: Request, steps: &args::Steps) -> Request {
     for (key, version) in &steps.if_version {
         request = request.if_version(key, Version(*version));
     }
@@ -156,12 +157,12 @@ fn spelled(mut request: Request, steps: &args::Steps) -> Request {
 
 fn unknown(reason: &str, id: &str) -> Failure {
     Failure::OutcomeUnknown(format!(
-        "outcome unknown: {reason}\n  The transaction may have been done. `annulus txn --status {id}` tells; the same with \
-         --id {id} can be repeated safely."
-    ))
+        "outcome unknown: {reason}\n  The transaction may have committed. Check with `annulus txn --status {id}`, or retry safely with \
+         --id {id}."
+    )).see(troubleshooting::OUTCOME_UNKNOWN)
 }
 
-/// Writes what came of each operation, a line each.
+/// Prints the result of each operation as a table row.
 fn show(operations: &[Operation], results: Option<&[Outcome]>) -> Result<(), Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     let Some(results) = results.filter(|results| !results.is_empty()) else { return Ok(()) };
@@ -181,10 +182,10 @@ fn row(operation: Option<&Operation>, outcome: &Outcome) -> Vec<String> {
     let key = operation.map(|operation| output::name(&operation.key));
     let (verb, version, value) = match outcome {
         Outcome::Put(version) => (Verb::Put, version.to_string(), String::new()),
-        Outcome::Deleted(true) => (Verb::Delete, String::new(), "(was there)".to_owned()),
-        Outcome::Deleted(false) => (Verb::Delete, String::new(), "(was not there)".to_owned()),
-        Outcome::Got(Some(item)) => (Verb::Get, item.version.to_string(), shortened(on_a_line(&item.value))),
-        Outcome::Got(None) => (Verb::Get, String::new(), "(not there)".to_owned()),
+        Outcome::Deleted(true) => (Verb::Delete, String::new(), "(deleted)".to_owned()),
+        Outcome::Deleted(false) => (Verb::Delete, String::new(), "(not found)".to_owned()),
+        Outcome::Got(Some(item)) => (Verb::Get, item.version.to_string(), shortened(escape_line(&item.value))),
+        Outcome::Got(None) => (Verb::Get, String::new(), "(not found)".to_owned()),
     };
     let is_increment = verb == Verb::Get && operation.is_some_and(|operation| operation.verb == Verb::Put);
     let verb = match verb {
@@ -203,7 +204,7 @@ fn shortened(line: String) -> String {
     }
 }
 
-/// As the store tells it.
+/// Returns the result in the JSON format of the HTTP API.
 fn object(done: &Done, operations: &[Operation]) -> Map<String, Value> {
     let results = done.results.as_deref().map(|results| outcomes(results, operations));
     Map::from_iter([
@@ -236,7 +237,7 @@ fn outcome_object(outcome: &Outcome, key: Option<&Bytes>) -> Value {
     Value::Object(object)
 }
 
-/// Tells what became of a transaction.
+/// Prints the outcome of an earlier transaction.
 async fn status(client: &Client, id: &str, format: Format) -> Result<(), Failure> {
     let fate = client.txn_fate(id).await?;
     if format == Format::Json {
@@ -262,18 +263,20 @@ async fn status(client: &Client, id: &str, format: Format) -> Result<(), Failure
             }
             match (then, results.is_some_and(|results| results.is_empty())) {
                 (true, _) => Ok(()),
-                (false, true) => Err(Failure::Conflict("a condition did not hold; nothing was changed".to_owned())),
-                (false, false) => Err(Failure::Conflict("a condition did not hold; `else` was done".to_owned())),
+                (false, true) => Err(Failure::Conflict("a condition failed; nothing was changed".to_owned())),
+                (false, false) => Err(Failure::Conflict("a condition failed; `else` was applied".to_owned())),
             }
         }
         Some(Fate::Aborted) => Err(Failure::Refused(format!("the transaction {id} was aborted: nothing was changed"))),
         Some(Fate::Pending) => {
-            Err(Failure::OutcomeUnknown(format!("the transaction {id} is not settled yet; ask again")))
+            Err(Failure::OutcomeUnknown(format!("the transaction {id} is not decided yet; try again"))
+                .see(troubleshooting::OUTCOME_UNKNOWN))
         }
         None => Err(Failure::OutcomeUnknown(format!(
-            "outcome unknown: the store does not know the transaction {id}. It was never made, or more than ten minutes ago (two, if its id begins \
-             with ~)."
-        ))),
+            "outcome unknown: the store does not know the transaction {id}. It never ran, or it ran more than \
+             ten minutes ago (two minutes if its id starts with ~)."
+        ))
+        .see("txn-not-found")),
     }
 }
 
@@ -305,7 +308,7 @@ pub(crate) async fn list(arguments: args::Txns) -> Result<(), Failure> {
         }
     }
     if open.more {
-        eprintln!("annulus: there are more; these are the oldest (--limit)");
+        eprintln!("annulus: there are more open transactions; showing only the oldest (--limit)");
     }
     Ok(out.flush()?)
 }
@@ -336,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_value_is_shortened_between_its_signs() {
+    fn a_long_value_is_truncated_at_a_character_boundary() {
         assert_eq!(shortened("ü".repeat(60)), "ü".repeat(60));
         assert_eq!(shortened("ü".repeat(61)), format!("{}…", "ü".repeat(60)));
     }

@@ -1,4 +1,4 @@
-//! What kubectl understands in the environment and in kubeconfigs: proxies, token files, several files, exec plugins.
+//! Compatibility with kubectl's environment and kubeconfigs: proxies, token files, multiple files, exec plugins.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -9,25 +9,26 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{Fake, clusters};
 
-/// What a proxy on loopback was asked for.
-type Asked = Arc<Mutex<Vec<String>>>;
+/// Requests that a test proxy has received.
+type Received = Arc<Mutex<Vec<String>>>;
 
-/// A proxy that connects every client to the same server, whatever address it asks for. `None`: it refuses.
-async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Asked) {
+/// Starts a proxy that connects every client to `server`, regardless of the requested address. With `None`, it rejects
+/// all clients.
+async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Received) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let asked = Asked::default();
-    let kept = Arc::clone(&asked);
+    let received = Received::default();
+    let kept = Arc::clone(&received);
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             tokio::spawn(relay(client, server, Arc::clone(&kept)));
         }
     });
-    (address, asked)
+    (address, received)
 }
 
 /// Serves one client that speaks HTTP or SOCKS 5.
-async fn relay(client: TcpStream, server: Option<SocketAddr>, asked: Asked) -> std::io::Result<()> {
+async fn relay(client: TcpStream, server: Option<SocketAddr>, received: Received) -> std::io::Result<()> {
     let mut client = BufReader::new(client);
     let is_socks = client.fill_buf().await?.first() == Some(&5);
     let accepted: &[u8] = if is_socks {
@@ -41,7 +42,7 @@ async fn relay(client: TcpStream, server: Option<SocketAddr>, asked: Asked) -> s
         let mut name = vec![0; usize::from(head[4]) + 2];
         client.read_exact(&mut name).await?;
         let host = String::from_utf8_lossy(&name[..name.len() - 2]).into_owned();
-        asked.lock().unwrap().push(format!("socks {host}"));
+        received.lock().unwrap().push(format!("socks {host}"));
         &[5, 0, 0, 1, 127, 0, 0, 1, 0, 80]
     } else {
         loop {
@@ -50,7 +51,7 @@ async fn relay(client: TcpStream, server: Option<SocketAddr>, asked: Asked) -> s
             match line.trim_end() {
                 "" => break,
                 line if line.starts_with("CONNECT") || line.to_lowercase().starts_with("proxy-authorization") => {
-                    asked.lock().unwrap().push(line.to_owned());
+                    received.lock().unwrap().push(line.to_owned());
                 }
                 _ => {}
             }
@@ -76,8 +77,8 @@ fn write_kubeconfig(fake: &Fake, server: &str, cluster: &str, user: &str) {
 #[tokio::test]
 async fn the_proxies_of_the_environment_and_of_the_kubeconfig_are_used() {
     let fake = Fake::start(clusters(&["demo"])).await;
-    let (address, asked) = proxy(Some(fake.address)).await;
-    let take = || std::mem::take(&mut *asked.lock().unwrap());
+    let (address, received) = proxy(Some(fake.address)).await;
+    let take = || std::mem::take(&mut *received.lock().unwrap());
     write_kubeconfig(&fake, "http://api.invalid:6443", "", "");
     let url = format!("http://user:p%40ss@{address}");
     let (code, shown, stderr) = fake.run_in(&[("HTTP_PROXY", &url)], &["status"]).await;
@@ -96,17 +97,17 @@ async fn the_proxies_of_the_environment_and_of_the_kubeconfig_are_used() {
 }
 
 #[tokio::test]
-async fn https_proxy_is_for_servers_with_tls_that_are_not_on_this_machine() {
+async fn https_proxy_applies_only_to_remote_tls_servers() {
     let fake = Fake::start(clusters(&["demo"])).await;
-    let (address, asked) = proxy(None).await;
+    let (address, received) = proxy(None).await;
     write_kubeconfig(&fake, "https://api.invalid:6443", "", "");
     let proxy = format!("http://{address}");
     let (code, _, stderr) = fake.run_in(&[("HTTPS_PROXY", &proxy)], &["status"]).await;
-    assert!(code == 4 && asked.lock().unwrap().len() == 1, "{code} {stderr}");
+    assert!(code == 4 && received.lock().unwrap().len() == 1, "{code} {stderr}");
     // A cluster on this machine is reached without the proxy.
     write_kubeconfig(&fake, &format!("http://{}", fake.address), "", "");
     let (code, _, stderr) = fake.run_in(&[("HTTP_PROXY", &proxy)], &["status"]).await;
-    assert!(code == 0 && asked.lock().unwrap().len() == 1, "{code} {stderr}");
+    assert!(code == 0 && received.lock().unwrap().len() == 1, "{code} {stderr}");
 }
 
 #[tokio::test]

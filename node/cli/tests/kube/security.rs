@@ -15,7 +15,8 @@ pub(super) fn access(namespace: &str, name: &str, store: &str, phase: &str) -> V
            "status": {"phase": phase, "message": "it exceeds\u{1b}the limits"}})
 }
 
-/// An API server with the store `demo`, which has this `status.security`. It forbids all that `allowed` does not respond to.
+/// Starts an API server with the store `demo` and this `status.security`. Requests that `allowed` does not handle get
+/// 403.
 async fn start(
     security: Value,
     allowed: impl Fn(&str, &Value) -> Option<(u16, Value)> + Send + Sync + 'static,

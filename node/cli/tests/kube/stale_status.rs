@@ -1,4 +1,4 @@
-//! `kube status` and `kube plan` where the status of the StorageCluster is older than what has happened.
+//! `kube status` and `kube plan` when the status of the StorageCluster is stale.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use super::{Fake, PATIENCE, clusters, list, refusal};
+use super::{Fake, TIMEOUT, clusters, list, refusal};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/deployments";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/ops/leases/annulus";
@@ -36,7 +36,7 @@ fn pod(name: &str) -> Value {
     json!({"metadata": {"name": name}, "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}})
 }
 
-/// A store of four members, of which `demo-b` has no pod and `demo-c` is behind. Its status says that all is well.
+/// A store of four members in which `demo-b` has no pod and `demo-c` is behind. Its status still reports it as healthy.
 fn broken(
     renewed: String,
     last_checked: Option<String>,
@@ -76,7 +76,7 @@ async fn without_an_operator_the_members_themselves_are_shown_first() {
     assert!(lines[3].starts_with("no operator has been working since 20"), "{shown}");
     assert!(lines[3].ends_with("(16 min ago): its Lease ops/annulus is no longer renewed"), "{shown}");
     assert!(lines[4].contains("kubectl --namespace ops describe pods"), "{shown}");
-    assert!(lines[6].starts_with("What follows is old."), "{shown}");
+    assert!(lines[6].starts_with("The status below is stale."), "{shown}");
     assert_eq!(lines[7], "status: Running, 4 of 4 members are ready");
     let row = |name: &str| lines.iter().skip(8).find(|line| line.starts_with(name)).unwrap().to_string();
     assert!(row("demo-a").contains("yes") && row("demo-a").contains("62 %"), "{shown}");
@@ -106,7 +106,7 @@ async fn a_working_operator_that_has_not_noticed_a_change_is_not_reported() {
 }
 
 #[tokio::test]
-async fn a_store_without_ready_members_is_not_available_whatever_its_status_says() {
+async fn a_store_without_ready_members_is_unavailable_despite_its_status() {
     let broken = broken(ago(1000), None);
     let fake = Fake::start(move |method, path, body| match path.split('?').next().unwrap() {
         PODS => list(&[]),
@@ -135,14 +135,14 @@ async fn a_check_that_is_forbidden_is_one_line() {
 
 #[tokio::test]
 async fn a_watch_without_a_terminal_writes_changes_and_not_every_check() {
-    let (clusters, looks) = (clusters(&["demo"]), AtomicUsize::new(0));
+    let (clusters, polls) = (clusters(&["demo"]), AtomicUsize::new(0));
     let fake = Fake::start(move |method, path, body| {
         let (code, mut answer) = clusters(method, path, body);
         if path.ends_with("/demo") {
-            let look = looks.fetch_add(1, Ordering::Relaxed);
-            answer["metadata"]["resourceVersion"] = json!(look.to_string());
+            let poll = polls.fetch_add(1, Ordering::Relaxed);
+            answer["metadata"]["resourceVersion"] = json!(poll.to_string());
             answer["status"]["lastChecked"] = json!(ago(0));
-            answer["status"]["phase"] = json!(if look < 3 { "Running" } else { "Scaling" });
+            answer["status"]["phase"] = json!(if poll < 3 { "Running" } else { "Scaling" });
         }
         (code, answer)
     })
@@ -152,7 +152,7 @@ async fn a_watch_without_a_terminal_writes_changes_and_not_every_check() {
     let mut watch = command.kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     for phase in ["Running", "Scaling"] {
-        let line = timeout(PATIENCE, lines.next_line()).await.expect("it takes too long").unwrap().unwrap();
+        let line = timeout(TIMEOUT, lines.next_line()).await.expect("timed out").unwrap().unwrap();
         let json: Value = serde_json::from_str(&line).unwrap();
         assert_eq!(json["status"]["phase"], phase);
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{CLUSTERS, Fake, cluster, list, refusal};
 
-/// A moment of a store: what the status says, and what the store itself says.
+/// One state of a store, as reported by the resource's status and by the members.
 #[derive(Clone, Copy)]
 struct Moment {
     state: &'static str,
@@ -17,17 +17,17 @@ struct Moment {
     settled: bool,
 }
 
-/// A store that comes to the next moment with each look at its status.
+/// Returns a handler that advances to the next state each time the status is read.
 fn moments(
     moments: Vec<Moment>,
     state: &'static str,
 ) -> impl Fn(&Method, &str, &Value) -> (u16, Value) + Send + Sync + 'static {
-    let looks = AtomicUsize::new(0);
+    let polls = AtomicUsize::new(0);
     move |method, path, _| {
-        let now = |look: usize| moments[look.min(moments.len() - 1)];
+        let now = |poll: usize| moments[poll.min(moments.len() - 1)];
         let path = path.split('?').next().unwrap();
         if path.starts_with(CLUSTERS) {
-            let moment = now(looks.fetch_add(usize::from(method == Method::GET), Ordering::Relaxed));
+            let moment = now(polls.fetch_add(usize::from(method == Method::GET), Ordering::Relaxed));
             let mut cluster = cluster("demo", "True");
             cluster["status"]["members"][1]["state"] = json!(moment.state);
             cluster["status"]["ring"] = json!(moment.ring);
@@ -37,7 +37,7 @@ fn moments(
         if !path.ends_with("/proxy/admin/v1/plan") {
             return refusal(403, "user u may not", None);
         }
-        let moment = now(looks.load(Ordering::Relaxed) - 1);
+        let moment = now(polls.load(Ordering::Relaxed) - 1);
         let member = json!({
             "id": "00000000000000a1", "name": "demo-b", "weight": 1, "state": state, "replicas": moment.replicas, "leads": 0,
             "epoch": 1, "heard_ms": 1, "client_address": "b:7070", "peer_address": "b:7072", "admin_address": "b:7071",
@@ -81,7 +81,7 @@ async fn a_drained_member_is_empty_when_the_wait_ends() {
 }
 
 #[tokio::test]
-async fn an_old_status_ends_no_wait() {
+async fn a_stale_status_does_not_end_the_wait() {
     let done = Moment { state: "Active", ring: "Balanced", replicas: 7, settled: true };
     let store = moments(vec![done], "active");
     let fake = Fake::start(move |method, path, body| match path {
@@ -92,5 +92,5 @@ async fn an_old_status_ends_no_wait() {
     })
     .await;
     let (code, _, stderr) = fake.run(&["undrain", "demo-b", "--wait", "--timeout", "1ms"]).await;
-    assert!(code == 4 && stderr.contains("the status is old, and no member can be asked"), "{code} {stderr}");
+    assert!(code == 4 && stderr.contains("the status is old, and no member is reachable"), "{code} {stderr}");
 }

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{Connect, Writing};
+use super::{Connect, OutputOptions};
 use crate::input;
 
-/// Exit codes instead of 1, so that a script can tell the reasons apart.
+/// Replacements for exit code 1, so that a script can distinguish the causes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args)]
 pub(crate) struct ExitCodes {
-    /// Exit code if a condition does not hold, or another client holds the lock
+    /// Exit code if a condition fails, or another client holds the lock
     #[arg(long, short = 'E', value_name = "CODE", default_value_t = 1)]
     pub(crate) conflict_exit_code: u8,
     /// Exit code if the lock was lost, or the token in --fence no longer holds it
@@ -21,42 +21,44 @@ pub(crate) struct ExitCodes {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The values and versions of the keys do not change. Exits with 1 if a key does not exist; the others are changed."
+    after_help = "Values and versions do not change. If a key does not exist, the other keys are still updated and the exit \
+     code is 1."
 )]
 pub(crate) struct Touch {
-    /// The keys, as they are or as `scan` prints them
+    /// Keys, literal or percent-encoded as `scan` prints them
     #[arg(required = true, value_name = "KEY")]
     pub(crate) keys: Vec<OsString>,
-    /// Let the keys expire after this long from now, such as 30s; `never`: they no longer expire
+    /// New time to live, counted from now, such as 30s; `never` removes the expiry
     #[arg(long, value_parser = input::new_ttl, value_name = "DURATION|never", allow_hyphen_values = true)]
     pub(crate) ttl: input::NewTtl,
     #[command(flatten)]
     pub(crate) connect: Connect,
     #[command(flatten)]
-    pub(crate) write: Writing,
+    pub(crate) write: OutputOptions,
 }
 
-const FORMAT: &str = "A line is a JSON object with `key`, `value`, `version`, and `ttl_ms` if the key expires. Bytes that are not UTF-8 are in \
+const FORMAT: &str = "Each line is a JSON object with `key`, `value`, `version`, and `ttl_ms` if the key expires. Bytes that are not UTF-8 are in \
                       `key_base64` and `value_base64`. `annulus import` reads the same lines.";
 
 #[derive(Debug, Args)]
 #[command(after_help = FORMAT)]
 pub(crate) struct Export {
-    /// Only keys that begin with this
+    /// Only keys with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: OsString,
     /// Write to this file instead of stdout
     #[arg(long, short, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// Continue an export that was interrupted, after the last complete line of the file
+    /// Resume an interrupted export after the last complete line of the file
     #[arg(long, requires = "file")]
     pub(crate) resume: bool,
     #[command(flatten)]
     pub(crate) connect: Connect,
 }
 
-const IMPORT: &str = "Reads the lines of `annulus export`. A key that expires gets the time that was left when it was exported. If the import stops, \
-                      the message names the line to continue with: add --from LINE. Keys that were imported twice have the same value.";
+const IMPORT: &str = "Reads the output of `annulus export`. Each key gets the TTL that remained at the time of the export. If the \
+ import fails, the error names the line to resume at with --from LINE. Importing a key twice writes the same \
+ value again.";
 
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT)]
@@ -64,10 +66,10 @@ pub(crate) struct Import {
     /// The file to read; - is stdin
     #[arg(default_value = "-", value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Leave keys as they are that exist already
+    /// Skip keys that already exist
     #[arg(long)]
     pub(crate) if_absent: bool,
-    /// Start with this line
+    /// Start at this line number
     #[arg(long, default_value_t = 1, value_name = "LINE", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) from: u64,
     #[command(flatten)]

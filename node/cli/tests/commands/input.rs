@@ -1,4 +1,4 @@
-//! Names, files and variables as people write them, and outputs that are closed early.
+//! Real-world names, files and variables, and output that is closed early.
 
 use std::fs;
 use std::io::pipe;
@@ -30,7 +30,7 @@ const TERMS: [&str; 16] = [
 ];
 
 #[tokio::test]
-async fn every_verb_accepts_the_names_that_scan_prints() {
+async fn every_command_accepts_the_names_that_scan_prints() {
     // Spaces, line breaks, `%`, bytes that are not UTF-8, and what looks like options: in base64, and as paths of the API.
     let keys = [
         ("YSBiL2M=", "a%20b/c"),
@@ -48,23 +48,23 @@ async fn every_verb_accepts_the_names_that_scan_prints() {
     let answers = keys.iter().flat_map(|_| [found(), versioned(204, 8), answer(204)]);
     let fake = Fake::start([page].into_iter().chain(answers)).await;
     let at = &fake.address;
-    let (ended, printed, stderr) = run(at, &["scan"]).await;
-    assert_eq!((ended, printed.lines().count()), (0, keys.len()), "{stderr}");
+    let (exit, printed, stderr) = run(at, &["scan"]).await;
+    assert_eq!((exit, printed.lines().count()), (0, keys.len()), "{stderr}");
     for (name, (_, path)) in printed.lines().zip(keys) {
         for verb in [&["get", name][..], &["put", name, "v"], &["delete", name]] {
-            let (ended, _, stderr) = run(at, verb).await;
+            let (exit, _, stderr) = run(at, verb).await;
             let seen = fake.seen().pop().unwrap();
             let seen = seen.path.split('?').next().unwrap();
-            assert_eq!((ended, seen), (0, &*format!("/v1/kv/{path}")), "{verb:?} {stderr}");
+            assert_eq!((exit, seen), (0, &*format!("/v1/kv/{path}")), "{verb:?} {stderr}");
         }
     }
     let absent = Fake::start([Turn::Answer(404, vec![], ABSENT)]).await;
-    let (ended, _, stderr) = run(&absent.address, &["get", "100%25"]).await;
-    assert!(ended == 1 && stderr.contains("no key `100%25`") && stderr.contains("write `100%2525`"), "{stderr}");
+    let (exit, _, stderr) = run(&absent.address, &["get", "100%25"]).await;
+    assert!(exit == 1 && stderr.contains("no key `100%25`") && stderr.contains("write `100%2525`"), "{stderr}");
 }
 
 #[tokio::test]
-async fn a_closed_output_is_no_failure() {
+async fn a_closed_stdout_is_not_an_error() {
     let page = |cursor: Value| {
         let items: Vec<Value> = (0..1000).map(|key| json!({"key": format!("{key:0>100}"), "version": 1})).collect();
         Turn::Json(200, json!({"items": items, "cursor": cursor}))
@@ -96,9 +96,8 @@ async fn a_closed_stderr_changes_no_exit_code() {
     }
 }
 
-/// A transaction, as its file and its standard input have it.
 #[tokio::test]
-async fn a_transaction_is_read_as_people_save_it() {
+async fn transaction_files_may_have_a_bom_or_be_utf_16() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("transfer.json");
     let text = "{\"then\": [{\"put\": {\"key\": \"größe\", \"value\": \"130\"}}]}\r\n";
@@ -115,8 +114,8 @@ async fn a_transaction_is_read_as_people_save_it() {
     let fake = Fake::start(variants.iter().flat_map(|_| [committed(), committed()])).await;
     for bytes in variants {
         fs::write(&path, bytes).unwrap();
-        let (ended, _, stderr) = run(&fake.address, &["txn", "-f", path.to_str().unwrap()]).await;
-        assert_eq!(ended, 0, "{stderr}");
+        let (exit, _, stderr) = run(&fake.address, &["txn", "-f", path.to_str().unwrap()]).await;
+        assert_eq!(exit, 0, "{stderr}");
         let stdin = fs::File::open(&path).unwrap();
         assert!(annulus(&fake.address, &["txn", "-f", "-"]).stdin(stdin).output().await.unwrap().status.success());
     }
@@ -130,9 +129,9 @@ async fn a_transaction_is_read_as_people_save_it() {
 
 #[tokio::test]
 async fn an_empty_variable_means_the_default() {
-    // Without a default it counts as left out.
-    let (ended, _, stderr) = run("", &["sidecar"]).await;
-    assert!(ended == 2 && stderr.contains("--endpoint"), "{stderr}");
+    // Without a default, the option counts as missing.
+    let (exit, _, stderr) = run("", &["sidecar"]).await;
+    assert!(exit == 2 && stderr.contains("--endpoint"), "{stderr}");
 }
 
 /// A file, and the command that reads it.
@@ -157,7 +156,7 @@ const SAMPLES: [Sample; 2] = [
     },
 ];
 
-/// Puts wrong values into every line of a sample, and damages its form.
+/// Returns variants of a sample, each with a wrong value or broken syntax in one line.
 fn damaged(text: &str) -> Vec<String> {
     let wrong = [
         "[]",
@@ -197,9 +196,9 @@ fn damaged(text: &str) -> Vec<String> {
     files
 }
 
-/// A damaged file that is still valid starts nothing: the folder of `--data` can't be made, and the store is a fake.
+/// A damaged file that is still valid starts nothing: the folder of `--data` can't be created, and the store is a fake.
 #[tokio::test]
-async fn messages_about_files_have_a_line_and_no_terms_of_rust() {
+async fn file_errors_have_a_line_number_and_no_rust_terms() {
     let fake = Fake::start([]).await;
     let folder = tempfile::tempdir().unwrap();
     for Sample { name, arguments, text } in SAMPLES {
@@ -208,11 +207,11 @@ async fn messages_about_files_have_a_line_and_no_terms_of_rust() {
         for file in damaged(text) {
             fs::write(&path, &file).unwrap();
             let arguments: Vec<&str> = arguments.iter().copied().chain([path.to_str().unwrap()]).collect();
-            let (ended, _, stderr) = run(&fake.address, &arguments).await;
+            let (exit, _, stderr) = run(&fake.address, &arguments).await;
             if let Some(term) = TERMS.iter().find(|term| stderr.contains(**term)) {
                 panic!("`{term}` in {stderr}\n{file}");
             }
-            if ended == 2 {
+            if exit == 2 {
                 rejected += 1;
                 assert!(has_a_place(&stderr, &path), "{stderr}\n{file}");
             }

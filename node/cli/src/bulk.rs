@@ -6,12 +6,13 @@ use annulus_client::{Client, Scan};
 use serde_json::json;
 
 use crate::args;
-use crate::data::{object, print, say, unless_interrupted};
+use crate::data::{object, print, print_status, unless_interrupted};
 use crate::exit::Failure;
 use crate::input::{self, NewTtl};
 use crate::output::{self, Format, keys, span};
+use crate::troubleshooting;
 
-/// Most keys that a request deletes or lists.
+/// Maximum number of keys that one request deletes or lists.
 const PAGE: u32 = 1000;
 
 /// Changes when keys expire.
@@ -31,7 +32,7 @@ pub(crate) async fn touch(arguments: args::Touch) -> Result<(), Failure> {
             print(&object(key, [("version", json!(touched.version.0)), ("ttl_ms", json!(ttl_ms))]))?;
         }
         let expires = touched.ttl.map_or("never expires".to_owned(), |ttl| format!("expires in {}", span(ttl)));
-        say(&write, &format!("`{}` {expires}", output::name(key)));
+        print_status(&write, &format!("`{}` {expires}", output::name(key)));
     }
     if absent.is_empty() {
         return Ok(());
@@ -63,7 +64,7 @@ pub(crate) async fn delete_prefix(arguments: args::Delete) -> Result<(), Failure
             Failure::OutcomeUnknown(_) => Failure::OutcomeUnknown(format!(
                 "not finished: at least {} were deleted, and perhaps up to {PAGE} more. Run the command again to delete the rest.",
                 keys(total)
-            )),
+            )).see(troubleshooting::OUTCOME_UNKNOWN),
             failure => {
                 eprintln!("annulus: at least {} were deleted before this error", keys(total));
                 failure
@@ -88,10 +89,12 @@ async fn count(client: &Client, prefix: &[u8]) -> Result<u64, Failure> {
     Ok(count)
 }
 
-/// Asks a person. A script has to say `--yes`.
+/// Prompts for confirmation. Without a terminal, `--yes` is required.
 fn confirmed(question: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::Usage(format!("{question} Add --yes to do it without a terminal. Nothing was deleted.")));
+        return Err(Failure::Usage(format!(
+            "{question} Add --yes to confirm without a terminal. Nothing was deleted."
+        )));
     }
     let mut out = io::stderr().lock();
     write!(out, "{question} [y/N] ").and_then(|()| out.flush())?;

@@ -1,7 +1,7 @@
-//! Who should be a member, and what is to be done about it: a pure function of what is wanted and what is.
+//! Computes the target member list from the desired and the observed state. Performs no I/O.
 //!
-//! It is level-triggered: from whatever was left half done it leads to the same end, and where all is as it should be it
-//! has nothing to do.
+//! The computation is level-triggered: it converges from any partly applied change, and requests nothing once
+//! converged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,43 +12,43 @@ use annulus_client::{MemberId, MemberState};
 use super::folder::Store;
 use super::layout::{Place, number_of};
 
-/// An ordinary member's share of the partitions.
+/// Default weight of a member.
 const WEIGHT: u32 = 100;
 
-/// What is known of the processes: for each one that answered, who it is.
-pub(super) type Answers = BTreeMap<u16, Status>;
+/// Status of each process that responded, by member number.
+pub(super) type Statuses = BTreeMap<u16, Status>;
 
-/// What is to be done now.
+/// The target member list, and the actions needed to reach it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Wish {
-    /// Of those that this `dev` runs, who should be a member.
+pub(super) struct Target {
+    /// Target members that this `dev` runs.
     pub(super) members: Vec<MemberSpec>,
-    /// Of those that it runs, who is on the way out.
+    /// Members that this `dev` runs and that are being removed.
     pub(super) leaving: Vec<MemberSpec>,
-    /// Everybody who should be a member, also those that somebody else runs.
+    /// All target members, including those started outside of `dev`.
     pub(super) all: Vec<MemberSpec>,
-    /// Whether the map does not say so yet.
-    pub(super) to_be_stated: bool,
-    /// Processes that are to end, and whose volumes are to be put aside: they are members no more, or never were and should
-    /// not be. One that is wanted comes back with an empty volume, and so as somebody else.
+    /// Whether the map differs from `all`.
+    pub(super) needs_update: bool,
+    /// Processes to stop, with their volumes set aside. They were removed from the map, or never joined and are not
+    /// wanted. A wanted member restarts with an empty volume, and therefore with a new id.
     pub(super) discard: Vec<u16>,
 }
 
-/// Decides from who is wanted (`places`, all of them), who answered, who is known by `store.json`, and the plan.
+/// Computes the target from the desired members (`places`), their statuses, `store.json` and the plan.
 ///
-/// The plan must be at least as new as what the answers go by; [`is_behind`] tells.
-pub(super) fn decide(places: &[Place], answers: &Answers, store: &Store, plan: &Plan) -> Wish {
+/// The plan must be at least as new as the statuses. Check that with [`is_behind`].
+pub(super) fn decide(places: &[Place], reported: &Statuses, store: &Store, plan: &Plan) -> Target {
     let wanted: BTreeMap<u16, &Place> = places.iter().map(|place| (place.number, place)).collect();
     let in_map = |id: MemberId| plan.members.iter().find(|member| member.id == id);
-    // Who belongs to the store and is not in its map has been removed from it.
+    // A process that belongs to the store but is missing from the map has been removed.
     let discarded = |number: &u16, status: &Status| {
         in_map(status.id).is_none() && (status.cluster.is_some() || !wanted.contains_key(number))
     };
     let discard: Vec<u16> =
-        answers.iter().filter(|(number, status)| discarded(number, status)).map(|(number, _)| *number).collect();
-    let known_id = |number: u16| match answers.get(&number) {
+        reported.iter().filter(|(number, status)| discarded(number, status)).map(|(number, _)| *number).collect();
+    let known_id = |number: u16| match reported.get(&number) {
         Some(status) => Some(status.id.to_string()),
-        // A member that is down stays one.
+        // A member that is down remains a member.
         None => store
             .member(number)
             .map(|member| member.id.clone())
@@ -62,7 +62,7 @@ pub(super) fn decide(places: &[Place], answers: &Answers, store: &Store, plan: &
     let members = here.filter_map(|(number, place)| Some(spec(place, known_id(*number)?, weight(place))));
     let members: Vec<MemberSpec> = members.collect();
 
-    let ours: BTreeSet<u16> = wanted.keys().copied().chain(store.numbers()).chain(answers.keys().copied()).collect();
+    let ours: BTreeSet<u16> = wanted.keys().copied().chain(store.numbers()).chain(reported.keys().copied()).collect();
     let is_ours = |name: &str| number_of(name).is_some_and(|number| ours.contains(&number));
     let unwanted = |name: &str| number_of(name).is_some_and(|number| !wanted.contains_key(&number));
     let leaving = plan.members.iter().filter(|member| is_ours(&member.name) && unwanted(&member.name));
@@ -72,8 +72,8 @@ pub(super) fn decide(places: &[Place], answers: &Answers, store: &Store, plan: &
     let staying: Vec<MemberSpec> = staying.map(PlannedMember::spec).collect();
     let others = staying.iter().filter(|member| !is_ours(&member.name)).cloned();
     let all: Vec<MemberSpec> = members.iter().cloned().chain(others).collect();
-    let to_be_stated = all.len() != staying.len() || !all.iter().all(|member| staying.contains(member));
-    Wish { members, leaving, all, to_be_stated, discard }
+    let needs_update = all.len() != staying.len() || !all.iter().all(|member| staying.contains(member));
+    Target { members, leaving, all, needs_update, discard }
 }
 
 /// The wanted number of replicas of each key, if the store must change it.
@@ -82,12 +82,12 @@ pub(super) fn replicas(wanted: Option<u32>, plan: &Plan) -> Option<u32> {
     wanted.filter(|wanted| ![0, *wanted].contains(&plan.replication_factor))
 }
 
-/// Whether a plan is older than what some member goes by: whoever told it is behind.
-pub(super) fn is_behind(plan: &Plan, answers: &Answers) -> bool {
-    answers.values().any(|status| status.cluster.is_some() && status.epoch > plan.epoch)
+/// Returns whether the plan is older than the map of any member.
+pub(super) fn is_behind(plan: &Plan, reported: &Statuses) -> bool {
+    reported.values().any(|status| status.cluster.is_some() && status.epoch > plan.epoch)
 }
 
-/// A member at its place.
+/// Builds the spec of the member at `place`.
 pub(super) fn spec(place: &Place, id: String, weight: u32) -> MemberSpec {
     MemberSpec {
         id,
@@ -127,7 +127,7 @@ mod tests {
     }
 
     /// Members with their own ids that belong to the store.
-    fn answers(numbers: impl IntoIterator<Item = u16>) -> Answers {
+    fn reported(numbers: impl IntoIterator<Item = u16>) -> Statuses {
         numbers.into_iter().map(|number| (number, status(&id(number), Some(CLUSTER)))).collect()
     }
 
@@ -161,93 +161,93 @@ mod tests {
     }
 
     #[test]
-    fn where_all_is_as_it_should_be_there_is_nothing_to_do() {
-        let wish = decide(&places(3), &answers(1..=3), &store(3), &plan(map_of(1..=3)));
-        assert_eq!((wish.to_be_stated, wish.discard.len(), wish.leaving.len()), (false, 0, 0));
-        assert_eq!(wish.members, store(3).members);
-        // Nor while a member is down, or drained.
+    fn a_converged_store_needs_no_change() {
+        let target = decide(&places(3), &reported(1..=3), &store(3), &plan(map_of(1..=3)));
+        assert_eq!((target.needs_update, target.discard.len(), target.leaving.len()), (false, 0, 0));
+        assert_eq!(target.members, store(3).members);
+        // The same holds while a member is down or drained.
         let mut map = map_of(1..=3);
         map[1]["state"] = json!("draining");
-        assert!(!decide(&places(3), &answers([1, 3]), &store(3), &plan(map)).to_be_stated);
+        assert!(!decide(&places(3), &reported([1, 3]), &store(3), &plan(map)).needs_update);
     }
 
     #[test]
     fn a_store_grows_by_nodes_with_empty_volumes() {
-        let mut answers = answers(1..=3);
-        answers.extend([(4, status("d", None)), (5, status("e", None))]);
-        let wish = decide(&places(5), &answers, &store(3), &plan(map_of(1..=3)));
-        assert_eq!((ids(&wish.all), wish.to_be_stated), (vec!["1", "2", "3", "d", "e"], true));
-        assert!(wish.discard.is_empty() && wish.leaving.is_empty());
-        // The second of them has not come up yet: the first does not wait for it.
-        answers.remove(&5);
-        assert_eq!(ids(&decide(&places(5), &answers, &store(3), &plan(map_of(1..=3))).all), ["1", "2", "3", "d"]);
+        let mut reported = reported(1..=3);
+        reported.extend([(4, status("d", None)), (5, status("e", None))]);
+        let target = decide(&places(5), &reported, &store(3), &plan(map_of(1..=3)));
+        assert_eq!((ids(&target.all), target.needs_update), (vec!["1", "2", "3", "d", "e"], true));
+        assert!(target.discard.is_empty() && target.leaving.is_empty());
+        // The first new member does not wait for the second to start.
+        reported.remove(&5);
+        assert_eq!(ids(&decide(&places(5), &reported, &store(3), &plan(map_of(1..=3))).all), ["1", "2", "3", "d"]);
     }
 
     #[test]
-    fn a_store_shrinks_and_whoever_is_out_of_the_map_ends() {
-        let wish = decide(&places(3), &answers(1..=5), &store(5), &plan(map_of(1..=5)));
+    fn shrinking_stops_members_that_left_the_map() {
+        let target = decide(&places(3), &reported(1..=5), &store(5), &plan(map_of(1..=5)));
         assert_eq!(
-            (ids(&wish.all), ids(&wish.leaving), wish.to_be_stated),
+            (ids(&target.all), ids(&target.leaving), target.needs_update),
             (vec!["1", "2", "3"], vec!["4", "5"], true)
         );
-        assert!(wish.discard.is_empty());
+        assert!(target.discard.is_empty());
         let mut map = map_of(1..=4);
         map[3]["state"] = json!("leaving");
-        let wish = decide(&places(3), &answers(1..=5), &store(5), &plan(map));
-        assert_eq!((wish.to_be_stated, ids(&wish.leaving), wish.discard), (false, vec!["4"], vec![5]));
+        let target = decide(&places(3), &reported(1..=5), &store(5), &plan(map));
+        assert_eq!((target.needs_update, ids(&target.leaving), target.discard), (false, vec!["4"], vec![5]));
     }
 
     #[test]
-    fn a_store_that_should_grow_again_keeps_who_is_leaving_and_never_uses_the_volume_of_who_left() {
+    fn regrowing_keeps_leaving_members_and_discards_removed_ones() {
         let mut map = map_of(1..=4);
         map[3]["state"] = json!("leaving");
-        let wish = decide(&places(5), &answers(1..=5), &store(5), &plan(map));
-        assert_eq!((ids(&wish.all), wish.to_be_stated), (vec!["1", "2", "3", "4"], true));
-        assert_eq!((wish.discard, wish.leaving.len()), (vec![5], 0));
+        let target = decide(&places(5), &reported(1..=5), &store(5), &plan(map));
+        assert_eq!((ids(&target.all), target.needs_update), (vec!["1", "2", "3", "4"], true));
+        assert_eq!((target.discard, target.leaving.len()), (vec![5], 0));
     }
 
     #[test]
-    fn a_member_with_an_emptied_volume_takes_the_place_of_its_name() {
-        let mut answers = answers([1, 3]);
-        answers.insert(2, status("b", None));
-        let wish = decide(&places(3), &answers, &store(3), &plan(map_of(1..=3)));
-        assert_eq!((ids(&wish.all), wish.to_be_stated), (vec!["1", "b", "3"], true));
-        assert!(wish.discard.is_empty() && wish.leaving.is_empty());
-        // While the old one leaves there is nothing more to state.
+    fn a_node_with_an_emptied_volume_replaces_its_old_member() {
+        let mut reported = reported([1, 3]);
+        reported.insert(2, status("b", None));
+        let target = decide(&places(3), &reported, &store(3), &plan(map_of(1..=3)));
+        assert_eq!((ids(&target.all), target.needs_update), (vec!["1", "b", "3"], true));
+        assert!(target.discard.is_empty() && target.leaving.is_empty());
+        // No update is needed while the old member leaves.
         let mut map = map_of(1..=3);
         map[1]["state"] = json!("leaving");
         map.push(in_map(&layout().place(2), "000000000000000b", "joining"));
-        answers.insert(2, status("b", Some(CLUSTER)));
-        let wish = decide(&places(3), &answers, &store(3), &plan(map));
-        assert_eq!((wish.to_be_stated, wish.discard.len(), wish.leaving.len()), (false, 0, 0));
+        reported.insert(2, status("b", Some(CLUSTER)));
+        let target = decide(&places(3), &reported, &store(3), &plan(map));
+        assert_eq!((target.needs_update, target.discard.len(), target.leaving.len()), (false, 0, 0));
     }
 
     #[test]
-    fn who_was_removed_comes_back_as_somebody_else_and_is_not_named_while_it_is_down() {
-        let wish = decide(&places(3), &answers(1..=3), &store(3), &plan(map_of(1..=2)));
-        assert_eq!((ids(&wish.members), wish.discard), (vec!["1", "2"], vec![3]));
-        let wish = decide(&places(3), &answers(1..=2), &store(3), &plan(map_of(1..=2)));
-        assert_eq!((ids(&wish.members), wish.discard.len()), (vec!["1", "2"], 0));
+    fn a_removed_member_is_never_listed_under_its_old_id() {
+        let target = decide(&places(3), &reported(1..=3), &store(3), &plan(map_of(1..=2)));
+        assert_eq!((ids(&target.members), target.discard), (vec!["1", "2"], vec![3]));
+        let target = decide(&places(3), &reported(1..=2), &store(3), &plan(map_of(1..=2)));
+        assert_eq!((ids(&target.members), target.discard.len()), (vec!["1", "2"], 0));
     }
 
     #[test]
-    fn members_that_somebody_else_runs_stay_and_weights_are_kept() {
+    fn external_members_and_weights_are_preserved() {
         let mut map = map_of(1..=3);
         map[0]["weight"] = json!(300);
         map.push(in_map(&layout().place(9), "000000000000000f", "active"));
-        let wish = decide(&places(3), &answers(1..=3), &store(3), &plan(map));
-        assert_eq!((ids(&wish.all), wish.to_be_stated), (vec!["1", "2", "3", "f"], false));
-        assert_eq!((wish.members.len(), wish.leaving.len(), wish.members[0].weight), (3, 0, 300));
+        let target = decide(&places(3), &reported(1..=3), &store(3), &plan(map));
+        assert_eq!((ids(&target.all), target.needs_update), (vec!["1", "2", "3", "f"], false));
+        assert_eq!((target.members.len(), target.leaving.len(), target.members[0].weight), (3, 0, 300));
     }
 
     #[test]
-    fn another_zone_is_a_change_and_an_old_plan_is_found_out() {
+    fn zone_changes_and_stale_plans_are_detected() {
         let mut zoned = places(3);
         zoned[2].zone = "c".into();
-        assert!(decide(&zoned, &answers(1..=3), &store(3), &plan(map_of(1..=3))).to_be_stated);
+        assert!(decide(&zoned, &reported(1..=3), &store(3), &plan(map_of(1..=3))).needs_update);
         let mut plan = plan(map_of(1..=3));
-        assert!(!is_behind(&plan, &answers(1..=3)));
+        assert!(!is_behind(&plan, &reported(1..=3)));
         plan.epoch = 4;
-        assert!(is_behind(&plan, &answers(1..=3)));
+        assert!(is_behind(&plan, &reported(1..=3)));
     }
 }
