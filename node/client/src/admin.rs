@@ -1,10 +1,10 @@
-//! Changes of a store's members, and what the store makes of them: the operator's calls.
+//! The admin API: changes the members of a store and reports the progress. Used by the operator.
 //!
-//! They go to the admin port of any member, which forwards them to the leader of the map; when one does not answer, the
-//! next is asked. Every change except [`Admin::remove`] and [`Admin::recover`] states what is wanted, so that sending it twice
-//! changes nothing more; it is repeated, within the deadline, also when its first attempt may have happened.
+//! Requests go to the admin port of any member, which forwards them to the leader of the map. If a member does not
+//! respond, the next one is tried. All changes except [`Admin::remove`] and [`Admin::recover`] are idempotent. They are
+//! retried until the deadline, even if the first attempt may have been applied.
 //!
-//! What it never does: send a change anew after somebody else's came in between, or report one of unknown fate as failed.
+//! This module never resubmits a change after a concurrent change, and never reports an unknown outcome as a failure.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,22 +23,22 @@ use tokio::time::{Instant, sleep};
 use crate::client::SEGMENT;
 use crate::node::MemberSpec;
 use crate::recovery::{Confirmation, Preview, Recovered};
-use crate::transport::{Answer, Message, Transport};
-use crate::verdict::{Doubt, Safety, Trouble, Verdict, judge, settles};
+use crate::transport::{Message, Reply, Transport};
+use crate::verdict::{RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
 use crate::{Error, Result, Ring, wire};
 
-/// The wait after all addresses were asked in vain.
+/// Delay after all addresses have failed.
 const ROUND_WAIT: Duration = Duration::from_millis(50);
-/// An attempt that may be repeated gets this part of the call's time.
-const ATTEMPT_SHARE: u32 = 4;
+/// A retryable attempt times out after the call's timeout divided by this number.
+const ATTEMPT_DIVISOR: u32 = 4;
 /// A rejected change is not retried with less time left. The response would come too late, and the outcome would be unknown.
 const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
 
-/// Changes the members of one store. Clones share what is known of the addresses.
+/// A client for the admin API of one store. Clones share the list of addresses.
 #[derive(Debug, Clone)]
 pub struct Admin {
     transport: Transport,
-    /// Admin addresses, the one that answered last in front.
+    /// Admin addresses. The first is the address that responded most recently.
     addresses: Arc<Mutex<Vec<Authority>>>,
     fence: Option<u64>,
     deadline: Duration,
@@ -47,30 +47,29 @@ pub struct Admin {
 /// The members that a store should have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Members {
-    /// Only if the map still has this epoch; `None`: whatever it is now.
+    /// Applies the change only if the map still has this epoch. `None` accepts any epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// All of them: whoever is a member now and is not named here leaves.
+    /// The complete list. Current members that are not listed leave the store.
     pub members: Vec<MemberSpec>,
 }
 
-/// What a change of the members comes to. Nobody in any list: all was so already.
+/// The result of updating the member list. All lists are empty if nothing changed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Changed {
-    /// The map's epoch with this change.
+    /// The epoch of the map after the change.
     pub epoch: u64,
-    /// Who was no member before.
     #[serde(default, with = "wire::list")]
     pub joined: Vec<MemberId>,
-    /// Whose replicas move away; then they are no members any more.
+    /// Members that are removed once their replicas have moved away.
     #[serde(default, with = "wire::list")]
     pub leaving: Vec<MemberId>,
-    /// Whose zone, weight, addresses or state are others now.
+    /// Members whose zone, weight, addresses or state changed.
     #[serde(default, with = "wire::list")]
     pub updated: Vec<MemberId>,
 }
 
-/// What the store still has to do until its members hold what they should.
+/// The remaining work until all replicas are on their target members.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct Plan {
     /// The map's epoch.
@@ -83,62 +82,56 @@ pub struct Plan {
     pub replication_factor: u32,
     /// Nothing is left to do.
     pub settled: bool,
-    /// Replicas that are not where they should be.
+    /// Number of replicas that still have to move.
     pub moves_left: u64,
-    /// Those of them that are on their way.
+    /// Number of moves in progress. They are included in `moves_left`.
     pub moves_under_way: u64,
-    /// Bytes that are still to be copied.
+    /// Bytes left to copy.
     pub bytes_left: u64,
-    /// How fast copies have gone lately.
+    /// Recent copy rate.
     pub bytes_per_second: u64,
-    /// How long it may still take; `None`: it can't be told.
+    /// Estimated remaining time, if known.
     pub seconds_left: Option<u64>,
-    /// Those under way first; not more than a thousand.
+    /// Up to 1000 moves. Moves in progress are listed first.
     pub moves: Vec<PlannedMove>,
-    /// The members of the map.
     pub members: Vec<PlannedMember>,
 }
 
-/// A replica that is not where it should be.
+/// A pending or running move of one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct PlannedMove {
-    /// The group that the replica belongs to.
     pub group: u32,
-    /// The partition that the group replicates; `None`: it is the map group.
+    /// The partition that the group replicates, or `None` for the map group.
     pub partition: Option<u32>,
-    /// Who gives the replica up.
     #[serde(default, with = "wire::optional")]
     pub from: Option<MemberId>,
-    /// Who receives it.
     #[serde(default, with = "wire::optional")]
     pub to: Option<MemberId>,
-    /// How far it has come.
     pub step: Step,
-    /// What it waits for.
+    /// The reason why the move is waiting.
     pub gate: Option<Gate>,
-    /// The size of the replica, as far as it is known.
+    /// The size of the replica, if known.
     #[serde(default)]
     pub bytes: u64,
-    /// How much of it has been sent.
     #[serde(default)]
     pub bytes_sent: u64,
 }
 
-/// How far a move has come.
+/// The current step of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Step {
-    /// It has not begun.
+    /// The move has not started.
     Waiting,
-    /// The new replica becomes known to its group.
+    /// The new replica is being added to its group.
     Adding,
-    /// The new replica receives what the group holds.
+    /// The new replica is receiving the group's data.
     Copying,
-    /// The new replica takes the old one's vote.
+    /// The new replica is replacing the old one as a voter.
     Switching,
-    /// It was called off and is being undone.
+    /// The move was cancelled and is being undone.
     Cancelling,
-    /// It is done, and the map is to say so.
+    /// The move is complete and is being recorded in the map.
     Recording,
     /// A step that this version does not know.
     #[serde(other)]
@@ -146,7 +139,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// Its name, as the store has it.
+    /// Returns the name of the step in the HTTP API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
@@ -160,15 +153,15 @@ impl Step {
     }
 }
 
-/// What a move waits for.
+/// A condition that blocks a move.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Gate {
     /// A stable name, such as `move-slots` or `no-quorum`.
     pub name: String,
-    /// The member that it is about.
+    /// The affected member.
     #[serde(default, with = "wire::optional")]
     pub member: Option<MemberId>,
-    /// The same in words.
+    /// A human-readable description.
     #[serde(default)]
     pub message: String,
 }
@@ -176,26 +169,23 @@ pub struct Gate {
 /// A member of the map, as its leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct PlannedMember {
-    /// Its identity.
     #[serde(with = "wire::text")]
     pub id: MemberId,
-    /// Its name among people.
     pub name: String,
-    /// The zone it runs in; empty when zones are not told apart.
+    /// Empty if the store does not use zones.
     #[serde(default)]
     pub zone: String,
-    /// Its share of the partitions relative to others.
+    /// The member's share of the partitions, relative to other members.
     pub weight: u32,
-    /// Where it is in its life.
     #[serde(with = "wire::state")]
     pub state: MemberState,
-    /// How many replicas it holds.
+    /// Number of replicas on this member.
     pub replicas: u64,
-    /// How many partitions it leads.
+    /// Number of partitions that this member leads.
     pub leads: u64,
-    /// The epoch of the map that it goes by; `None`: it has not been heard.
+    /// The epoch of the map that the member uses, or `None` if it has not reported.
     pub epoch: Option<u64>,
-    /// How long ago the map's leader heard of it; `None`: never.
+    /// Time since the map leader's last contact with the member, or `None` if there was no contact.
     pub heard_ms: Option<u64>,
     /// `host:port` for clients.
     pub client_address: String,
@@ -206,7 +196,7 @@ pub struct PlannedMember {
 }
 
 impl PlannedMember {
-    /// What the operator would say to have exactly this member.
+    /// Returns the entry for [`Admin::put_members`] that keeps this member unchanged.
     pub fn spec(&self) -> MemberSpec {
         MemberSpec {
             id: self.id.to_string(),
@@ -220,21 +210,21 @@ impl PlannedMember {
     }
 }
 
-/// A change of the map, as its history tells it.
+/// An entry in the history of the map.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct HistoryEvent {
-    /// The epoch that it made.
+    /// The epoch after the change.
     pub epoch: u64,
-    /// Where several changes stand as one: the epoch of the first.
+    /// The epoch of the first change, if this entry combines several changes.
     pub first_epoch: u64,
-    /// When, in RFC 3339; `None`: it is not known.
+    /// The time in RFC 3339 format, if known.
     pub at: Option<String>,
-    /// The operator's fence that it carried.
+    /// The operator fence that was sent with the change.
     #[serde(default)]
     pub fence: u64,
-    /// What kind of change, such as `members` or `moves`.
+    /// The kind of change, such as `members` or `moves`.
     pub reason: String,
-    /// The same in words.
+    /// A human-readable description.
     pub message: String,
 }
 
@@ -258,25 +248,25 @@ impl Admin {
         Self { transport, addresses: Arc::new(Mutex::new(addresses)), fence: None, deadline }
     }
 
-    /// Lets every change carry this number: the store refuses one that is lower than the highest it has seen, so that an
-    /// operator that was superseded changes nothing any more.
+    /// Sends this fence with every change. The store rejects a fence that is lower than the highest it has seen, so a
+    /// superseded operator can no longer make changes.
     pub fn with_fence(mut self, fence: Option<u64>) -> Self {
         self.fence = fence;
         self
     }
 
-    /// How long a call may take, repetitions included.
+    /// Sets the timeout of each call, including retries.
     pub fn with_deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
     }
 
-    /// States who the members should be. Returns when the map says so; the moves that follow are told by [`Admin::plan`].
+    /// Sets the member list, and returns once the map is updated. [`Admin::plan`] reports the resulting moves.
     ///
     /// # Errors
     ///
-    /// [`Error::Conflict`] when the map has another epoch than `members` wants (`map-changed`), or the store can't do it
-    /// now without a risk.
+    /// [`Error::Conflict`] if the epoch of the map differs from `members.epoch` (`map-changed`), or if the change is
+    /// not safe at the moment.
     pub async fn put_members(&self, members: &Members) -> Result<Changed> {
         let body = serde_json::to_vec(members).expect("plain fields");
         let message = self.message(Method::PUT, "/admin/v1/members".to_owned(), body)?;
@@ -300,7 +290,7 @@ impl Admin {
         Ok(read::<Epoch>(&self.run(message, Safety::Guarded).await?)?.epoch)
     }
 
-    /// Lets a member's replicas and leaders move away; it stays a member. `member` is an id or a name. Returns the epoch.
+    /// Moves all replicas and leaders off a member without removing it. `member` is an id or a name. Returns the epoch.
     pub async fn drain(&self, member: &str) -> Result<u64> {
         self.change(Method::POST, member, "/drain", Safety::Guarded).await
     }
@@ -310,33 +300,34 @@ impl Admin {
         self.change(Method::DELETE, member, "/drain", Safety::Guarded).await
     }
 
-    /// Removes a member that holds no replica, at once. `member` is an id or a name. Returns the epoch. It is sent once
-    /// only: a member of that name could be another one by the time of a repetition.
+    /// Immediately removes a member that has no replicas. `member` is an id or a name. Returns the epoch.
+    ///
+    /// The request is not repeated, because the name could belong to a different member by then.
     pub async fn remove(&self, member: &str) -> Result<u64> {
         self.change(Method::DELETE, member, "", Safety::Once).await
     }
 
-    /// What is still to be done. Takes note of where the members are.
+    /// Returns the remaining moves. Also updates this client's list of admin addresses.
     pub async fn plan(&self) -> Result<Plan> {
-        let plan: Plan = self.ask("/admin/v1/plan".to_owned()).await?;
+        let plan: Plan = self.get_json("/admin/v1/plan".to_owned()).await?;
         let now = plan.members.iter().filter_map(|member| member.admin_address.parse().ok());
         self.learn(now.collect());
         Ok(plan)
     }
 
-    /// The last changes of the map, newest first.
+    /// Returns the recent changes of the map, newest first.
     pub async fn history(&self) -> Result<Vec<HistoryEvent>> {
-        Ok(self.ask::<History>("/admin/v1/history".to_owned()).await?.events)
+        Ok(self.get_json::<History>("/admin/v1/history".to_owned()).await?.events)
     }
 
-    /// The ring as it was after the change that made this epoch.
+    /// Returns the ring as it was at `epoch`.
     pub async fn ring_at(&self, epoch: u64) -> Result<Ring> {
-        self.ask(format!("/admin/v1/history?epoch={epoch}")).await
+        self.get_json(format!("/admin/v1/history?epoch={epoch}")).await
     }
 
     /// Lists the lost members and the copies that are left. Needs no quorum, and changes nothing.
     pub async fn preview_recovery(&self) -> Result<Preview> {
-        self.ask("/admin/v1/recovery".to_owned()).await
+        self.get_json("/admin/v1/recovery".to_owned()).await
     }
 
     /// Gives up the lost members, and continues the store with the copies that are left. Acknowledged writes can be lost.
@@ -350,13 +341,13 @@ impl Admin {
         read(&self.run(self.message(Method::POST, "/admin/v1/recovery".to_owned(), body)?, Safety::Once).await?)
     }
 
-    /// The security policy.
+    /// Returns the security policy.
     ///
     /// # Errors
     ///
     /// [`Error::Refused`] with status 404 if the member's release has no policy.
     pub async fn policy(&self) -> Result<VersionedPolicy> {
-        self.ask("/admin/v1/policy".to_owned()).await
+        self.get_json("/admin/v1/policy".to_owned()).await
     }
 
     /// Replaces the security policy if the store still has `policy.version`. Returns the new version. Members apply it shortly after that.
@@ -380,9 +371,9 @@ impl Admin {
         Ok(read::<Epoch>(&self.run(message, safety).await?)?.epoch)
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: String) -> Result<T> {
-        let answer = self.run(self.message(Method::GET, path, Vec::new())?, Safety::Read).await?;
-        serde_json::from_slice(&answer.body).map_err(|error| Error::UnexpectedAnswer { reason: error.to_string() })
+    async fn get_json<T: DeserializeOwned>(&self, path: String) -> Result<T> {
+        let reply = self.run(self.message(Method::GET, path, Vec::new())?, Safety::Read).await?;
+        serde_json::from_slice(&reply.body).map_err(|error| Error::UnexpectedAnswer { reason: error.to_string() })
     }
 
     fn message(&self, method: Method, path: String, body: Vec<u8>) -> Result<Message> {
@@ -401,48 +392,48 @@ impl Admin {
         Ok(Message { method, path, headers, body: Bytes::from(body) })
     }
 
-    /// Asks one address after the other, round after round, until one has an answer that says what happened.
-    async fn run(&self, message: Message, safety: Safety) -> Result<Answer> {
+    /// Tries the addresses in rotation until a response reports the outcome.
+    async fn run(&self, message: Message, safety: Safety) -> Result<Reply> {
         let deadline = Instant::now() + self.deadline;
-        let mut course = Course { last: "no time was left to ask".to_owned(), ..Course::default() };
-        let mut share = if safety.repeatable() { self.deadline / ATTEMPT_SHARE } else { self.deadline };
-        let retry_until = |course: &Course| match safety == Safety::Read || course.doubt.is_some() {
+        let mut retry = RetryState { last: "timed out before the first attempt".to_owned(), ..RetryState::default() };
+        let mut share = if safety.repeatable() { self.deadline / ATTEMPT_DIVISOR } else { self.deadline };
+        let retry_until = |retry: &RetryState| match safety == Safety::Read || retry.unknown_attempt.is_some() {
             true => deadline,
-            false => deadline - MIN_RETRY_TIME.min(self.deadline / (ATTEMPT_SHARE + 1)),
+            false => deadline - MIN_RETRY_TIME.min(self.deadline / (ATTEMPT_DIVISOR + 1)),
         };
         loop {
             let mut only_tls_failed = true;
             for address in self.addresses() {
-                if course.attempts > 0 && Instant::now() >= retry_until(&course) {
-                    return Err(course.give_up());
+                if retry.attempts > 0 && Instant::now() >= retry_until(&retry) {
+                    return Err(retry.give_up());
                 }
                 let limit = deadline.min(Instant::now() + share);
-                course.attempts += 1;
-                let verdict = judge(safety, self.transport.send(&address, &message, limit).await);
+                retry.attempts += 1;
+                let verdict = classify(safety, self.transport.send(&address, &message, limit).await);
                 only_tls_failed &= matches!(verdict, Verdict::TlsFailed(_));
                 let reason = match verdict {
-                    Verdict::Answered(answer) => {
+                    Verdict::Answered(reply) => {
                         self.prefer(&address);
-                        return course.settle(safety, answer);
+                        return retry.settle(safety, reply);
                     }
                     Verdict::Elsewhere(reason) | Verdict::NotSent(reason) | Verdict::TlsFailed(reason) => reason,
-                    Verdict::Later { reason, trouble, .. } => {
-                        course.busy = trouble == Trouble::Overloaded;
-                        course.explained = Some(format!("{address}: {reason}"));
+                    Verdict::Later { reason, retry_cause, .. } => {
+                        retry.busy = retry_cause == RetryCause::Overloaded;
+                        retry.explained = Some(format!("{address}: {reason}"));
                         reason
                     }
-                    Verdict::Unknown(Doubt { reason, .. }) => {
-                        course.doubt.get_or_insert_with(|| format!("{address}: {reason}"));
+                    Verdict::Unknown(UnknownAttempt { reason, .. }) => {
+                        retry.unknown_attempt.get_or_insert_with(|| format!("{address}: {reason}"));
                         if !safety.repeatable() {
-                            return Err(course.give_up());
+                            return Err(retry.give_up());
                         }
                         reason
                     }
                 };
-                course.last = format!("{address}: {reason}");
+                retry.last = format!("{address}: {reason}");
             }
-            if only_tls_failed || Instant::now() + ROUND_WAIT >= retry_until(&course) {
-                return Err(course.give_up());
+            if only_tls_failed || Instant::now() + ROUND_WAIT >= retry_until(&retry) {
+                return Err(retry.give_up());
             }
             sleep(ROUND_WAIT).await;
             // A member that can't reach the others needs some seconds before it reports that.
@@ -454,15 +445,15 @@ impl Admin {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Asks this address first from now on.
+    /// Moves this address to the front of the list.
     fn prefer(&self, address: &Authority) {
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(place) = addresses.iter().position(|known| known == address) {
-            addresses[..=place].rotate_right(1);
+        if let Some(index) = addresses.iter().position(|known| known == address) {
+            addresses[..=index].rotate_right(1);
         }
     }
 
-    /// These are the members' addresses now; the one that has just answered stays in front.
+    /// Replaces the address list. The address that just responded stays first.
     fn learn(&self, now: Vec<Authority>) {
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
         if now.is_empty() {
@@ -475,34 +466,34 @@ impl Admin {
     }
 }
 
-/// How far a call has come.
+/// The retry state of a call.
 #[derive(Default)]
-struct Course {
-    /// Why an earlier attempt may have happened.
-    doubt: Option<String>,
+struct RetryState {
+    /// Set if an earlier attempt may have been applied. Contains the reason.
+    unknown_attempt: Option<String>,
     last: String,
-    /// Why a member can't do it now, as the last one has said.
+    /// The most recent reason that a member gave for a temporary rejection.
     explained: Option<String>,
     busy: bool,
     attempts: u32,
 }
 
-impl Course {
-    fn settle(mut self, safety: Safety, answer: Answer) -> Result<Answer> {
-        if self.doubt.is_some() && !settles(safety, answer.status) {
+impl RetryState {
+    fn settle(mut self, safety: Safety, reply: Reply) -> Result<Reply> {
+        if self.unknown_attempt.is_some() && !settles(safety, reply.status) {
             return Err(self.give_up());
         }
-        match answer.status {
-            StatusCode::OK => Ok(answer),
-            StatusCode::CONFLICT => Err(Error::Conflict(Box::new(answer.problem()))),
-            status if status.is_client_error() => Err(Error::Refused(Box::new(answer.problem()))),
-            _ if safety == Safety::Read => Err(Error::UnexpectedAnswer { reason: answer.problem().to_string() }),
-            _ => Err(Error::OutcomeUnknown { reason: answer.problem().to_string() }),
+        match reply.status {
+            StatusCode::OK => Ok(reply),
+            StatusCode::CONFLICT => Err(Error::Conflict(Box::new(reply.problem()))),
+            status if status.is_client_error() => Err(Error::Refused(Box::new(reply.problem()))),
+            _ if safety == Safety::Read => Err(Error::UnexpectedAnswer { reason: reply.problem().to_string() }),
+            _ => Err(Error::OutcomeUnknown { reason: reply.problem().to_string() }),
         }
     }
 
     fn give_up(&mut self) -> Error {
-        match self.doubt.take() {
+        match self.unknown_attempt.take() {
             Some(reason) => Error::OutcomeUnknown { reason },
             None => Error::Unavailable {
                 reason: self.explained.take().unwrap_or_else(|| std::mem::take(&mut self.last)),
@@ -513,8 +504,8 @@ impl Course {
     }
 }
 
-/// Reads what a change was answered with. It was done, but who can't read that does not know what.
-fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T> {
-    serde_json::from_slice(&answer.body)
-        .map_err(|error| Error::OutcomeUnknown { reason: format!("the answer can't be read: {error}") })
+/// Parses the response to a change. If parsing fails, the change was applied but its result is unknown.
+fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T> {
+    serde_json::from_slice(&reply.body)
+        .map_err(|error| Error::OutcomeUnknown { reason: format!("cannot parse the response: {error}") })
 }

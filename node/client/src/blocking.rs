@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use crate::{DeleteOptions, Entry, Error, Item, PutOptions, Result, Scan, Touched, Written, lock, txn};
 
-/// Longest time in which a dropped lock is released.
+/// Timeout for releasing a dropped lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client of one store. Clones share connections, and the thread that serves them.
@@ -66,7 +66,7 @@ impl Background {
 }
 
 impl Client {
-    /// A client of the store that these endpoints (`host:port`) belong to. One is enough.
+    /// Creates a client from the endpoints (`host:port`) of a store. One endpoint is enough.
     pub fn new<I, S>(endpoints: I) -> Result<Self>
     where
         I: IntoIterator<Item = S>,
@@ -75,12 +75,12 @@ impl Client {
         Self::of(crate::Client::builder(endpoints).build()?)
     }
 
-    /// The blocking form of a client, for example of one with other time limits.
+    /// Wraps an asynchronous client, for example one with custom timeouts.
     pub fn of(client: crate::Client) -> Result<Self> {
         Ok(Self { client, background: Arc::new(Background::start()?) })
     }
 
-    /// The asynchronous client. It has more calls; [`wait`](Self::wait) runs them.
+    /// Returns the asynchronous client, which has more methods. Run them with [`wait`](Self::wait).
     pub fn asynchronous(&self) -> &crate::Client {
         &self.client
     }
@@ -90,17 +90,17 @@ impl Client {
         self.background.handle.block_on(call)
     }
 
-    /// The value under a key; `None`: the key does not exist.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Item>> {
         self.wait(self.client.get(key))
     }
 
-    /// Puts a value under a key.
+    /// Sets the value of a key.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Written> {
         self.wait(self.client.put(key, value))
     }
 
-    /// Puts a value under a key, with conditions or an expiry time.
+    /// Sets the value of a key, with conditions or a TTL.
     pub fn put_with(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>, options: &PutOptions) -> Result<Written> {
         self.wait(self.client.put_with(key, value, options))
     }
@@ -124,7 +124,7 @@ impl Client {
         self.wait(self.client.touch(keys, ttl))
     }
 
-    /// Keys in order. Pages are read as they are needed; after an error, the next item tries the same page again.
+    /// Iterates over keys in order. Pages are fetched on demand. After an error, the next call retries the same page.
     pub fn scan(&self, scan: Scan) -> impl Iterator<Item = Result<Entry>> {
         let (client, mut pages, mut page) = (self.clone(), self.client.pages(scan), Vec::new().into_iter());
         std::iter::from_fn(move || {
@@ -140,7 +140,7 @@ impl Client {
         })
     }
 
-    /// Sends a transaction that was made with [`Client::txn`](crate::Client::txn).
+    /// Sends a transaction that was built with [`Client::txn`](crate::Client::txn).
     pub fn transact(&self, transaction: txn::Request) -> Result<txn::Done> {
         self.wait(transaction.send())
     }
@@ -171,7 +171,7 @@ impl Deref for Lock {
     type Target = lock::Lock;
 
     fn deref(&self) -> &lock::Lock {
-        self.lock.as_ref().expect("it is there until it is released")
+        self.lock.as_ref().expect("the lock is set until it is released")
     }
 }
 

@@ -1,4 +1,4 @@
-//! One call: as many attempts as are safe, allowed and in time.
+//! The retry loop. Retries a call while that is safe, up to its deadline and attempt limit.
 
 use std::time::Duration;
 
@@ -9,81 +9,80 @@ use http::{Method, StatusCode};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::answer_memory::AnswerMemory;
-use crate::directory::{Directory, Place, Table};
-use crate::transport::{Answer, CLUSTER, Failure, Message, Transport};
-use crate::verdict::{Doubt, MAX_TLS_ROUNDS, Safety, Trouble, Verdict, judge, settles};
+use crate::directory::{Directory, Table, Target};
+use crate::response_memory::ResponseMemory;
+use crate::transport::{CLUSTER, Failure, Message, Reply, Transport};
+use crate::verdict::{MAX_TLS_ROUNDS, RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
 use crate::{Error, missing_leader};
 
-/// The first wait between two rounds of attempts; each next one is twice as long.
-const FIRST_WAIT: Duration = Duration::from_millis(10);
-/// The longest such wait, unless a node asks for a longer one.
-const LONGEST_WAIT: Duration = Duration::from_millis(500);
-/// How often the ring is looked at during a longer wait: a new leader ends it.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// An attempt that may be repeated gets this part of the call's time, so that a member that hangs does not use up all.
-const ATTEMPT_SHARE: u32 = 4;
-/// No further round begins when less than this part of the call's time is left. Its answer would probably come too late, and the
-/// outcome of a write that was certainly refused would become unknown.
-const LEAST_SHARE: u32 = 20;
+/// Initial backoff between two rounds of attempts. Doubles after each round.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+/// Maximum backoff, unless a node requests a longer delay.
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// Interval at which the ring is refreshed during a backoff. A new leader ends the backoff.
+const RING_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A retryable attempt times out after the call's timeout divided by this number, so that a hanging member cannot use
+/// all the time.
+const ATTEMPT_DIVISOR: u32 = 4;
+/// No new round starts with less time left than the call's timeout divided by this number. The response would probably
+/// arrive too late, and a definite rejection of a write would turn into an unknown outcome.
+const MIN_ROUND_DIVISOR: u32 = 20;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 pub(crate) const IDEMPOTENCY_AGE: &str = "idempotency-age";
 
-/// Completes a message for an attempt that may take so long.
+/// Updates a message for one attempt, given the timeout of that attempt.
 pub(crate) type Complete<'a> = dyn Fn(&mut Message, Duration) + Sync + 'a;
 
-/// What is called for.
+/// A request with its routing and retry settings.
 pub(crate) struct Call<'a> {
-    pub(crate) place: Place<'a>,
+    pub(crate) target: Target<'a>,
     pub(crate) message: Message,
-    /// For a message that says how much time is left.
+    /// Set if the message includes the remaining time.
     pub(crate) complete: Option<&'a Complete<'a>>,
     pub(crate) safety: Safety,
-    /// How long it may take. The time in which bodies make progress does not count.
+    /// The overall timeout. Time in which bodies make progress does not count.
     pub(crate) time: Duration,
-    /// How long one attempt may take; `None`: all of the time, or a share of it if the call may be repeated.
-    pub(crate) patience: Option<Duration>,
-    /// How many requests it may send.
+    /// The timeout of one attempt. Defaults to the overall timeout, or to a fraction of it for retryable calls.
+    pub(crate) attempt_timeout: Option<Duration>,
     pub(crate) max_attempts: u32,
-    /// For its answers.
-    pub(crate) room: AnswerMemory,
+    pub(crate) response_memory: ResponseMemory,
 }
 
-/// How far a call has come.
+/// The retry state of a call.
 #[derive(Debug)]
-struct Course {
+struct RetryState {
     began: Instant,
     deadline: Instant,
-    /// When the last round of attempts may begin.
+    /// The latest time at which a round of attempts may start.
     last_round: Instant,
     attempts: u32,
     waits: u32,
-    /// Who has been asked since the last wait.
-    asked: Vec<Authority>,
+    /// Members tried since the last backoff.
+    tried: Vec<Authority>,
     /// Failed TLS handshakes since the last wait.
     tls_failures: usize,
     /// Consecutive rounds in which every handshake failed.
     tls_rounds: u32,
-    /// Who was taken for the key's leader when somebody was asked last.
+    /// The presumed leader for the key at the last attempt.
     leader: Option<Authority>,
-    /// Why an earlier attempt may have happened.
-    doubt: Option<Doubt>,
-    last: String,
-    trouble: Trouble,
-    /// What the last attempt was answered with, if that was that it can't be done now.
-    refusal: Option<Answer>,
+    /// Set if an earlier attempt may have been applied.
+    unknown_attempt: Option<UnknownAttempt>,
+    last_error: String,
+    retry_cause: RetryCause,
+    /// The response to the last attempt, if it was a temporary rejection.
+    refusal: Option<Reply>,
 }
 
 /// A call without a response that reports the outcome.
 #[derive(Debug, Clone)]
-pub(crate) struct Unanswered {
+pub(crate) struct CallError {
     pub(crate) error: Error,
-    /// Why the outcome is unknown, if it is.
+    /// Set if the outcome is unknown.
     pub(crate) cause: Option<UnknownCause>,
 }
 
-impl From<Error> for Unanswered {
+impl From<Error> for CallError {
     fn from(error: Error) -> Self {
         Self { error, cause: None }
     }
@@ -91,19 +90,19 @@ impl From<Error> for Unanswered {
 
 #[derive(Debug)]
 struct GaveUp {
-    unanswered: Unanswered,
-    /// The refusal that the error tells of, word for word, if a node gave one.
-    refusal: Option<Answer>,
+    call_error: CallError,
+    /// The node's original response, if the error is a rejection.
+    refusal: Option<Reply>,
 }
 
-/// What to do between two attempts.
+/// The action after a failed attempt.
 enum Next {
-    Ask,
+    Retry,
     Wait(Option<Duration>),
 }
 
-/// Says how long ago the message was first sent, so that a store that has forgotten it does not do it again. What came through a sidecar
-/// may already have an age. One in another form than ours stays as it is.
+/// Adds the time since the first attempt, so that a store that has forgotten the request does not apply it again. A
+/// request forwarded by a sidecar may already have an age. An age in another format is left unchanged.
 fn add_age(message: &mut Message, age: Duration) {
     let earlier_ms = match message.headers.get(IDEMPOTENCY_AGE) {
         None => 0,
@@ -119,24 +118,24 @@ fn add_age(message: &mut Message, age: Duration) {
 }
 
 impl Call<'_> {
-    /// Makes the call. An answer that comes back is one that says what happened.
-    pub(crate) async fn run(&self, transport: &Transport, directory: &Directory) -> Result<Answer, Unanswered> {
-        self.ended(transport, directory).await.map_err(|gave_up| self.explained(gave_up.unanswered, directory))
+    /// Runs the call. Returns a response only if it reports the outcome.
+    pub(crate) async fn run(&self, transport: &Transport, directory: &Directory) -> Result<Reply, CallError> {
+        self.retry_loop(transport, directory).await.map_err(|gave_up| self.explained(gave_up.call_error, directory))
     }
 
-    /// Makes the call for somebody who reads answers himself: what comes back may also be the last refusal of a node that
-    /// could not do it, or of one that others were in the way of.
-    pub(crate) async fn relay(&self, transport: &Transport, directory: &Directory) -> Result<Answer, Unanswered> {
-        self.ended(transport, directory).await.or_else(|gave_up| {
-            let GaveUp { unanswered, refusal } = *gave_up;
-            refusal.ok_or_else(|| self.explained(unanswered, directory))
+    /// Runs the call for a proxy. Unlike [`Self::run`], it can also return the last temporary rejection or conflict
+    /// response from a node.
+    pub(crate) async fn relay(&self, transport: &Transport, directory: &Directory) -> Result<Reply, CallError> {
+        self.retry_loop(transport, directory).await.or_else(|gave_up| {
+            let GaveUp { call_error, refusal } = *gave_up;
+            refusal.ok_or_else(|| self.explained(call_error, directory))
         })
     }
 
     /// Names a missing leader as the reason: it explains why the last attempt failed.
-    fn explained(&self, unanswered: Unanswered, directory: &Directory) -> Unanswered {
-        let Unanswered { error, cause } = unanswered;
-        let missing = || missing_leader::explain(&*directory.current()?, &directory.reach, self.place);
+    fn explained(&self, call_error: CallError, directory: &Directory) -> CallError {
+        let CallError { error, cause } = call_error;
+        let missing = || missing_leader::explain(&*directory.current()?, &directory.reach, self.target);
         let error = match error {
             error if error.is_tls_failure() => error,
             Error::Unavailable { overloaded: false, attempts, reason } => {
@@ -148,111 +147,116 @@ impl Call<'_> {
             },
             error => error,
         };
-        Unanswered { error, cause }
+        CallError { error, cause }
     }
 
-    async fn ended(&self, transport: &Transport, directory: &Directory) -> Result<Answer, Box<GaveUp>> {
-        let mut course = Course::new(self.time);
+    async fn retry_loop(&self, transport: &Transport, directory: &Directory) -> Result<Reply, Box<GaveUp>> {
+        let mut retry = RetryState::new(self.time);
         loop {
-            let table = directory.table(course.deadline).await.map_err(|error| course.end(error))?;
-            let Some(address) = directory.choose(&table, self.place, &course.asked).await else {
-                self.wait(directory, &table, &mut course, None).await?;
+            let table = directory.table(retry.deadline).await.map_err(|error| retry.end(error))?;
+            let Some(address) = directory.choose(&table, self.target, &retry.tried).await else {
+                self.wait(directory, &table, &mut retry, None).await?;
                 continue;
             };
             // A wait, or a request for the ring, can take longer than planned.
-            let is_rejected_write = self.safety != Safety::Read && course.attempts > 0 && course.doubt.is_none();
-            if is_rejected_write && Instant::now() >= course.last_round {
-                return Err(course.give_up());
+            let is_rejected_write =
+                self.safety != Safety::Read && retry.attempts > 0 && retry.unknown_attempt.is_none();
+            if is_rejected_write && Instant::now() >= retry.last_round {
+                return Err(retry.give_up());
             }
-            course.attempts += 1;
-            if course.attempts > 1 {
+            retry.attempts += 1;
+            if retry.attempts > 1 {
                 directory.count_retry();
             }
-            course.leader = self.leader(&table);
-            let until = self.attempt_deadline(course.deadline);
-            let age = course.doubt.as_ref().map(|_| course.began.elapsed());
+            retry.leader = self.leader(&table);
+            let until = self.attempt_deadline(retry.deadline);
+            let age = retry.unknown_attempt.as_ref().map(|_| retry.began.elapsed());
             let sent = self.attempt(transport, &table, &address, until, age).await;
             if sent.is_ok() {
                 // Its bodies made progress, or it would have failed.
-                course.extend(Instant::now().saturating_duration_since(until));
+                retry.extend(Instant::now().saturating_duration_since(until));
             }
-            let next = match self.judge(sent) {
-                Verdict::Answered(answer) => {
-                    self.learn(directory, &table, &address, &answer);
-                    return self.finish(course, answer);
+            let next = match self.classify(sent) {
+                Verdict::Answered(reply) => {
+                    self.learn(directory, &table, &address, &reply);
+                    return self.finish(retry, reply);
                 }
                 Verdict::Elsewhere(reason) => {
                     directory.reach.mark_down(&address);
-                    course.note(&address, &reason, Trouble::Away);
-                    self.after_loss(directory, &table, &mut course, address).await?
+                    retry.record_error(&address, &reason, RetryCause::Unavailable);
+                    self.after_loss(directory, &table, &mut retry, address).await?
                 }
-                Verdict::TlsFailed(reason) => course.after_tls_failure(directory, address, &reason),
+                Verdict::TlsFailed(reason) => retry.after_tls_failure(directory, address, &reason),
                 Verdict::NotSent(reason) => {
-                    course.note(&address, &reason, Trouble::OpenFiles);
+                    retry.record_error(&address, &reason, RetryCause::OpenFiles);
                     Next::Wait(None)
                 }
-                Verdict::Unknown(Doubt { reason, cause }) => {
+                Verdict::Unknown(UnknownAttempt { reason, cause }) => {
                     directory.reach.mark_down(&address);
-                    course.note(&address, &reason, Trouble::Away);
-                    course.doubt.get_or_insert_with(|| Doubt { reason: format!("{address}: {reason}"), cause });
-                    let next = self.after_loss(directory, &table, &mut course, address).await?;
+                    retry.record_error(&address, &reason, RetryCause::Unavailable);
+                    retry
+                        .unknown_attempt
+                        .get_or_insert_with(|| UnknownAttempt { reason: format!("{address}: {reason}"), cause });
+                    let next = self.after_loss(directory, &table, &mut retry, address).await?;
                     if !self.safety.repeatable() {
-                        return Err(course.give_up());
+                        return Err(retry.give_up());
                     }
                     next
                 }
-                Verdict::Later { reason, after, trouble, answer } => {
+                Verdict::Later { reason, after, retry_cause, reply } => {
                     directory.reach.mark_up(&address);
-                    course.note(&address, &reason, trouble);
-                    course.refusal = Some(answer).filter(|answer| answer.lack.is_none());
-                    course.asked.push(address);
-                    match trouble {
-                        Trouble::Away => self.after_refusal(directory, &table, &mut course, after).await?,
-                        Trouble::Overloaded | Trouble::Conflict | Trouble::OpenFiles => Next::Wait(after),
+                    retry.record_error(&address, &reason, retry_cause);
+                    retry.refusal = Some(reply).filter(|reply| reply.exceeded_limit.is_none());
+                    retry.tried.push(address);
+                    match retry_cause {
+                        RetryCause::Unavailable => self.after_refusal(directory, &table, &mut retry, after).await?,
+                        RetryCause::Overloaded | RetryCause::Conflict | RetryCause::OpenFiles => Next::Wait(after),
                     }
                 }
             };
-            if course.attempts >= self.max_attempts || Instant::now() >= course.deadline {
-                return Err(course.give_up());
+            if retry.attempts >= self.max_attempts || Instant::now() >= retry.deadline {
+                return Err(retry.give_up());
             }
             if let Next::Wait(after) = next {
-                self.wait(directory, &table, &mut course, after).await?;
+                self.wait(directory, &table, &mut retry, after).await?;
             }
         }
     }
 
     /// A GET fails if its body did not fit in memory. For other methods, the status is the result.
-    fn finish(&self, mut course: Course, answer: Answer) -> Result<Answer, Box<GaveUp>> {
-        match answer.lack {
-            Some(lack) if self.message.method == Method::GET => Err(course.end(lack.error(course.attempts))),
-            _ => course.settle(self.safety, answer),
+    fn finish(&self, mut retry: RetryState, reply: Reply) -> Result<Reply, Box<GaveUp>> {
+        match reply.exceeded_limit {
+            Some(exceeded_limit) if self.message.method == Method::GET => {
+                Err(retry.end(exceeded_limit.error(retry.attempts)))
+            }
+            _ => retry.settle(self.safety, reply),
         }
     }
 
-    /// Stores what an answer says about the ring.
-    fn learn(&self, directory: &Directory, table: &Table, address: &Authority, answer: &Answer) {
+    /// Records the epoch and the leader reported in a response.
+    fn learn(&self, directory: &Directory, table: &Table, address: &Authority, reply: &Reply) {
         directory.reach.mark_up(address);
-        if let Some(epoch) = answer.epoch() {
+        if let Some(epoch) = reply.epoch() {
             directory.saw_epoch(epoch, address);
         }
-        if let (Place::Leader(key), Some(leader)) = (self.place, answer.leader()) {
+        if let (Target::Leader(key), Some(leader)) = (self.target, reply.leader()) {
             table.saw_leader(key, leader);
         }
     }
 
-    fn judge(&self, sent: Result<Answer, Failure>) -> Verdict {
+    fn classify(&self, sent: Result<Reply, Failure>) -> Verdict {
         match sent {
-            // The request itself names another store than the endpoints belong to.
-            Ok(answer)
-                if answer.status == StatusCode::MISDIRECTED_REQUEST && self.message.headers.contains_key(CLUSTER) =>
+            // The request's own header names a different store.
+            Ok(reply)
+                if reply.status == StatusCode::MISDIRECTED_REQUEST && self.message.headers.contains_key(CLUSTER) =>
             {
-                Verdict::Answered(answer)
+                Verdict::Answered(reply)
             }
             // The store has sent its ring with TLS, so this is probably temporary.
             Err(Failure::PlainResponse) => {
                 Verdict::Elsewhere("it has too many connections, or no longer uses TLS".to_owned())
             }
-            sent => judge(self.safety, sent),
+            sent => classify(self.safety, sent),
         }
     }
 
@@ -263,10 +267,10 @@ impl Call<'_> {
         to: &Authority,
         deadline: Instant,
         age: Option<Duration>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Reply, Failure> {
         let age = age.filter(|_| self.message.headers.contains_key(IDEMPOTENCY_KEY));
         if self.complete.is_none() && age.is_none() {
-            return transport.send_with(to, &self.message, Some(&table.cluster), deadline, &self.room).await;
+            return transport.send_with(to, &self.message, Some(&table.cluster), deadline, &self.response_memory).await;
         }
         let mut message = self.message.clone();
         if let Some(complete) = self.complete {
@@ -275,67 +279,68 @@ impl Call<'_> {
         if let Some(age) = age {
             add_age(&mut message, age);
         }
-        transport.send_with(to, &message, Some(&table.cluster), deadline, &self.room).await
+        transport.send_with(to, &message, Some(&table.cluster), deadline, &self.response_memory).await
     }
 
-    /// A member was lost: the ring may have changed, and somebody else may know the way.
+    /// Refreshes the ring after a member failed to respond, so that the next attempt can use another member.
     async fn after_loss(
         &self,
         directory: &Directory,
         table: &Table,
-        course: &mut Course,
+        retry: &mut RetryState,
         lost: Authority,
     ) -> Result<Next, Box<GaveUp>> {
-        course.asked.push(lost);
-        directory.refresh(table, course.deadline).await.map_err(|error| course.end(error))?;
-        Ok(Next::Ask)
+        retry.tried.push(lost);
+        directory.refresh(table, retry.deadline).await.map_err(|error| retry.end(error))?;
+        Ok(Next::Retry)
     }
 
-    /// A node did not do it now: if another one leads by now, that one is asked at once; otherwise the node's wish to be
-    /// left alone is respected, because whoever else is asked would only forward to the same leader.
+    /// Handles a temporary rejection. If the leader has changed, retries there immediately. Otherwise waits as the node
+    /// requested, because other members would only forward to the same leader.
     async fn after_refusal(
         &self,
         directory: &Directory,
         table: &Table,
-        course: &mut Course,
+        retry: &mut RetryState,
         after: Option<Duration>,
     ) -> Result<Next, Box<GaveUp>> {
-        let new = self.new_leader(directory, table, course).await?;
-        let unasked = new.is_some_and(|leader| !course.asked.contains(&leader));
-        Ok(if unasked { Next::Ask } else { Next::Wait(after) })
+        let new = self.new_leader(directory, table, retry).await?;
+        let untried = new.is_some_and(|leader| !retry.tried.contains(&leader));
+        Ok(if untried { Next::Retry } else { Next::Wait(after) })
     }
 
-    /// The key's leader, as far as is known.
+    /// Returns the leader for the key, if known.
     fn leader(&self, table: &Table) -> Option<Authority> {
-        let Place::Leader(key) = self.place else { return None };
+        let Target::Leader(key) = self.target else { return None };
         table.leader_address(key).cloned()
     }
 
-    /// Looks at the ring again; the key's leader, if it is not who it was taken for before.
+    /// Refreshes the ring. Returns the leader for the key if it has changed.
     async fn new_leader(
         &self,
         directory: &Directory,
         table: &Table,
-        course: &mut Course,
+        retry: &mut RetryState,
     ) -> Result<Option<Authority>, Box<GaveUp>> {
-        let refreshed = directory.refresh(table, course.deadline).await.map_err(|error| course.end(error))?;
+        let refreshed = directory.refresh(table, retry.deadline).await.map_err(|error| retry.end(error))?;
         let leader = refreshed.and_then(|refreshed| self.leader(&refreshed));
-        Ok(leader.filter(|leader| Some(leader) != course.leader.as_ref()))
+        Ok(leader.filter(|leader| Some(leader) != retry.leader.as_ref()))
     }
 
-    /// Waits before the next round of attempts. A wait that a node asked for ends early when somebody else leads: it
-    /// was for the old leader that the node spoke.
+    /// Backs off before the next round. Returns early if the leader changes, because the requested delay applied to the
+    /// old leader.
     async fn wait(
         &self,
         directory: &Directory,
         table: &Table,
-        course: &mut Course,
+        retry: &mut RetryState,
         after: Option<Duration>,
     ) -> Result<(), Box<GaveUp>> {
-        let until = course.next_round(after)?;
-        while until - Instant::now() > LOOK_INTERVAL {
-            sleep(LOOK_INTERVAL).await;
-            if course.trouble == Trouble::Away && self.new_leader(directory, table, course).await?.is_some() {
+        let until = retry.next_round(after)?;
+        while until - Instant::now() > RING_POLL_INTERVAL {
+            sleep(RING_POLL_INTERVAL).await;
+            if retry.retry_cause == RetryCause::Unavailable && self.new_leader(directory, table, retry).await?.is_some()
+            {
                 return Ok(());
             }
         }
@@ -345,28 +350,28 @@ impl Call<'_> {
 
     fn attempt_deadline(&self, deadline: Instant) -> Instant {
         let share =
-            if self.safety.repeatable() && self.max_attempts > 1 { self.time / ATTEMPT_SHARE } else { self.time };
-        deadline.min(Instant::now() + self.patience.unwrap_or(share))
+            if self.safety.repeatable() && self.max_attempts > 1 { self.time / ATTEMPT_DIVISOR } else { self.time };
+        deadline.min(Instant::now() + self.attempt_timeout.unwrap_or(share))
     }
 }
 
-impl Course {
+impl RetryState {
     fn new(time: Duration) -> Self {
         let began = Instant::now();
         let deadline = began + time;
         Self {
             began,
             deadline,
-            last_round: deadline - time / LEAST_SHARE,
+            last_round: deadline - time / MIN_ROUND_DIVISOR,
             attempts: 0,
             waits: 0,
-            asked: Vec::new(),
+            tried: Vec::new(),
             tls_failures: 0,
             tls_rounds: 0,
             leader: None,
-            doubt: None,
-            last: "no time was left to ask".to_owned(),
-            trouble: Trouble::Away,
+            unknown_attempt: None,
+            last_error: "timed out before the first attempt".to_owned(),
+            retry_cause: RetryCause::Unavailable,
             refusal: None,
         }
     }
@@ -377,60 +382,66 @@ impl Course {
         self.last_round += by;
     }
 
-    fn note(&mut self, address: &Authority, reason: &str, trouble: Trouble) {
-        self.last = format!("{address}: {reason}");
-        self.trouble = trouble;
+    fn record_error(&mut self, address: &Authority, reason: &str, retry_cause: RetryCause) {
+        self.last_error = format!("{address}: {reason}");
+        self.retry_cause = retry_cause;
         self.refusal = None;
     }
 
     fn after_tls_failure(&mut self, directory: &Directory, address: Authority, reason: &str) -> Next {
         directory.reach.mark_down(&address);
-        self.note(&address, reason, Trouble::Away);
+        self.record_error(&address, reason, RetryCause::Unavailable);
         self.tls_failures += 1;
-        self.asked.push(address);
-        Next::Ask
+        self.tried.push(address);
+        Next::Retry
     }
 
-    /// When the next round of attempts begins. Gives up at once if too little time would be left for it.
+    /// Returns the start time of the next round. Fails immediately if too little time would be left.
     fn next_round(&mut self, after: Option<Duration>) -> Result<Instant, Box<GaveUp>> {
-        let longest = (FIRST_WAIT * 2_u32.pow(self.waits.min(10))).min(LONGEST_WAIT);
+        let longest = (INITIAL_BACKOFF * 2_u32.pow(self.waits.min(10))).min(MAX_BACKOFF);
         let jittered = longest.mul_f64(rand::rng().random_range(0.5..1.0));
         let after = after.unwrap_or_default();
-        // Those that met are asked to wait for the same time, and should not meet again after it.
-        let wait = if self.trouble == Trouble::Conflict { after + jittered } else { after.max(jittered) };
+        // Conflicting transactions get the same delay. Add jitter so that they do not conflict again.
+        let wait = if self.retry_cause == RetryCause::Conflict { after + jittered } else { after.max(jittered) };
         let begin = Instant::now() + wait;
-        let only_tls_failed = std::mem::take(&mut self.tls_failures) >= self.asked.len().max(1);
+        let only_tls_failed = std::mem::take(&mut self.tls_failures) >= self.tried.len().max(1);
         self.tls_rounds = if only_tls_failed { self.tls_rounds + 1 } else { 0 };
         if begin >= self.last_round || self.tls_rounds >= MAX_TLS_ROUNDS {
             return Err(self.give_up());
         }
         self.waits += 1;
-        self.asked.clear();
+        self.tried.clear();
         Ok(begin)
     }
 
-    /// The answer, if it says what became of the call as a whole.
-    fn settle(mut self, safety: Safety, answer: Answer) -> Result<Answer, Box<GaveUp>> {
-        let doubted = self.doubt.is_some();
-        if !doubted || settles(safety, answer.status) { Ok(Answer { doubted, ..answer }) } else { Err(self.give_up()) }
+    /// Returns the response if it determines the outcome of all attempts.
+    fn settle(mut self, safety: Safety, reply: Reply) -> Result<Reply, Box<GaveUp>> {
+        let after_unknown_attempt = self.unknown_attempt.is_some();
+        if !after_unknown_attempt || settles(safety, reply.status) {
+            Ok(Reply { after_unknown_attempt, ..reply })
+        } else {
+            Err(self.give_up())
+        }
     }
 
-    /// The error that ends the call, unless an earlier attempt may have happened: then that is what there is to say.
+    /// Fails the call with `error`, or with an unknown outcome if an earlier attempt may have been applied.
     fn end(&mut self, error: Error) -> Box<GaveUp> {
-        let unanswered = match self.doubt.take() {
-            Some(Doubt { reason, cause }) => Unanswered { error: Error::OutcomeUnknown { reason }, cause: Some(cause) },
+        let call_error = match self.unknown_attempt.take() {
+            Some(UnknownAttempt { reason, cause }) => {
+                CallError { error: Error::OutcomeUnknown { reason }, cause: Some(cause) }
+            }
             None => error.into(),
         };
-        Box::new(GaveUp { unanswered, refusal: None })
+        Box::new(GaveUp { call_error, refusal: None })
     }
 
     fn give_up(&mut self) -> Box<GaveUp> {
-        let reason = std::mem::take(&mut self.last);
+        let reason = std::mem::take(&mut self.last_error);
         let attempts = self.attempts;
-        let refusal = self.refusal.take().filter(|_| self.doubt.is_none());
-        let mut gave_up = self.end(match self.trouble {
-            Trouble::Conflict => Error::TxnConflict { reason, attempts },
-            trouble => Error::Unavailable { reason, overloaded: trouble == Trouble::Overloaded, attempts },
+        let refusal = self.refusal.take().filter(|_| self.unknown_attempt.is_none());
+        let mut gave_up = self.end(match self.retry_cause {
+            RetryCause::Conflict => Error::TxnConflict { reason, attempts },
+            retry_cause => Error::Unavailable { reason, overloaded: retry_cause == RetryCause::Overloaded, attempts },
         });
         gave_up.refusal = refusal;
         gave_up

@@ -1,4 +1,4 @@
-//! The calls that a [`Client`] offers, and how one is made.
+//! [`Client`] and its [`Builder`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 #[cfg(feature = "admin")]
 use crate::admin::Admin;
-use crate::answer_memory::AnswerMemory;
-use crate::call::{Call, Complete, IDEMPOTENCY_AGE, Unanswered};
-use crate::directory::{Directory, Place};
+use crate::bulk::{self, Touched};
+use crate::call::{Call, CallError, Complete, IDEMPOTENCY_AGE};
+use crate::directory::{Directory, Target};
 use crate::lock::{self, Fence};
 #[cfg(feature = "admin")]
 use crate::node::Nodes;
 use crate::options::{consistency_text, millis, ttl_text, with_timeout};
-use crate::several::{self, Touched};
-use crate::transport::{Answer, MAX_ANSWER_BYTES, Message, Transport};
+use crate::response_memory::ResponseMemory;
+use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply, Transport};
 use crate::txn;
 use crate::verdict::Safety;
 use crate::{
@@ -28,12 +28,12 @@ use crate::{
     Written,
 };
 
-/// What stands in a path or a query as it is; everything else is percent-encoded.
+/// The percent-encoding set for paths and queries.
 pub(crate) const PLAIN: &AsciiSet = &SEGMENT.remove(b'/');
-/// What stands in one segment of a path as it is.
+/// The percent-encoding set for a single path segment.
 pub(crate) const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// A client of one store. Clones share connections and what is known of the ring.
+/// A client of one store. Clones share connections and the cached ring.
 #[derive(Debug, Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -47,7 +47,7 @@ struct Shared {
     max_attempts: u32,
 }
 
-/// Makes a [`Client`].
+/// Configures and creates a [`Client`].
 #[derive(Debug, Clone)]
 pub struct Builder {
     endpoints: Vec<String>,
@@ -58,19 +58,19 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// How long a call may take, retries included, unless it says otherwise (10 s).
+    /// Sets the default timeout of a call, including retries. The default is 10 s.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
     }
 
-    /// How many requests a call may send (64). With 1 nothing is ever retried.
+    /// Sets the maximum number of attempts per call. The default is 64. A value of 1 disables retries.
     pub fn max_attempts(mut self, max_attempts: u32) -> Self {
         self.max_attempts = max_attempts.max(1);
         self
     }
 
-    /// The client. Nothing is sent before its first call.
+    /// Creates the client. It does not connect until the first call.
     ///
     /// # Errors
     ///
@@ -80,7 +80,7 @@ impl Builder {
         let transport = self.transport()?;
         let seeds = self.endpoints.iter().map(|text| transport.address(text)).collect::<Result<Vec<_>>>()?;
         if seeds.is_empty() {
-            return Err(invalid("endpoints", "", "name at least one node, such as 127.0.0.1:7070"));
+            return Err(invalid("endpoints", "", "specify at least one node, such as 127.0.0.1:7070"));
         }
         let directory = Directory::new(transport.clone(), seeds);
         let shared = Shared { transport, directory, deadline: self.deadline, max_attempts: self.max_attempts };
@@ -97,8 +97,10 @@ impl Builder {
 }
 
 impl Client {
-    /// Begins to make a client of the store that these endpoints (`host:port`, client port) belong to. One is enough;
-    /// more of them are asked when the first does not answer. If one starts with `https://`, all connections use TLS.
+    /// Returns a builder for a client of the store at these endpoints (`host:port`, with the client port).
+    ///
+    /// One endpoint is enough. The others are tried if the first does not respond. If any endpoint starts with
+    /// `https://`, all connections use TLS.
     pub fn builder<I, S>(endpoints: I) -> Builder
     where
         I: IntoIterator<Item = S>,
@@ -114,12 +116,12 @@ impl Client {
         }
     }
 
-    /// Puts a value under a key, whatever was there before.
+    /// Sets the value of a key, replacing any existing value.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Written> {
         self.put_with(key, value, &PutOptions::default()).await
     }
 
-    /// Puts a value under a key. The value may have up to 1 MiB, or what the store is configured for.
+    /// Sets the value of a key, with options. The size limit is 1 MiB unless the store configures another.
     pub async fn put_with(
         &self,
         key: impl AsRef<[u8]>,
@@ -129,7 +131,7 @@ impl Client {
         let key = key_of(key.as_ref())?;
         let value = value.into();
         if value.len() > MAX_VALUE_BYTES {
-            let reason = format!("it has {} bytes, and no store takes more than {MAX_VALUE_BYTES}", value.len());
+            let reason = format!("it has {} bytes, and no store accepts more than {MAX_VALUE_BYTES}", value.len());
             return Err(invalid("value of", &String::from_utf8_lossy(key.bytes()), &reason));
         }
         let query = match (options.ttl, options.keep_ttl) {
@@ -137,74 +139,76 @@ impl Client {
             (Some(ttl), false) => format!("?ttl={}", ttl_text(ttl)),
             (None, true) => "?ttl=keep".to_owned(),
             (Some(ttl), true) => {
-                return Err(invalid("ttl", &ttl_text(ttl), "a new one can't be set and the old one kept"));
+                return Err(invalid("ttl", &ttl_text(ttl), "cannot both set a new TTL and keep the old one"));
             }
         };
         let mut headers = write_headers(options.condition, options.fence.as_ref())?;
-        name_write(&mut headers, options.idempotency_key.as_deref(), options.idempotency_age)?;
+        add_idempotency_headers(&mut headers, options.idempotency_key.as_deref(), options.idempotency_age)?;
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         let message = Message { method: Method::PUT, path: key_path(&key, &query)?, headers, body: value };
         let safety = safety(options.condition, options.idempotency_key.is_some());
-        let answer = self.run(Place::Leader(key.bytes()), message, safety, options.deadline).await?;
-        let created = match answer.status {
+        let reply = self.run(Target::Leader(key.bytes()), message, safety, options.deadline).await?;
+        let created = match reply.status {
             StatusCode::CREATED => true,
             StatusCode::NO_CONTENT | StatusCode::OK => false,
-            _ => return Err(write_refusal(&answer)),
+            _ => return Err(write_refusal(&reply)),
         };
-        let version = version(&answer).ok_or_else(|| strange_write(&answer))?;
-        Ok(Written { version, created, ttl: remaining(&answer) })
+        let version = version(&reply).ok_or_else(|| unexpected_write(&reply))?;
+        Ok(Written { version, created, ttl: remaining(&reply) })
     }
 
-    /// The value under a key; `None`: there is no such key.
+    /// Returns the value of a key, or `None` if the key does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Item>> {
         self.get_with(key, &GetOptions::default()).await
     }
 
-    /// The value under a key; `None`: there is no such key.
+    /// Like [`Client::get`], with a consistency level or a timeout.
     pub async fn get_with(&self, key: impl AsRef<[u8]>, options: &GetOptions) -> Result<Option<Item>> {
         let key = key_of(key.as_ref())?;
         let query = options.consistency.map(|consistency| format!("?consistency={}", consistency_text(consistency)));
         let path = key_path(&key, &query.unwrap_or_default())?;
         let message = Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() };
-        let place = match options.consistency {
-            Some(Consistency::Stale) => Place::Holder(key.bytes()),
-            _ => Place::Leader(key.bytes()),
+        let target = match options.consistency {
+            Some(Consistency::Stale) => Target::Holder(key.bytes()),
+            _ => Target::Leader(key.bytes()),
         };
-        let answer = self.run(place, message, Safety::Read, options.deadline).await?;
-        match answer.status {
+        let reply = self.run(target, message, Safety::Read, options.deadline).await?;
+        match reply.status {
             StatusCode::OK => {
-                let version = version(&answer).ok_or_else(|| strange_read("a value without a version"))?;
-                Ok(Some(Item { ttl: remaining(&answer), value: answer.body, version }))
+                let version = version(&reply).ok_or_else(|| unexpected_read("a value without a version"))?;
+                Ok(Some(Item { ttl: remaining(&reply), value: reply.body, version }))
             }
-            // A page that is not there is not a key that is not there: a node says which by its problem type.
-            StatusCode::NOT_FOUND if answer.problem().r#type.is_empty() => Err(strange_read("404 of something else")),
+            // A node reports a missing key with a problem type. Any other 404 means that the URL was not found.
+            StatusCode::NOT_FOUND if reply.problem().r#type.is_empty() => {
+                Err(unexpected_read("status 404 without a problem type"))
+            }
             StatusCode::NOT_FOUND => Ok(None),
-            _ => Err(read_refusal(&answer)),
+            _ => Err(read_refusal(&reply)),
         }
     }
 
-    /// Deletes a key; tells whether it was there.
+    /// Deletes a key. Returns whether it existed.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         self.delete_with(key, &DeleteOptions::default()).await
     }
 
-    /// Deletes a key; tells whether it was there.
+    /// Like [`Client::delete`], with options such as a condition or a fence.
     pub async fn delete_with(&self, key: impl AsRef<[u8]>, options: &DeleteOptions) -> Result<bool> {
         let key = key_of(key.as_ref())?;
         let mut headers = write_headers(options.condition, options.fence.as_ref())?;
-        name_write(&mut headers, options.idempotency_key.as_deref(), options.idempotency_age)?;
+        add_idempotency_headers(&mut headers, options.idempotency_key.as_deref(), options.idempotency_age)?;
         let message = Message { method: Method::DELETE, path: key_path(&key, "")?, headers, body: Bytes::new() };
         let safety = safety(options.condition, options.idempotency_key.is_some());
-        let answer = self.run(Place::Leader(key.bytes()), message, safety, options.deadline).await?;
-        match answer.status {
+        let reply = self.run(Target::Leader(key.bytes()), message, safety, options.deadline).await?;
+        match reply.status {
             StatusCode::NO_CONTENT | StatusCode::OK => Ok(true),
             StatusCode::NOT_FOUND => Ok(false),
-            _ => Err(write_refusal(&answer)),
+            _ => Err(write_refusal(&reply)),
         }
     }
 
-    /// Sets the remaining time of keys, without sending their values and without new versions. `None`: they no longer expire. The result has
-    /// `None` for each key that does not exist. Each key is changed alone.
+    /// Sets the TTL of keys without changing their values or versions. A `ttl` of `None` removes the expiry. The result
+    /// has `None` for each key that does not exist. Each key is updated independently.
     ///
     /// # Errors
     ///
@@ -215,21 +219,21 @@ impl Client {
         ttl: Option<Duration>,
     ) -> Result<Vec<Option<Touched>>> {
         let keys: Vec<Bytes> = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
-        several::touch(self, &keys, ttl).await
+        bulk::touch(self, &keys, ttl).await
     }
 
     /// Deletes up to 1000 keys that begin with `prefix`, which must not be empty. Returns how many were deleted, and whether there are more.
     /// With a fence, nothing is deleted unless its token holds the lock.
     pub async fn delete_some(&self, prefix: impl AsRef<[u8]>, fence: Option<&Fence>) -> Result<(u64, bool)> {
-        several::delete_some(self, prefix.as_ref(), fence).await
+        bulk::delete_some(self, prefix.as_ref(), fence).await
     }
 
-    /// One page of keys in order. [`Page::cursor`] leads to the next.
+    /// Returns one page of keys in order. Use [`Page::cursor`] to get the next page.
     pub async fn scan(&self, scan: &Scan) -> Result<Page> {
         self.scan_from(scan, None).await
     }
 
-    /// A page that starts with this key, or the next one.
+    /// Returns a page that starts at or after `start`.
     pub(crate) async fn scan_from(&self, scan: &Scan, start: Option<&[u8]>) -> Result<Page> {
         let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
         let mut path = format!("/v1/kv?prefix={}&values={}", encode(&scan.prefix), scan.values);
@@ -247,20 +251,20 @@ impl Client {
         }
         let message =
             Message { method: Method::GET, path: path_of(path)?, headers: HeaderMap::new(), body: Bytes::new() };
-        let answer = self.run(Place::AnyMember, message, Safety::Read, scan.deadline).await?;
-        match answer.status {
-            StatusCode::OK => Page::read(&answer.body, scan.values).map_err(|reason| strange_read(&reason)),
-            _ => Err(read_refusal(&answer)),
+        let reply = self.run(Target::AnyMember, message, Safety::Read, scan.deadline).await?;
+        match reply.status {
+            StatusCode::OK => Page::read(&reply.body, scan.values).map_err(|reason| unexpected_read(&reason)),
+            _ => Err(read_refusal(&reply)),
         }
     }
 
-    /// All keys with a prefix, page by page.
+    /// Iterates over all keys with a prefix, page by page.
     pub fn pages(&self, scan: Scan) -> Pages {
         Pages::new(self.clone(), scan)
     }
 
-    /// Values under keys as they all were at one moment, in the order of the keys; `None`: there is no such key. Up to 128
-    /// different keys, with 4 MiB of values.
+    /// Reads several keys atomically. Returns the values in the order of `keys`, with `None` for missing keys. The
+    /// limits are 128 distinct keys and 4 MiB of values.
     pub async fn get_many<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<Vec<Option<Item>>> {
         let keys = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
         txn::get_many(self, keys).await
@@ -271,62 +275,63 @@ impl Client {
         txn::Request::new(self.clone())
     }
 
-    /// A transaction that stands in JSON as the store takes it: `{"id":…,"if":[…],"then":[…],"else":[…]}`.
+    /// Parses a transaction in the JSON format of the HTTP API: `{"id":…,"if":[…],"then":[…],"else":[…]}`.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidOption`] when it is no JSON, or a field stands there twice or is not known. The rest is for the store to
-    /// say.
+    /// [`Error::InvalidOption`] if the JSON is invalid or has a duplicate or unknown field. The store validates the
+    /// rest.
     pub fn txn_from_json(&self, json: &[u8]) -> Result<txn::Request> {
         txn::Request::from_json(self.clone(), json)
     }
 
-    /// What became of a transaction; `None`: the store does not know of it, because it has not happened or is longer ago than
-    /// ten minutes (two, if its id begins with `~`). That, and that it was aborted, may still change while somebody is at it: for its own time, and two
-    /// seconds.
+    /// Looks up the outcome of a transaction.
+    ///
+    /// Returns `None` if the store has no record of it: it has not run, or it is older than ten minutes (two minutes if
+    /// its id starts with `~`). `None` and "aborted" can still change while an attempt is in flight, which lasts up to
+    /// the transaction's timeout plus two seconds.
     pub async fn txn_fate(&self, id: &str) -> Result<Option<txn::Fate>> {
         txn::fate(self, id).await
     }
 
-    /// The transactions that are open now, the oldest first, up to so many (1 to 1000; `None`: as many as the store thinks
-    /// right).
+    /// Lists open transactions, oldest first. `limit` is 1 to 1000, or `None` for the store's default.
     pub async fn txns(&self, limit: Option<u32>) -> Result<txn::Opens> {
         txn::open(self, limit).await
     }
 
-    /// Begins to ask for a lock, whose name has 1 to 512 bytes.
+    /// Starts building a lock request. The name must be 1 to 512 bytes long.
     pub fn lock(&self, name: impl AsRef<[u8]>) -> lock::Request {
         lock::Request::new(self.clone(), name.as_ref())
     }
 
-    /// Who holds a lock and who waits for it; `None`: nobody does.
+    /// Returns the holders and waiters of a lock, or `None` if there are none.
     pub async fn lock_info(&self, name: impl AsRef<[u8]>) -> Result<Option<lock::View>> {
         lock::view(self, name.as_ref()).await
     }
 
-    /// One page of the locks that somebody holds, in the order of their names. [`lock::Page::cursor`] leads to the next.
+    /// Returns one page of held locks, sorted by name. Use [`lock::Page::cursor`] to get the next page.
     pub async fn locks(&self, scan: &lock::Scan) -> Result<lock::Page> {
         lock::page(self, scan).await
     }
 
-    /// All locks with a prefix that somebody holds, page by page.
+    /// Iterates over all held locks with a prefix, page by page.
     pub fn lock_pages(&self, scan: lock::Scan) -> lock::Pages {
         lock::Pages::new(self.clone(), scan)
     }
 
-    /// The ring as far as this client knows it: asked for when there is none, or when an answer told of a newer one.
+    /// Returns the cached ring. Fetches it first if none is cached or a response has reported a newer epoch.
     pub async fn ring(&self) -> Result<Arc<Ring>> {
         let deadline = Instant::now() + self.shared.deadline;
         let table = self.shared.directory.table(deadline).await?;
         Ok(Arc::clone(&table.ring))
     }
 
-    /// The ring as the store tells it now.
+    /// Fetches the current ring from the store.
     pub async fn fresh_ring(&self) -> Result<Arc<Ring>> {
         let deadline = Instant::now() + self.shared.deadline;
         let table = self.shared.directory.table(deadline).await?;
         let fresh = self.shared.directory.refresh(&table, deadline).await?;
-        let reason = || "no member told its ring in time".to_owned();
+        let reason = || "no member returned the ring in time".to_owned();
         let fresh = fresh.ok_or_else(|| Error::Unavailable { reason: reason(), overloaded: false, attempts: 1 })?;
         Ok(Arc::clone(&fresh.ring))
     }
@@ -345,45 +350,53 @@ impl Client {
         self.shared.transport.has_credentials()
     }
 
-    /// How long a call may take unless it says otherwise.
+    /// Returns the default timeout of a call.
     pub(crate) fn deadline(&self) -> Duration {
         self.shared.deadline
     }
 
-    /// How many requests a call may send.
     pub(crate) fn max_attempts(&self) -> u32 {
         self.shared.max_attempts
     }
 
     pub(crate) async fn run(
         &self,
-        place: Place<'_>,
+        target: Target<'_>,
         message: Message,
         safety: Safety,
         deadline: Option<Duration>,
-    ) -> Result<Answer> {
+    ) -> Result<Reply> {
         let time = deadline.unwrap_or(self.shared.deadline);
-        let (max_attempts, room) = (self.shared.max_attempts, AnswerMemory::uncounted(MAX_ANSWER_BYTES));
+        let (max_attempts, response_memory) = (self.shared.max_attempts, ResponseMemory::uncounted(MAX_RESPONSE_BYTES));
         let complete = |message: &mut Message, left| message.path = with_timeout(&message.path, left);
         let complete: Option<&Complete<'_>> = Some(&complete);
-        self.make(Call { place, message, complete, safety, time, patience: None, max_attempts, room }).await
+        self.call(Call {
+            target,
+            message,
+            complete,
+            safety,
+            time,
+            attempt_timeout: None,
+            max_attempts,
+            response_memory,
+        })
+        .await
     }
 
-    pub(crate) async fn make(&self, call: Call<'_>) -> Result<Answer> {
-        self.make_with_cause(call).await.map_err(|unanswered| unanswered.error)
+    pub(crate) async fn call(&self, call: Call<'_>) -> Result<Reply> {
+        self.call_with_cause(call).await.map_err(|call_error| call_error.error)
     }
 
-    /// As [`Client::make`], with the cause of an unknown outcome.
-    pub(crate) async fn make_with_cause(&self, call: Call<'_>) -> std::result::Result<Answer, Unanswered> {
+    /// As [`Client::call`], with the cause of an unknown outcome.
+    pub(crate) async fn call_with_cause(&self, call: Call<'_>) -> std::result::Result<Reply, CallError> {
         call.run(&self.shared.transport, &self.shared.directory).await
     }
 
-    /// As [`Client::make_with_cause`], but can also return the last rejection of a member (see [`Call::relay`]).
-    pub(crate) async fn relay(&self, call: Call<'_>) -> std::result::Result<Answer, Unanswered> {
+    /// As [`Client::call_with_cause`], but can also return the last rejection of a member (see [`Call::relay`]).
+    pub(crate) async fn relay(&self, call: Call<'_>) -> std::result::Result<Reply, CallError> {
         call.relay(&self.shared.transport, &self.shared.directory).await
     }
 
-    /// What is known of the ring and of who answers.
     pub(crate) fn directory(&self) -> &Directory {
         &self.shared.directory
     }
@@ -391,45 +404,45 @@ impl Client {
 
 #[cfg(feature = "admin")]
 impl Client {
-    /// For changes of the store's members, at the admin addresses that its ring tells.
+    /// Returns an admin client that uses the admin addresses in the ring.
     ///
     /// # Errors
     ///
-    /// [`Error::UnexpectedAnswer`] when the ring tells none, as that of an older node does.
+    /// [`Error::UnexpectedAnswer`] if the ring has no admin addresses, as in older releases.
     pub async fn admin(&self) -> Result<Admin> {
         let ring = self.ring().await?;
         let addresses: Vec<&str> = ring.members.iter().filter_map(|member| member.admin_address.as_deref()).collect();
         if addresses.is_empty() {
-            return Err(strange_read("the ring tells no admin addresses; the members run an older version"));
+            return Err(unexpected_read("the ring has no admin addresses; the members run an older version"));
         }
         self.admin_at(addresses)
     }
 
-    /// For changes of a store's members, at these admin addresses (`host:port`).
+    /// Returns an admin client that uses these admin addresses (`host:port`).
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidOption`] when there is none, or one is not `host:port`.
+    /// [`Error::InvalidOption`] if the list is empty or an address is not `host:port`.
     pub fn admin_at<'a>(&self, addresses: impl IntoIterator<Item = &'a str>) -> Result<Admin> {
         let addresses =
             addresses.into_iter().map(|text| self.shared.transport.address(text)).collect::<Result<Vec<_>>>()?;
         if addresses.is_empty() {
-            return Err(invalid("admin addresses", "", "name at least one, such as 127.0.0.1:7170"));
+            return Err(invalid("admin addresses", "", "specify at least one, such as 127.0.0.1:7170"));
         }
         Ok(Admin::new(self.shared.transport.clone(), addresses, self.shared.deadline))
     }
 
-    /// For questions to single nodes, over this client's connections.
+    /// Returns a handle for querying individual nodes over this client's connections.
     pub fn nodes(&self) -> Nodes {
         Nodes::new(self.shared.transport.clone())
     }
 }
 
-/// How safe it is to repeat a write (see [`PutOptions`]).
+/// Determines whether a write is safe to retry (see [`PutOptions`]).
 fn safety(condition: Condition, named: bool) -> Safety {
     match condition {
-        _ if named => Safety::Named,
-        // Version 0 stands for an absent key, and a key can be absent again.
+        _ if named => Safety::Keyed,
+        // Version 0 means that the key is absent, and a key can become absent again.
         Condition::Version(Version(1..)) => Safety::Guarded,
         Condition::Version(Version(0)) | Condition::Always | Condition::Exists | Condition::Absent => Safety::Once,
     }
@@ -457,9 +470,9 @@ pub(crate) fn fence_header(fence: &Fence) -> HeaderValue {
 }
 
 /// Adds the idempotency key of a write, and its age if the caller repeats it.
-fn name_write(headers: &mut HeaderMap, key: Option<&str>, age: Option<Duration>) -> Result<()> {
+fn add_idempotency_headers(headers: &mut HeaderMap, key: Option<&str>, age: Option<Duration>) -> Result<()> {
     if let Some(key) = key {
-        name_request(headers, key)?;
+        add_idempotency_key(headers, key)?;
     }
     match age.map(millis) {
         None | Some(0) => {}
@@ -474,8 +487,8 @@ fn name_write(headers: &mut HeaderMap, key: Option<&str>, age: Option<Duration>)
     Ok(())
 }
 
-/// Adds the name under which a request is remembered.
-pub(crate) fn name_request(headers: &mut HeaderMap, name: &str) -> Result<()> {
+/// Validates the idempotency key and adds its header.
+pub(crate) fn add_idempotency_key(headers: &mut HeaderMap, name: &str) -> Result<()> {
     let visible = name.bytes().all(|byte| byte.is_ascii_graphic());
     let value = HeaderValue::try_from(name).ok();
     let value = value.filter(|_| visible && !name.is_empty() && name.len() <= MAX_IDEMPOTENCY_KEY_BYTES);
@@ -514,21 +527,21 @@ pub(crate) fn invalid(what: &'static str, value: &str, reason: &str) -> Error {
     Error::InvalidOption { what, value: value.to_owned(), reason: reason.to_owned() }
 }
 
-fn version(answer: &Answer) -> Option<Version> {
-    answer.headers.get(header::ETAG)?.to_str().ok()?.parse().ok()
+fn version(reply: &Reply) -> Option<Version> {
+    reply.headers.get(header::ETAG)?.to_str().ok()?.parse().ok()
 }
 
 /// The remaining time of the key, which members send in milliseconds.
-fn remaining(answer: &Answer) -> Option<Duration> {
-    let ttl = answer.headers.get("annulus-ttl")?.to_str().ok()?;
+fn remaining(reply: &Reply) -> Option<Duration> {
+    let ttl = reply.headers.get("annulus-ttl")?.to_str().ok()?;
     ttl.strip_suffix("ms")?.parse().ok().map(Duration::from_millis)
 }
 
-/// What an answer to a write means that is not success.
-pub(crate) fn write_refusal(answer: &Answer) -> Error {
-    match answer.status {
-        StatusCode::PRECONDITION_FAILED => Error::ConditionFailed { current: version(answer) },
-        StatusCode::CONFLICT => match Box::new(answer.problem()) {
+/// Converts an unsuccessful response to a write into an error.
+pub(crate) fn write_refusal(reply: &Reply) -> Error {
+    match reply.status {
+        StatusCode::PRECONDITION_FAILED => Error::ConditionFailed { current: version(reply) },
+        StatusCode::CONFLICT => match Box::new(reply.problem()) {
             problem if problem.kind() == "stale-token" => Error::StaleToken(problem),
             problem if problem.kind() == "idempotency-forgotten" => {
                 Error::OutcomeUnknown { reason: problem.to_string() }
@@ -536,23 +549,23 @@ pub(crate) fn write_refusal(answer: &Answer) -> Error {
             problem => Error::Conflict(problem),
         },
         StatusCode::INSUFFICIENT_STORAGE => {
-            Error::Unavailable { reason: answer.problem().to_string(), overloaded: true, attempts: 1 }
+            Error::Unavailable { reason: reply.problem().to_string(), overloaded: true, attempts: 1 }
         }
-        status if status.is_client_error() => refused(answer.problem()),
-        _ => strange_write(answer),
+        status if status.is_client_error() => refused(reply.problem()),
+        _ => unexpected_write(reply),
     }
 }
 
-/// A status that no node gives to a write: who knows what it did.
-pub(crate) fn strange_write(answer: &Answer) -> Error {
-    Error::OutcomeUnknown { reason: format!("not an answer that Annulus gives to a write: {}", answer.problem()) }
+/// Returns the error for a status that nodes never send for a write. The outcome is unknown.
+pub(crate) fn unexpected_write(reply: &Reply) -> Error {
+    Error::OutcomeUnknown { reason: format!("unexpected response to a write: {}", reply.problem()) }
 }
 
-pub(crate) fn read_refusal(answer: &Answer) -> Error {
-    if answer.status.is_client_error() {
-        refused(answer.problem())
+pub(crate) fn read_refusal(reply: &Reply) -> Error {
+    if reply.status.is_client_error() {
+        refused(reply.problem())
     } else {
-        strange_read(&answer.problem().to_string())
+        unexpected_read(&reply.problem().to_string())
     }
 }
 
@@ -560,7 +573,7 @@ fn refused(problem: Problem) -> Error {
     Error::Refused(Box::new(problem))
 }
 
-pub(crate) fn strange_read(reason: &str) -> Error {
+pub(crate) fn unexpected_read(reason: &str) -> Error {
     Error::UnexpectedAnswer { reason: reason.to_owned() }
 }
 
@@ -589,12 +602,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_name_or_a_version_makes_a_write_repeatable() {
+    fn only_an_idempotency_key_or_a_version_makes_a_write_retryable() {
         assert_eq!(safety(Condition::Always, false), Safety::Once);
         assert_eq!(safety(Condition::Absent, false), Safety::Once);
         assert_eq!(safety(Condition::Exists, false), Safety::Once);
         assert_eq!(safety(Condition::Version(Version(3)), false), Safety::Guarded);
-        assert_eq!(safety(Condition::Version(Version(3)), true), Safety::Named);
-        assert_eq!(safety(Condition::Always, true), Safety::Named);
+        assert_eq!(safety(Condition::Version(Version(3)), true), Safety::Keyed);
+        assert_eq!(safety(Condition::Always, true), Safety::Keyed);
     }
 }

@@ -1,6 +1,7 @@
-//! Whom to ask: the newest ring known, who was said to lead since, and the endpoints given.
+//! Routing: chooses a member from the cached ring, the leaders reported in responses, and the configured endpoints.
 //!
-//! A ring is fetched by one caller at a time; the others go on with the ring they have, or take the one just fetched.
+//! Only one caller fetches the ring at a time. The others continue with the cached ring, or use the result of that
+//! fetch.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
@@ -18,32 +19,32 @@ use crate::transport::Transport;
 use crate::verdict::MAX_TLS_ROUNDS;
 use crate::{ClusterId, Error, MemberId, Ring};
 
-/// How long the fetch of a ring may take at one address.
+/// Timeout for fetching the ring from one address.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Additional time for the other endpoints to send their cluster, after the first one has sent its ring.
 const GRACE: Duration = Duration::from_millis(200);
-/// Pause before endpoints that do not respond are asked again.
+/// Delay before retrying endpoints that did not respond.
 const DISCOVER_AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// Two fetches of the ring are at least this far apart.
+/// Minimum interval between two fetches of the ring.
 const FETCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A ring with its addresses parsed.
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) ring: Arc<Ring>,
-    /// Its cluster, as requests say which store they are for.
+    /// The cluster id, for the `Annulus-Cluster` header.
     pub(crate) cluster: HeaderValue,
-    /// The members' client addresses, in the ring's order; `None` for one that is no address.
+    /// Client addresses of the members, in ring order. `None` if an address is invalid.
     addresses: Vec<Option<Authority>>,
-    /// For each partition the members to ask, best first, as places in `addresses`.
+    /// For each partition, the members to try in order of preference, as indexes into `addresses`.
     preferences: Vec<Vec<usize>>,
     /// Leader of each partition, if a response has named it since the ring was fetched.
     known_leaders: Vec<KnownLeader>,
-    /// Counts the tables of one directory: tells a waiting refresher that another has done the work.
+    /// Increases with each installed table, so that a waiting caller can detect that the ring was already refreshed.
     generation: u64,
 }
 
-/// Leader of a partition, as a place in the ring. Unknown by default.
+/// The leader of a partition, as an index into the ring's members. Unknown by default.
 #[derive(Debug, Default)]
 struct KnownLeader(AtomicUsize);
 
@@ -52,8 +53,8 @@ impl KnownLeader {
         self.0.load(Ordering::Relaxed).checked_sub(1)
     }
 
-    fn set(&self, place: usize) {
-        self.0.store(place + 1, Ordering::Relaxed);
+    fn set(&self, index: usize) {
+        self.0.store(index + 1, Ordering::Relaxed);
     }
 }
 
@@ -64,27 +65,28 @@ pub(crate) struct Directory {
     /// The sidecar that receives all requests, if it requires that. Decided before the first table is installed.
     sidecar: OnceLock<Authority>,
     table: RwLock<Option<Arc<Table>>>,
-    /// When the last fetch ended; held while fetching.
+    /// The end time of the last fetch. Locked during a fetch.
     fetching: tokio::sync::Mutex<Option<Instant>>,
     newest_epoch: AtomicU64,
     /// Address that reported this epoch, and so has that ring.
-    teller: Mutex<Option<Authority>>,
+    epoch_source: Mutex<Option<Authority>>,
     pub(crate) reach: Reach,
     turn: AtomicUsize,
-    /// Requests that were sent because an earlier one of the same call did not bring an answer.
+    /// Number of attempts other than the first of each call.
     retries: AtomicU64,
-    /// Whether another store was found where this one was.
-    is_foreign: watch::Sender<bool>,
+    /// Whether an endpoint now belongs to a different store.
+    is_replaced: watch::Sender<bool>,
 }
 
-/// What a call wants of the one it asks.
+/// The member that a call should be sent to.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Place<'a> {
-    /// The leader of the key's partition; else whoever holds it; else anybody, who forwards.
+pub(crate) enum Target<'a> {
+    /// The leader of the key's partition. Falls back to another replica, then to any member, which forwards the
+    /// request.
     Leader(&'a [u8]),
-    /// Any of those who hold the key, in turn.
+    /// Any replica of the key, round-robin.
     Holder(&'a [u8]),
-    /// Any member, in turn.
+    /// Any member, round-robin.
     AnyMember,
 }
 
@@ -97,11 +99,11 @@ impl Directory {
             table: RwLock::new(None),
             fetching: tokio::sync::Mutex::new(None),
             newest_epoch: AtomicU64::new(0),
-            teller: Mutex::new(None),
+            epoch_source: Mutex::new(None),
             reach: Reach::default(),
             turn: AtomicUsize::new(0),
             retries: AtomicU64::new(0),
-            is_foreign: watch::Sender::new(false),
+            is_replaced: watch::Sender::new(false),
         }
     }
 
@@ -110,7 +112,7 @@ impl Directory {
         match self.current() {
             Some(table) if table.ring.epoch >= self.newest_epoch.load(Ordering::Relaxed) => Ok(table),
             Some(table) => {
-                // The ring at hand still leads to an answer, so nobody waits for the newer one.
+                // The cached ring still works, so do not wait for another caller's fetch.
                 let Ok(mut last) = self.fetching.try_lock() else { return Ok(table) };
                 if last.is_some_and(|last| last.elapsed() < FETCH_INTERVAL) {
                     return Ok(table);
@@ -121,7 +123,7 @@ impl Directory {
         }
     }
 
-    /// Asks the endpoints until one responds: members that start again are gone for a moment only.
+    /// Retries the endpoints until one responds, because members may be restarting.
     async fn discover_until(&self, deadline: Instant) -> Result<Arc<Table>, Error> {
         let mut tls_rounds = 0;
         loop {
@@ -139,14 +141,14 @@ impl Directory {
         }
     }
 
-    /// Takes note of the epoch that an answer from this address carried.
+    /// Records the epoch of a response from this address.
     pub(crate) fn saw_epoch(&self, epoch: u64, address: &Authority) {
         if self.newest_epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {
-            *self.teller.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.clone());
+            *self.epoch_source.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.clone());
         }
     }
 
-    /// Fetches the ring once more, unless somebody else has just done so; `None` when nobody could tell it.
+    /// Fetches the ring again, unless another caller just did. Returns `None` if no member returned it.
     pub(crate) async fn refresh(&self, old: &Table, deadline: Instant) -> Result<Option<Arc<Table>>, Error> {
         let mut last = self.fetching.lock().await;
         if let Some(table) = self.current().filter(|table| table.generation > old.generation) {
@@ -165,24 +167,24 @@ impl Directory {
         deadline: Instant,
         last: &mut Option<Instant>,
     ) -> Result<Option<Arc<Table>>, Error> {
-        let (mut asked, mut denial) = (Vec::new(), None);
-        let mut teller = self.teller.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let (mut tried, mut denial) = (Vec::new(), None);
+        let mut epoch_source = self.epoch_source.lock().unwrap_or_else(PoisonError::into_inner).take();
         loop {
-            let address = match teller.take() {
-                Some(teller) => Some(teller),
-                None => self.choose(old, Place::AnyMember, &asked).await,
+            let address = match epoch_source.take() {
+                Some(epoch_source) => Some(epoch_source),
+                None => self.choose(old, Target::AnyMember, &tried).await,
             };
             let Some(address) = address else { return denial.map_or(Ok(None), Err) };
             let limit = deadline.min(Instant::now() + FETCH_TIMEOUT);
             let fetched = fetch(&self.transport, &address, limit).await;
             *last = Some(Instant::now());
             match fetched.map(|fetched| fetched.ring) {
-                // Behind an advertised address that others use in their own network, there may be another store.
+                // From the client's network, an advertised address may lead to a different store.
                 Ok(ring) if ring.cluster != old.ring.cluster && !self.seeds.contains(&address) => {
                     self.reach.mark_down(&address);
                 }
                 Ok(ring) if ring.cluster != old.ring.cluster => {
-                    self.is_foreign.send_replace(true);
+                    self.is_replaced.send_replace(true);
                     let known = (self.seeds[0].to_string(), old.ring.cluster);
                     let other = (address.to_string(), ring.cluster);
                     return Err(Error::TwoClusters { first: Box::new(known), second: Box::new(other) });
@@ -196,11 +198,11 @@ impl Directory {
                 Err(_) if Instant::now() >= deadline => return Ok(None),
                 Err(_) => self.reach.mark_down(&address),
             }
-            asked.push(address);
+            tried.push(address);
         }
     }
 
-    /// The first fetch: every endpoint is asked, so that endpoints of two clusters are found out.
+    /// Fetches the first ring. Queries all endpoints, to detect endpoints that belong to different clusters.
     async fn discover(&self, deadline: Instant, failures: &mut Failures) -> Result<Option<Arc<Table>>, Error> {
         let mut last = self.fetching.lock().await;
         if let Some(table) = self.current() {
@@ -214,7 +216,7 @@ impl Directory {
             fetches.spawn(async move { (fetch(&transport, &seed, limit).await, seed) });
         }
         let mut newest: Option<(Authority, Ring)> = None;
-        // Each fetch has a deadline of its own, which a ring on a slow line can exceed.
+        // Each fetch has its own deadline, which a download over a slow connection can exceed.
         let mut until = None;
         let mut all_need_relay = true;
         loop {
@@ -259,23 +261,24 @@ impl Directory {
         self.sidecar.get().is_some()
     }
 
-    /// Waits until another store is found where this one was: it was made anew, or its addresses are another's by now.
-    pub(crate) async fn foreign(&self) {
-        // The sender is here: it does not go meanwhile.
-        let _ = self.is_foreign.subscribe().wait_for(|is_foreign| *is_foreign).await;
+    /// Waits until an endpoint belongs to a different store, because the store was recreated or its addresses were
+    /// reused.
+    pub(crate) async fn cluster_replaced(&self) {
+        // Cannot fail, because `self` owns the sender.
+        let _ = self.is_replaced.subscribe().wait_for(|is_replaced| *is_replaced).await;
     }
 
-    /// The address to ask next: the best that `asked` does not contain. An advertised address that does not respond is replaced by one
-    /// that does, such as an endpoint.
-    pub(crate) async fn choose(&self, table: &Table, place: Place<'_>, asked: &[Authority]) -> Option<Authority> {
+    /// Returns the best address that is not in `tried`. If an advertised address is unreachable, returns a reachable
+    /// one instead, such as an endpoint.
+    pub(crate) async fn choose(&self, table: &Table, target: Target<'_>, tried: &[Authority]) -> Option<Authority> {
         if let Some(sidecar) = self.sidecar.get() {
-            return (!asked.contains(sidecar)).then(|| sidecar.clone());
+            return (!tried.contains(sidecar)).then(|| sidecar.clone());
         }
-        let turn = match place {
-            Place::Leader(_) => 0,
-            Place::Holder(_) | Place::AnyMember => self.turn.fetch_add(1, Ordering::Relaxed),
+        let turn = match target {
+            Target::Leader(_) => 0,
+            Target::Holder(_) | Target::AnyMember => self.turn.fetch_add(1, Ordering::Relaxed),
         };
-        let all = || candidates(table, place, turn).chain(&self.seeds).filter(|address| !asked.contains(address));
+        let all = || candidates(table, target, turn).chain(&self.seeds).filter(|address| !tried.contains(address));
         let (best, responds) = self.reach.best(all(), false)?;
         if !responds
             && let Some((other, _)) = self.reach.best(all(), true)
@@ -286,22 +289,21 @@ impl Directory {
         Some(best.clone())
     }
 
-    /// Counts one request that is not the first of its call.
     pub(crate) fn count_retry(&self) {
         self.retries.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many requests were not the first of their calls.
+    /// Returns the total number of retries.
     pub(crate) fn retries(&self) -> u64 {
         self.retries.load(Ordering::Relaxed)
     }
 
-    /// The ring at hand, if there is one.
+    /// Returns the cached ring, if any.
     pub(crate) fn current(&self) -> Option<Arc<Table>> {
         self.table.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Makes a ring the current one, unless it is older than that (the member that sent it may lag behind).
+    /// Caches a ring unless it is older than the current one. The member that sent it may lag behind.
     fn install(&self, ring: Ring) -> Arc<Table> {
         let mut current = self.table.write().unwrap_or_else(PoisonError::into_inner);
         let ring = match current.as_ref() {
@@ -309,7 +311,7 @@ impl Directory {
             _ => Arc::new(ring),
         };
         let generation = current.as_ref().map_or(0, |table| table.generation + 1);
-        // An answer may tell of an epoch that nobody can be found to tell the ring of: don't ask for it for ever.
+        // A response may report an epoch whose ring no reachable member has. Do not keep fetching it forever.
         self.newest_epoch.store(ring.epoch, Ordering::Relaxed);
         let table = Table::new(ring, generation);
         if let Some(old) = current.as_ref().filter(|old| old.ring.epoch == table.ring.epoch) {
@@ -323,10 +325,10 @@ impl Directory {
 
 impl Table {
     fn new(ring: Arc<Ring>, generation: u64) -> Self {
-        let place = |id| ring.members.iter().position(|member| member.id == id);
+        let index = |id| ring.members.iter().position(|member| member.id == id);
         let preferences = ring.assignments().iter().map(|assignment| {
             let followers = assignment.replicas.iter().filter(|id| Some(**id) != assignment.leader);
-            assignment.leader.iter().chain(followers).filter_map(|id| place(*id)).collect()
+            assignment.leader.iter().chain(followers).filter_map(|id| index(*id)).collect()
         });
         let preferences: Vec<_> = preferences.collect();
         let known_leaders = preferences.iter().map(|_| KnownLeader::default()).collect();
@@ -335,10 +337,11 @@ impl Table {
         Self { cluster, addresses, preferences, known_leaders, ring, generation }
     }
 
-    /// Takes note of who leads the key's partition: a leader may change without a new ring, and not every node knows of all.
+    /// Records the leader of the key's partition. Leaders change without a new epoch, and a node may not know all of
+    /// them.
     pub(crate) fn saw_leader(&self, key: &[u8], leader: MemberId) {
-        if let Some(place) = self.ring.members.iter().position(|member| member.id == leader) {
-            self.known_leaders[self.ring.partition_of(key).0 as usize].set(place);
+        if let Some(index) = self.ring.members.iter().position(|member| member.id == leader) {
+            self.known_leaders[self.ring.partition_of(key).0 as usize].set(index);
         }
     }
 
@@ -346,18 +349,18 @@ impl Table {
     fn keep_known_leaders(&self, old: &Self) {
         for (at, assignment) in self.ring.assignments().iter().enumerate().filter(|(_, known)| known.leader.is_none()) {
             debug_assert_eq!(assignment.replicas, old.ring.assignments()[at].replicas, "the epoch is the same");
-            if let Some(place) = old.known_leaders[at].get() {
-                self.known_leaders[at].set(place);
+            if let Some(index) = old.known_leaders[at].get() {
+                self.known_leaders[at].set(index);
             }
         }
     }
 
-    /// Who was said to lead a partition since the ring was fetched.
+    /// Returns the leader that a response has reported since the ring was fetched.
     fn known_leader(&self, partition: usize) -> Option<&Authority> {
         self.addresses[self.known_leaders[partition].get()?].as_ref()
     }
 
-    /// The address of the member that leads the key's partition, as far as is known.
+    /// Returns the address of the leader of the key's partition, if known.
     pub(crate) fn leader_address(&self, key: &[u8]) -> Option<&Authority> {
         let partition = self.ring.partition_of(key).0 as usize;
         self.known_leader(partition).or_else(|| {
@@ -367,18 +370,18 @@ impl Table {
     }
 }
 
-/// The members in the order in which they should be asked; the later half of the list may repeat the first.
-fn candidates<'a>(table: &'a Table, place: Place<'_>, turn: usize) -> impl Iterator<Item = &'a Authority> {
+/// Returns the members in order of preference. A member can appear more than once.
+fn candidates<'a>(table: &'a Table, target: Target<'_>, turn: usize) -> impl Iterator<Item = &'a Authority> {
     let partition = |table: &Table, key| table.ring.partition_of(key).0 as usize;
-    let (leader, preferred): (_, &[usize]) = match place {
-        Place::AnyMember => (None, &[]),
-        Place::Leader(key) => {
+    let (leader, preferred): (_, &[usize]) = match target {
+        Target::AnyMember => (None, &[]),
+        Target::Leader(key) => {
             let partition = partition(table, key);
             (table.known_leader(partition), &table.preferences[partition])
         }
-        Place::Holder(key) => (None, &table.preferences[partition(table, key)]),
+        Target::Holder(key) => (None, &table.preferences[partition(table, key)]),
     };
-    let preferred = rotated(preferred, turn).filter_map(|place| table.addresses[*place].as_ref());
+    let preferred = rotated(preferred, turn).filter_map(|index| table.addresses[*index].as_ref());
     leader.into_iter().chain(preferred).chain(rotated(&table.addresses, turn).flatten())
 }
 
@@ -387,10 +390,10 @@ fn rotated<T>(list: &[T], turn: usize) -> impl Iterator<Item = &T> {
     from.iter().chain(before)
 }
 
-/// Names the two in the order in which they were given.
+/// Builds the error with the two endpoints in their configured order.
 fn two_clusters(seeds: &[Authority], a: (&Authority, ClusterId), b: (&Authority, ClusterId)) -> Error {
-    let place = |address: &Authority| seeds.iter().position(|seed| seed == address);
-    let (first, second) = if place(a.0) <= place(b.0) { (a, b) } else { (b, a) };
+    let index = |address: &Authority| seeds.iter().position(|seed| seed == address);
+    let (first, second) = if index(a.0) <= index(b.0) { (a, b) } else { (b, a) };
     let named = |(address, cluster): (&Authority, ClusterId)| Box::new((address.to_string(), cluster));
     Error::TwoClusters { first: named(first), second: named(second) }
 }

@@ -1,4 +1,4 @@
-//! How a call can end badly. The one distinction that matters most: whether a write may have happened.
+//! Client errors. The most important distinction is whether a write may have been applied.
 
 use std::fmt;
 
@@ -9,24 +9,22 @@ use serde::Deserialize;
 use crate::Version;
 use crate::lock::Held;
 
-/// What a call ends with.
+/// The result of a client call.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why a call did not end well. Only [`OutcomeUnknown`](Error::OutcomeUnknown) leaves open whether a write happened; with
-/// every other one nothing was changed.
+/// The error of a client call. After [`OutcomeUnknown`](Error::OutcomeUnknown), a write may have been applied. After
+/// any other error, nothing was changed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The key can't be one. Nothing was sent.
+    /// The key is invalid. Nothing was sent.
     #[error(transparent)]
     InvalidKey(#[from] KeyError),
-    /// An endpoint or an option can't be what it is. Nothing was sent.
+    /// An endpoint or an option is invalid. Nothing was sent.
     #[error("{what} `{value}`: {reason}")]
     InvalidOption {
-        /// Which option.
+        /// The name of the option.
         what: &'static str,
-        /// What was given.
         value: String,
-        /// What is wrong with it.
         reason: String,
     },
     /// The endpoints do not all belong to one store.
@@ -35,68 +33,65 @@ pub enum Error {
     TwoClusters {
         /// An endpoint and its cluster.
         first: Box<(String, ClusterId)>,
-        /// Another one, of another cluster.
+        /// An endpoint of a different cluster.
         second: Box<(String, ClusterId)>,
     },
-    /// The key was not as the write's condition wants it.
+    /// The condition of the write was not met.
     #[error("the condition does not hold: {}", current_text(*.current))]
     ConditionFailed {
-        /// The version of the key now; `None`: there is no such key, or the store did not say.
+        /// The current version, or `None` if the key does not exist or the store did not report it.
         current: Option<Version>,
     },
-    /// What was asked is at odds with what is: the idempotency key was used for another write before, or the id for another
-    /// transaction, or the members were changed meanwhile.
+    /// The request conflicts with the state of the store. The idempotency key was used for a different write, the id
+    /// was used for a different transaction, or the member list was changed concurrently.
     #[error("conflict: {0}")]
     Conflict(Box<Problem>),
-    /// Others were in the transaction's way, within the deadline and the attempts allowed.
-    #[error("the transaction met others ({attempts} tried): {reason}", attempts = attempts_text(*.attempts))]
+    /// The transaction kept conflicting with others until the deadline or the attempt limit.
+    #[error("the transaction conflicted with another one ({attempts} tried): {reason}", attempts = attempts_text(*.attempts))]
     TxnConflict {
-        /// How the last attempt ended.
+        /// The error of the last attempt.
         reason: String,
-        /// How many requests were sent.
         attempts: u32,
     },
-    /// The lock is not to be had: others hold it, or wait for it, and the wait, if there was one, is over.
+    /// Other clients hold the lock or are waiting for it, and the wait time, if any, has elapsed.
     #[error("the lock is {0}")]
     LockHeld(Box<Held>),
-    /// The lock was not held any more by the one who wanted to keep it or to give it up.
-    #[error("the lock is not held any more: {0}")]
+    /// The caller tried to renew or release a lock that it no longer holds.
+    #[error("the lock is no longer held: {0}")]
     LockNotHeld(Box<Problem>),
-    /// The write's fence is no longer good: its token does not hold the lock any more, or a newer holder was there.
+    /// The fence of the write is stale: its token no longer holds the lock, or the store has seen a newer token.
     #[error("stale token: {0}")]
     StaleToken(Box<Problem>),
-    /// The store will not do this however often it is asked.
+    /// The store rejected the request. Retrying will not help.
     #[error("refused: {0}")]
     Refused(Box<Problem>),
-    /// The store could not do it now, within the deadline and the attempts allowed.
+    /// The store could not serve the request before the deadline or the attempt limit.
     #[error("not available ({attempts} tried): {reason}", attempts = attempts_text(*.attempts))]
     Unavailable {
-        /// How the last attempt ended.
+        /// The error of the last attempt.
         reason: String,
-        /// Whether the store said that it is overloaded (429) or full (507), rather than that it can't be reached.
+        /// True if the store is overloaded (429) or full (507), false if it is unreachable.
         overloaded: bool,
-        /// How many requests were sent.
         attempts: u32,
     },
-    /// The write may have happened, may still happen, or may never happen. Read the key to find out, or send the write
-    /// again under the same idempotency key if it had one. A change of the members: look at the plan, or send it again. A lock
-    /// that was asked for: it may be held for its whole lease, unless it is asked for again under the same idempotency key. A
-    /// transaction: [`Client::txn_fate`](crate::Client::txn_fate) tells, or send it again under the same id.
+    /// The write may have been applied, may be applied later, or may never be applied.
+    ///
+    /// - Put or delete: read the key, or retry with the same idempotency key if the write had one.
+    /// - Change of members: check the plan, or retry.
+    /// - Lock request: the lock may stay held for its whole lease unless you retry with the same idempotency key.
+    /// - Transaction: call [`Client::txn_fate`](crate::Client::txn_fate), or retry with the same id.
     #[error("outcome unknown: {reason}")]
     OutcomeUnknown {
-        /// How the attempt ended whose fate is unknown.
+        /// The error of the attempt whose outcome is unknown.
         reason: String,
     },
-    /// The answer is not one that an Annulus node gives.
-    #[error("an answer that no Annulus node gives: {reason}")]
-    UnexpectedAnswer {
-        /// What is wrong with the answer.
-        reason: String,
-    },
-    /// The answer has more bytes than are read.
-    #[error("the answer has more than {limit} bytes, the most that are read here; ask for less at once")]
+    /// The response is not a valid Annulus response.
+    #[error("unexpected response: {reason}")]
+    UnexpectedAnswer { reason: String },
+    /// The response exceeds the size limit.
+    #[error("the response is larger than the limit of {limit} bytes; request less data at a time")]
     AnswerTooLong {
-        /// The most that are read.
+        /// The limit in bytes.
         limit: usize,
     },
 }
@@ -133,7 +128,7 @@ impl Error {
         matches!(self, Self::Unavailable { reason, overloaded: true, .. } if reason.contains(DISK_FULL))
     }
 
-    /// A stable name for the kind of error, for counting and for machines.
+    /// Returns a stable, machine-readable name for the kind of error.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::InvalidKey(_) => "invalid-key",
@@ -155,15 +150,15 @@ impl Error {
     }
 }
 
-/// What the reason says if no connection could be made.
+/// Substring of the reason if connecting failed.
 const NO_CONNECTION: &str = "no connection (";
-/// What the reason says if an endpoint is something else.
+/// Substring of the reason if an endpoint is not a client port.
 pub(crate) const WRONG_PORT: &str = "not an Annulus client port";
 /// Start of the reason if a TLS handshake failed.
 pub(crate) const TLS_FAILED: &str = "TLS failed: ";
-/// What the reason says if a disk is full.
+/// Substring of the reason if a disk is full.
 const DISK_FULL: &str = "HTTP status 507";
-/// What the reason says if partitions have no leader.
+/// Substring of the reason if partitions have no leader.
 pub(crate) const NO_LEADER: &str = " no leader";
 
 fn current_text(current: Option<Version>) -> String {
@@ -174,25 +169,26 @@ fn attempts_text(attempts: u32) -> String {
     if attempts == 1 { "1 request".to_owned() } else { format!("{attempts} requests") }
 }
 
-/// An error as the store tells it (`application/problem+json`, RFC 9457).
+/// An error response from the store (`application/problem+json`, RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 pub struct Problem {
-    /// What kind of problem: a stable URI, told apart by its last segment (see [`Problem::kind`]).
+    /// A stable URI whose last segment identifies the kind of problem (see [`Problem::kind`]).
     pub r#type: String,
-    /// The kind in words.
+    /// A human-readable summary of the kind.
     pub title: String,
     /// The HTTP status.
     pub status: u16,
-    /// This very occurrence in words: names the limit or field that was wrong.
+    /// A description of this occurrence, including the limit or field that caused it.
     pub detail: String,
-    /// What it tells beside, such as `partitions` or `current`.
+    /// Additional fields, such as `partitions` or `current`.
     #[serde(flatten)]
     pub other: serde_json::Map<String, serde_json::Value>,
 }
 
 impl Problem {
-    /// The problem that an answer tells; what is no problem+json (a proxy's page, say) is quoted in short.
+    /// Parses an error response. A body in another format, such as a proxy's error page, is truncated and used as the
+    /// detail.
     pub(crate) fn read(status: u16, body: &[u8]) -> Self {
         match serde_json::from_slice::<Self>(body) {
             Ok(problem) => Self { status, ..problem },
@@ -231,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_is_told_apart_by_the_last_segment_of_its_type() {
+    fn kind_is_the_last_segment_of_the_type() {
         for text in ["https://annulus.dev/problems/outcome-unknown", "outcome-unknown", "urn:annulus:outcome-unknown"] {
             let problem = Problem { r#type: text.into(), ..Problem::default() };
             assert_eq!(problem.kind(), "outcome-unknown");
@@ -246,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_no_problem_is_quoted_in_short() {
+    fn non_json_error_body_is_truncated() {
         let problem = Problem::read(502, format!("<html>{}", "x".repeat(5000)).as_bytes());
         assert_eq!((problem.status, problem.detail.chars().count()), (502, 200));
     }

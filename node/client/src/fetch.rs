@@ -8,7 +8,7 @@ use crate::error::WRONG_PORT;
 use crate::transport::{Failure, Message, RELAY, Transport};
 use crate::{Error, Problem, Ring};
 
-/// Why an address returned no ring.
+/// An error while fetching the ring from one address.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoRing {
     #[error("{0}")]
@@ -29,7 +29,7 @@ pub(crate) struct Fetched {
     pub(crate) needs_relay: bool,
 }
 
-/// Asks one address for its ring.
+/// Fetches the ring from one address.
 pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: Instant) -> Result<Fetched, NoRing> {
     let message = Message {
         method: Method::GET,
@@ -37,13 +37,13 @@ pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: 
         headers: HeaderMap::new(),
         body: bytes::Bytes::new(),
     };
-    let answer = match transport.send(address, &message, deadline).await {
+    let reply = match transport.send(address, &message, deadline).await {
         // A member may have exited at this moment. The next connection is refused then.
         Err(Failure::Broken(_)) => transport.send(address, &message, deadline).await,
         sent => sent,
     };
     let wrong_port = |reason: &str| NoRing::WrongPort(reason.to_owned());
-    let answer = answer.map_err(|failure| match failure {
+    let reply = reply.map_err(|failure| match failure {
         // The alert that explains a rejected certificate can be lost when the connection is reset.
         Failure::Broken(_) if transport.uses_tls() => NoRing::NoResponse(Failure::Tls(
             "the connection was closed after the handshake; check the client certificate and the port".to_owned(),
@@ -51,13 +51,13 @@ pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: 
         Failure::Broken(_) => wrong_port("it does not respond to HTTP"),
         failure => NoRing::NoResponse(failure),
     })?;
-    if answer.status == StatusCode::OK {
-        return serde_json::from_slice(&answer.body)
-            .map(|ring| Fetched { ring, needs_relay: answer.headers.contains_key(RELAY) })
+    if reply.status == StatusCode::OK {
+        return serde_json::from_slice(&reply.body)
+            .map(|ring| Fetched { ring, needs_relay: reply.headers.contains_key(RELAY) })
             .map_err(|_| wrong_port("its response to GET /v1/ring does not describe a store"));
     }
-    let problem = Box::new(answer.problem());
-    Err(match answer.status {
+    let problem = Box::new(reply.problem());
+    Err(match reply.status {
         // A proxy responds with these if the store does not.
         status if status.is_server_error() => NoRing::Unavailable(problem),
         status if problem.r#type.is_empty() => {

@@ -1,29 +1,29 @@
-//! The client of an Annulus store.
+//! The Rust client for Annulus.
 //!
-//! A [`Client`] knows the ring: it reads `/v1/ring` from the endpoints it is given and sends each request straight to the
-//! leader of the key's partition. When a leader is lost it asks another member, which forwards.
+//! A [`Client`] fetches the ring (`/v1/ring`) from its endpoints and sends each request directly to the leader of the
+//! key's partition. If the leader is unreachable, it tries another member, which forwards the request.
 //!
 //! ```text
-//!  put/get/delete/scan ─▶ call: attempt ─▶ verdict ─┬─ answered ─────────────────────▶ result
+//!  put/get/delete/scan ─▶ call: attempt ─▶ verdict ─┬─ response ─────────────────────▶ result
 //!                          ▲                        ├─ nothing changed, time is left ─┐
-//!                          │                        └─ fate unknown ─┬─ repeatable ───┤
-//!                          └────────── wait, refresh the ring ◀──────│────────────────┘
-//!                                                                    └─ otherwise ─▶ Error::OutcomeUnknown
+//!                          │                        └─ outcome unknown ─┬─ retryable ─┤
+//!                          └────────── back off, refresh the ring ◀─────│─────────────┘
+//!                                                                       └─ otherwise ─▶ Error::OutcomeUnknown
 //! ```
 //!
-//! The members of a store are changed through an [`Admin`](admin::Admin), single nodes are asked through
-//! [`Nodes`](node::Nodes).
+//! - [`Lock`](lock::Lock) holds and renews a lock until it is dropped. Protect writes with its [`Fence`](lock::Fence).
+//! - [`txn`] reads and changes several keys atomically.
+//! - [`Admin`](admin::Admin) changes the members of a store. [`Nodes`](node::Nodes) queries individual nodes.
+//! - [`Sidecar`](sidecar::Sidecar) serves the store on localhost, for applications without a client library.
 //!
-//! A [`Lock`](lock::Lock) is held for as long as its guard lives, and renewed meanwhile; the writes made under it carry its
-//! [`Fence`](lock::Fence).
+//! # Invariants
 //!
-//! Several keys are read and changed at one moment by a transaction ([`txn`]).
+//! - A write that may have been applied is retried only if it cannot be applied twice (see [`PutOptions`]).
+//! - A write with an unknown outcome is never reported as failed.
+//! - A client never talks to two clusters, and never waits past a deadline.
+//! - A client never sends a token without TLS, and never falls back from TLS to plain HTTP.
 //!
-//! A [`Sidecar`](sidecar::Sidecar) is all of that for an application that has no client, on its localhost.
-//!
-//! What it never does: repeat a write that may have happened already, unless the repetition cannot write twice (see
-//! [`PutOptions`]); report a write of unknown fate as failed; talk to two clusters at once; wait past a deadline; send a token
-//! without TLS; fall back from TLS to plain HTTP.
+//! # Example
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), annulus_client::Error> {
@@ -42,9 +42,9 @@
 
 #[cfg(feature = "admin")]
 pub mod admin;
-mod answer_memory;
 #[cfg(feature = "blocking")]
 pub mod blocking;
+mod bulk;
 mod call;
 mod client;
 mod directory;
@@ -58,9 +58,9 @@ pub mod node;
 mod options;
 mod reach;
 pub mod recovery;
+mod response_memory;
 mod ring;
 mod scan;
-mod several;
 #[cfg(feature = "sidecar")]
 pub mod sidecar;
 mod text;
@@ -81,11 +81,11 @@ pub use annulus_tls;
 pub use annulus_types::id::{ClusterId, MemberId, PartitionId};
 pub use annulus_types::key::{Consistency, MAX_TTL_MS};
 pub use annulus_types::member::MemberState;
+pub use bulk::Touched;
 pub use client::{Builder, Client};
 pub use error::{Error, Problem, Result};
 pub use options::{Condition, DeleteOptions, GetOptions, Item, ParseVersionError, PutOptions, Version, Written};
 pub use ring::{Assignment, Member, Move, Ring, RingError};
 pub use scan::{Entry, Page, Pages, Scan};
-pub use several::Touched;
 pub use text::BytesAsText;
 pub use wire::state_text;

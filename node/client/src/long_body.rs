@@ -1,11 +1,11 @@
-//! The body of a long response, passed on while it arrives.
+//! Streams a large response body to the application.
 //!
 //! ```text
 //!  member ─▶ read buffer of the connection ─▶ LongBody ─▶ parts that are not written yet ─▶ application
 //!                                             └ waits while these have MAX_UNWRITTEN_BYTES
 //! ```
 //!
-//! The memory for a response does not depend on its length. A response that breaks off ends with an error, never as if it were complete.
+//! Memory use does not depend on the size of the response. A truncated response always ends with an error.
 
 use std::fmt;
 use std::io;
@@ -21,9 +21,9 @@ use bytes::Bytes;
 use http::uri::Authority;
 use hyper::body::{Body, Frame, SizeHint};
 
-/// Most bytes that a connection to a member reads at once. This is also the size of the largest part.
+/// Size of the read buffer of a connection to a member. This is also the maximum size of a part.
 pub(crate) const READ_BUFFER_BYTES: usize = 64 * 1024;
-/// Another part is read only while fewer bytes than this are not written yet.
+/// Reading pauses while this many bytes are waiting to be written.
 const MAX_UNWRITTEN_BYTES: usize = 64 * 1024;
 /// Memory for a long body: parts that are not written yet, and two parts that the connection to the member reads ahead.
 pub(crate) const LONG_BODY_BYTES: usize = MAX_UNWRITTEN_BYTES + 3 * READ_BUFFER_BYTES;
@@ -34,8 +34,8 @@ pub(crate) struct LongBody<B> {
     body: B,
     member: Authority,
     unwritten: Arc<Unwritten>,
-    /// Place of the request among those that use a connection to a member.
-    place: Option<Reservation>,
+    /// The request's slot in the in-flight limit.
+    slot: Option<Reservation>,
 }
 
 /// Parts that the application's connection has not written yet.
@@ -62,12 +62,12 @@ impl<B> LongBody<B> {
     /// The body of a response from this member. `memory` is for [`LONG_BODY_BYTES`].
     pub(crate) fn new(body: B, member: Authority, memory: Option<Reservation>) -> Self {
         let unwritten = Arc::new(Unwritten { state: Mutex::default(), _memory: memory });
-        Self { body, member, unwritten, place: None }
+        Self { body, member, unwritten, slot: None }
     }
 
-    /// Keeps the place of the request until the member has sent everything.
-    pub(crate) fn keep(self, place: Reservation) -> Self {
-        Self { place: Some(place), ..self }
+    /// Holds the request's slot until the member has sent the whole body.
+    pub(crate) fn keep(self, slot: Reservation) -> Self {
+        Self { slot: Some(slot), ..self }
     }
 }
 
@@ -86,7 +86,7 @@ impl Unwritten {
         Poll::Pending
     }
 
-    /// The same bytes, which count until they are dropped.
+    /// Wraps the bytes so that they count as unwritten until they are dropped.
     fn count(self: &Arc<Self>, bytes: Bytes) -> Bytes {
         self.state().bytes += bytes.len();
         Bytes::from_owner(Part { bytes, unwritten: Arc::clone(self) })
@@ -118,13 +118,13 @@ impl<B: Body<Data = Bytes, Error: fmt::Display> + Unpin> Body for LongBody<B> {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         ready!(self.unwritten.poll_room(cx));
         let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else {
-            self.place = None;
+            self.slot = None;
             return Poll::Ready(None);
         };
         Poll::Ready(Some(match frame {
             Ok(frame) => Ok(frame.map_data(|bytes| self.unwritten.count(bytes))),
             Err(error) => {
-                tracing::warn!(member = %self.member, %error, "a response broke off after its start was passed on");
+                tracing::warn!(member = %self.member, %error, "a response was interrupted while it was being forwarded");
                 Err(io::Error::other(format!("{}: {error}", self.member)))
             }
         }))
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn no_further_part_is_read_before_an_earlier_one_is_written() {
+    async fn reading_pauses_until_earlier_parts_are_written() {
         let quota = Quota::new(LONG_BODY_BYTES, Gauge::default());
         let part = || Ok::<_, Infallible>(Frame::data(Bytes::from(vec![b'x'; MAX_UNWRITTEN_BYTES / 2])));
         let body = StreamBody::new(stream::iter([part(), part(), part()]));

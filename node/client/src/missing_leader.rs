@@ -1,8 +1,8 @@
-//! Explains why a call found no leader: what the last ring says, and which members did not respond.
+//! Explains why a call found no leader, using the cached ring and the list of unreachable members.
 //!
-//! It sends nothing, because the time of the call is over.
+//! It sends no requests, because the call has already timed out.
 
-use crate::directory::{Place, Table};
+use crate::directory::{Table, Target};
 use crate::error::NO_LEADER;
 use crate::reach::Reach;
 use crate::{Member, MemberId};
@@ -10,13 +10,13 @@ use crate::{Member, MemberId};
 /// Longest list of members in an explanation.
 const MAX_NAMED: usize = 5;
 
-/// Explains why there is no leader for what a call asked for. `None`: there is one, none is needed, or it is not known.
-pub(crate) fn explain(table: &Table, reach: &Reach, place: Place<'_>) -> Option<String> {
+/// Returns the explanation, or `None` if a leader exists, is not needed, or is unknown.
+pub(crate) fn explain(table: &Table, reach: &Reach, target: Target<'_>) -> Option<String> {
     let ring = &table.ring;
     let is_down = |member: &&Member| member.client_address.parse().is_ok_and(|address| reach.is_down(&address));
-    match place {
-        Place::Holder(_) => None,
-        Place::AnyMember => match ring.leaderless() {
+    match target {
+        Target::Holder(_) => None,
+        Target::AnyMember => match ring.leaderless() {
             0 => None,
             count => {
                 let down: Vec<&Member> = ring.members.iter().filter(is_down).collect();
@@ -24,7 +24,7 @@ pub(crate) fn explain(table: &Table, reach: &Reach, place: Place<'_>) -> Option<
                 Some(format!("{count} of {all} partitions have{NO_LEADER}{}", no_response(&down)))
             }
         },
-        Place::Leader(key) => {
+        Target::Leader(key) => {
             let partition = ring.partition_of(key);
             if !ring.is_leaderless(partition) {
                 return None;
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_list_is_cut() {
+    fn long_member_list_is_truncated() {
         let member = |number: u64| Member {
             id: MemberId::new(number).unwrap(),
             name: format!("node-{number}"),

@@ -1,7 +1,6 @@
-//! Questions to a single node: is it alive, is it ready, who is it; the bootstrap of a new store; the eviction of its
-//! leaders.
+//! Requests to a single node: health, readiness, status, bootstrap and leader eviction.
 //!
-//! Nothing here knows the ring or retries: who asks about one node wants to know about that one, now.
+//! These requests are neither routed nor retried, because the caller needs the current state of that specific node.
 
 use std::time::Duration;
 
@@ -14,65 +13,62 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::options::ttl_text;
-use crate::transport::{Answer, Failure, Message, Transport};
+use crate::transport::{Failure, Message, Reply, Transport};
 use crate::{Error, Result, Ring, wire};
 
-/// How long a node may take to answer.
+/// Timeout for queries.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// How long a node may take for a bootstrap or an eviction.
+/// Timeout for a bootstrap or an eviction.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Asks single nodes.
+/// A client for requests to individual nodes.
 #[derive(Debug, Clone)]
 pub struct Nodes {
     transport: Transport,
 }
 
-/// What a node tells of itself on its admin port.
+/// The status that a node reports on its admin port. Optional fields are `None` if the node does not report them.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct Status {
-    /// Its identity.
     #[serde(with = "wire::text")]
     pub id: MemberId,
-    /// Its name among people.
     pub name: String,
-    /// The store that it belongs to; `None` before the bootstrap, and before it has joined.
+    /// `None` until the node has been bootstrapped or has joined a store.
     #[serde(default, with = "wire::optional")]
     pub cluster: Option<ClusterId>,
-    /// The zone it runs in: as it is configured, else as the map says; empty when there is none.
+    /// The configured zone, or else the zone in the map. Empty if there is none.
     #[serde(default)]
     pub zone: String,
-    /// The weight that it is configured with; `None`: it does not tell.
+    /// The configured weight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
-    /// `host:port` for clients, as it is configured; `None`: it does not tell.
+    /// The configured `host:port` for clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_address: Option<String>,
-    /// `host:port` for other members, as it is configured; `None`: it does not tell.
+    /// The configured `host:port` for other members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_address: Option<String>,
-    /// `host:port` for the operator, as it is configured; `None`: it does not tell.
+    /// The configured `host:port` for the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin_address: Option<String>,
-    /// The epoch of the map that it goes by; 0: none.
+    /// The epoch of the node's map, or 0 if it has no map.
     #[serde(default)]
     pub epoch: u64,
-    /// How many replicas are on their way to it; `None`: it does not tell.
+    /// Number of replicas that are moving to this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_in: Option<u64>,
-    /// Whether it has handed its leaders over and takes none for a while.
+    /// Whether the node has transferred its leaderships and temporarily accepts no new ones.
     #[serde(default)]
     pub evicted: bool,
-    /// Bytes that it may still write to the disk of its volume; `None`: it does not tell.
+    /// Free space on the disk of the node's volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_bytes_free: Option<u64>,
-    /// Bytes that this disk has in all; `None`: it does not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_bytes_total: Option<u64>,
-    /// Bytes that its own files take on it; `None`: it does not tell.
+    /// Size of the node's own files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_bytes: Option<u64>,
-    /// Everything else that it tells.
+    /// All other fields of the response.
     #[serde(flatten)]
     pub other: serde_json::Map<String, serde_json::Value>,
 }
@@ -89,33 +85,30 @@ impl Status {
 pub struct Disk {
     /// Bytes that the member can still write.
     pub free_bytes: u64,
-    /// Size of the disk.
     pub total_bytes: u64,
 }
 
-/// The first statement of a store's members. Told twice with the same content it changes nothing.
+/// The initial configuration of a store. Sending the same configuration again has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Bootstrap {
     /// The new store's identity, a UUID.
     pub cluster: String,
-    /// How many partitions the ring is cut into: a power of two, never changed.
+    /// Number of partitions. Must be a power of two, and cannot be changed later.
     pub partitions: u32,
-    /// How many copies each partition has.
+    /// Number of replicas of each partition.
     pub replication_factor: u32,
-    /// The members.
     pub members: Vec<MemberSpec>,
 }
 
-/// A member as the operator wants it.
+/// The desired configuration of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct MemberSpec {
-    /// Its identity, 16 hexadecimal digits, as its status tells it.
+    /// The id from the member's status, as 16 hexadecimal digits.
     pub id: String,
-    /// Its name among people.
     pub name: String,
-    /// The zone it runs in; empty when zones are not told apart.
+    /// Empty if the store does not use zones.
     pub zone: String,
-    /// Its share of the partitions relative to others (1 to 1000; 100 is ordinary).
+    /// The member's share of the partitions, relative to other members (1 to 1000, normally 100).
     pub weight: u32,
     /// `host:port` for clients.
     pub client_address: String,
@@ -125,12 +118,12 @@ pub struct MemberSpec {
     pub admin_address: String,
 }
 
-/// What came of an eviction.
+/// The result of a leader eviction.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct Evicted {
-    /// How many partitions the member still leads.
+    /// Number of partitions that the member still leads.
     pub leaders_left: u64,
-    /// How long it took.
+    /// Duration of the eviction.
     pub seconds: f64,
 }
 
@@ -149,60 +142,60 @@ impl Nodes {
         Ok(self.get(client_address, "/readyz").await?.status == StatusCode::OK)
     }
 
-    /// The ring as the node at this client address knows it.
+    /// Fetches the ring from the node at this client address.
     pub async fn ring(&self, client_address: &str) -> Result<Ring> {
-        let answer = self.get(client_address, "/v1/ring").await?;
-        if answer.status != StatusCode::OK {
-            return Err(refusal(&answer));
+        let reply = self.get(client_address, "/v1/ring").await?;
+        if reply.status != StatusCode::OK {
+            return Err(refusal(&reply));
         }
-        serde_json::from_slice(&answer.body)
+        serde_json::from_slice(&reply.body)
             .map_err(|error| Error::UnexpectedAnswer { reason: format!("{client_address}: not a ring: {error}") })
     }
 
-    /// Space on the disk of the node at this client address. `None`: it does not report it.
+    /// Returns the disk space of the node at this client address, if the node reports it.
     pub async fn disk(&self, client_address: &str) -> Result<Option<Disk>> {
         #[derive(Deserialize)]
         struct WithDisk {
             disk: Option<Disk>,
         }
-        let answer = self.get(client_address, "/v1/ring").await?;
-        Ok(serde_json::from_slice::<WithDisk>(&answer.body).ok().and_then(|ring| ring.disk))
+        let reply = self.get(client_address, "/v1/ring").await?;
+        Ok(serde_json::from_slice::<WithDisk>(&reply.body).ok().and_then(|ring| ring.disk))
     }
 
-    /// What a node tells of itself at its admin address.
+    /// Fetches the status of the node at this admin address.
     pub async fn status(&self, admin_address: &str) -> Result<Status> {
-        let answer = self.get(admin_address, "/admin/v1/status").await?;
-        if answer.status != StatusCode::OK {
-            return Err(refusal(&answer));
+        let reply = self.get(admin_address, "/admin/v1/status").await?;
+        if reply.status != StatusCode::OK {
+            return Err(refusal(&reply));
         }
-        serde_json::from_slice(&answer.body)
+        serde_json::from_slice(&reply.body)
             .map_err(|error| Error::UnexpectedAnswer { reason: format!("{admin_address}: not a status: {error}") })
     }
 
-    /// Makes a new store of members that belong to none yet, by telling one of them.
+    /// Creates a store from members that do not belong to one yet. Send this to one of the members.
     pub async fn bootstrap(&self, admin_address: &str, bootstrap: &Bootstrap) -> Result<()> {
         let body = Bytes::from(serde_json::to_vec(bootstrap).expect("plain fields"));
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let path = PathAndQuery::from_static("/admin/v1/bootstrap");
         let message = Message { method: Method::POST, path, headers, body };
-        let answer = self.send(admin_address, message, CHANGE_DEADLINE).await?;
-        if answer.status.is_success() { Ok(()) } else { Err(refusal(&answer)) }
+        let reply = self.send(admin_address, message, CHANGE_DEADLINE).await?;
+        if reply.status.is_success() { Ok(()) } else { Err(refusal(&reply)) }
     }
 
-    /// Has a member hand its leaders over; it takes none for a while (30 s, or `period`, up to 10 min). Waits up to 5 s for
-    /// the leaders to go.
+    /// Transfers all leaderships away from a member, and waits up to 5 s for the transfers. The member accepts no
+    /// leadership for `period` (30 s by default, at most 10 min).
     ///
     /// # Errors
     ///
-    /// [`Error::OutcomeUnknown`] when the answer was lost; it may be repeated.
+    /// [`Error::OutcomeUnknown`] if the response was lost. The call is safe to retry.
     pub async fn evict(&self, admin_address: &str, period: Option<Duration>) -> Result<Evicted> {
         let query = period.map(|period| format!("?for={}", ttl_text(period))).unwrap_or_default();
-        let answer = self.change_eviction(admin_address, Method::POST, &query).await?;
-        serde_json::from_slice(&answer.body)
+        let reply = self.change_eviction(admin_address, Method::POST, &query).await?;
+        serde_json::from_slice(&reply.body)
             .map_err(|error| Error::OutcomeUnknown { reason: format!("{admin_address}: {error}") })
     }
 
-    /// Lets a member take leaders again.
+    /// Allows a member to lead again.
     ///
     /// # Errors
     ///
@@ -211,14 +204,14 @@ impl Nodes {
         self.change_eviction(admin_address, Method::DELETE, "").await.map(drop)
     }
 
-    async fn change_eviction(&self, admin_address: &str, method: Method, query: &str) -> Result<Answer> {
+    async fn change_eviction(&self, admin_address: &str, method: Method, query: &str) -> Result<Reply> {
         let to = self.transport.address(admin_address)?;
         let path = format!("/admin/v1/leaders/evict{query}");
         let path = PathAndQuery::try_from(path).expect("a path with at most a duration");
         let message = Message { method, path, headers: HeaderMap::new(), body: Bytes::new() };
         match self.transport.send(&to, &message, Instant::now() + CHANGE_DEADLINE).await {
-            Ok(answer) if answer.status.is_success() => Ok(answer),
-            Ok(answer) => Err(refusal(&answer)),
+            Ok(reply) if reply.status.is_success() => Ok(reply),
+            Ok(reply) => Err(refusal(&reply)),
             Err(failure @ (Failure::Broken(_) | Failure::NoReply(_))) => {
                 Err(Error::OutcomeUnknown { reason: format!("{admin_address}: {failure}") })
             }
@@ -226,13 +219,13 @@ impl Nodes {
         }
     }
 
-    async fn get(&self, address: &str, path: &'static str) -> Result<Answer> {
+    async fn get(&self, address: &str, path: &'static str) -> Result<Reply> {
         let path = PathAndQuery::from_static(path);
         let message = Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() };
         self.send(address, message, DEADLINE).await
     }
 
-    async fn send(&self, address: &str, message: Message, within: Duration) -> Result<Answer> {
+    async fn send(&self, address: &str, message: Message, within: Duration) -> Result<Reply> {
         let to = self.transport.address(address)?;
         let sent = self.transport.send(&to, &message, Instant::now() + within).await;
         sent.map_err(|failure| unavailable(address, &failure))
@@ -243,9 +236,9 @@ fn unavailable(address: &str, failure: &Failure) -> Error {
     Error::Unavailable { reason: format!("{address}: {failure}"), overloaded: false, attempts: 1 }
 }
 
-fn refusal(answer: &Answer) -> Error {
-    let problem = answer.problem();
-    match answer.status {
+fn refusal(reply: &Reply) -> Error {
+    let problem = reply.problem();
+    match reply.status {
         StatusCode::CONFLICT => Error::Conflict(Box::new(problem)),
         status if status.is_client_error() => Error::Refused(Box::new(problem)),
         _ => Error::Unavailable { reason: problem.to_string(), overloaded: false, attempts: 1 },

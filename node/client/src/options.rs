@@ -1,4 +1,4 @@
-//! What can be asked for beside a key and a value, and what comes back.
+//! Options and results of operations on single keys.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use http::uri::PathAndQuery;
 
 use crate::lock::Fence;
 
-/// The version of a key's value: rises with every write to the key, across moves and restarts.
+/// The version of a key's value. It increases with every write to the key, even across moves and restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u64);
 
@@ -20,7 +20,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// A text that should have been a version and is not.
+/// The error for a string that is not a valid [`Version`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a version (a whole number, such as 42)")]
 pub struct ParseVersionError(String);
@@ -28,7 +28,7 @@ pub struct ParseVersionError(String);
 impl FromStr for Version {
     type Err = ParseVersionError;
 
-    /// Reads `42` and, as an ETag has it, `"42"`.
+    /// Parses `42` or the ETag form `"42"`.
     fn from_str(text: &str) -> Result<Self, ParseVersionError> {
         let error = || ParseVersionError(text.to_owned());
         let digits = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
@@ -39,73 +39,68 @@ impl FromStr for Version {
     }
 }
 
-/// What must hold of the key for a write to happen.
+/// The precondition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Condition {
-    /// Nothing.
     #[default]
     Always,
-    /// The key is there.
     Exists,
-    /// The key is not there.
     Absent,
-    /// The key is there with exactly this version.
+    /// The key exists and has exactly this version.
     Version(Version),
 }
 
-/// How to put.
+/// Options for a put.
 ///
-/// A put whose fate is unknown (the connection broke, the leader was lost) is repeated only when that cannot write
-/// twice: under an idempotency key, or with [`Condition::Version`], because a version never comes back.
-/// [`Condition::Absent`] is not enough: somebody may delete the key between the two. And when a repeated
-/// `Condition::Version` finds another version, that may be the first attempt's own: the answer is then
-/// [`OutcomeUnknown`](crate::Error::OutcomeUnknown), not `ConditionFailed`.
+/// After an unknown outcome, such as a broken connection or a lost leader, a put is retried only if it cannot be
+/// applied twice. That requires an idempotency key or [`Condition::Version`], since versions are never reused.
+/// [`Condition::Absent`] is not enough, because another client may delete the key between the attempts.
+///
+/// If a retry with `Condition::Version` finds a different version, the first attempt may have written it. The error is
+/// then [`OutcomeUnknown`](crate::Error::OutcomeUnknown) instead of `ConditionFailed`.
 #[derive(Debug, Clone, Default)]
 pub struct PutOptions {
-    /// The key goes away by itself after this long (from 1 ms to 10 years); `None`: it stays.
+    /// The key expires after this time (1 ms to 10 years). With `None`, it does not expire.
     pub ttl: Option<Duration>,
     /// Whether a key that expires keeps its expiry time. Without this and `ttl`, a put removes it.
     pub keep_ttl: bool,
-    /// What must hold of the key.
     pub condition: Condition,
-    /// A name for this write, 1 to 255 visible ASCII characters: the same write under the same name happens once.
+    /// 1 to 255 visible ASCII characters. The same write with the same idempotency key is applied only once.
     pub idempotency_key: Option<String>,
-    /// Time since the write was first sent, if you repeat it. If the store may have forgotten the idempotency key, it refuses the write instead
-    /// of writing twice. Repetitions that a call makes by itself are counted from there.
+    /// Time since the write was first sent, if you retry it yourself. If the store may have forgotten the idempotency
+    /// key, it rejects the write instead of applying it twice. Automatic retries add to this age.
     pub idempotency_age: Option<Duration>,
-    /// The lock under which it is done ([`Lock::fence`](crate::lock::Lock::fence)): nothing happens if a write under a newer
-    /// token was there, or the token does not hold the lock (see [`Fence`]).
+    /// The fence of the lock that protects this write ([`Lock::fence`](crate::lock::Lock::fence)). The write is
+    /// rejected if the token does not hold the lock, or after a write with a newer token (see [`Fence`]).
     pub fence: Option<Fence>,
-    /// How long the call may take, retries included; `None`: the client's own.
+    /// Timeout including retries. Defaults to the client's timeout.
     pub deadline: Option<Duration>,
 }
 
-/// How to delete. When a delete is repeated: as with [`PutOptions`].
+/// Options for a delete. The retry rules are the same as for [`PutOptions`].
 #[derive(Debug, Clone, Default)]
 pub struct DeleteOptions {
-    /// What must hold of the key.
     pub condition: Condition,
-    /// A name for this write, 1 to 255 visible ASCII characters: the same write under the same name happens once.
+    /// See [`PutOptions::idempotency_key`].
     pub idempotency_key: Option<String>,
-    /// Time since the write was first sent, if you repeat it. If the store may have forgotten the idempotency key, it refuses the write instead
-    /// of writing twice. Repetitions that a call makes by itself are counted from there.
+    /// See [`PutOptions::idempotency_age`].
     pub idempotency_age: Option<Duration>,
-    /// The lock under which it is done, as with [`PutOptions::fence`].
+    /// See [`PutOptions::fence`].
     pub fence: Option<Fence>,
-    /// How long the call may take, retries included; `None`: the client's own.
+    /// Timeout including retries. Defaults to the client's timeout.
     pub deadline: Option<Duration>,
 }
 
-/// How to get.
+/// Options for a get.
 #[derive(Debug, Clone, Default)]
 pub struct GetOptions {
-    /// Who may answer; `None`: linearizable.
+    /// Defaults to linearizable.
     pub consistency: Option<Consistency>,
-    /// How long the call may take, retries included; `None`: the client's own.
+    /// Timeout including retries. Defaults to the client's timeout.
     pub deadline: Option<Duration>,
 }
 
-/// What came of a put.
+/// The result of a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
     /// The key's new version.
@@ -116,35 +111,34 @@ pub struct Written {
     pub ttl: Option<Duration>,
 }
 
-/// A key's value as read.
+/// A value with its version and TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
-    /// The value.
     pub value: Bytes,
-    /// Its version.
     pub version: Version,
-    /// Remaining time of the key, if it expires. Not known of keys that a transaction has read.
+    /// Remaining time of the key, if it expires. Not available for reads in a transaction.
     pub ttl: Option<Duration>,
 }
 
-/// In milliseconds, rounded up.
+/// Converts to milliseconds, rounding up.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// A duration as the query has it: whole seconds as `30s`, anything else in milliseconds, rounded up so that the key whose
-/// time to live it is never goes earlier than asked.
+/// Formats a duration for a query string: whole seconds as `30s`, anything else in milliseconds. Rounds up, so that a
+/// key never expires early.
 pub(crate) fn ttl_text(ttl: Duration) -> String {
     let ms = millis(ttl);
     if ms > 0 && ms.is_multiple_of(1000) { format!("{}s", ms / 1000) } else { format!("{ms}ms") }
 }
 
-/// How long a member tries if a request has no `timeout`.
+/// A member's default timeout for requests without a `timeout` parameter.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time that a response needs to arrive after the member has given up.
 const RESPONSE_TIME: Duration = Duration::from_millis(500);
 
-/// Adds a `timeout` to a path, so that the member reports why it can't answer before the attempt ends. It is not needed for a long attempt.
+/// Adds a `timeout` parameter, so that the member's error arrives before the attempt times out. Long attempts do not
+/// need it.
 pub(crate) fn with_timeout(path: &PathAndQuery, attempt: Duration) -> PathAndQuery {
     let left = attempt.saturating_sub(RESPONSE_TIME.min(attempt / 5)).max(Duration::from_millis(1));
     if left >= MEMBER_TIMEOUT {

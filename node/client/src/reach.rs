@@ -1,4 +1,4 @@
-//! Which addresses respond to this client.
+//! Tracks which addresses this client can reach.
 //!
 //! Members advertise the addresses at which they reach each other. Through a tunnel, a published port or a proxy, a client may reach
 //! only the endpoint that it was given. Every member forwards requests, so an address that responds can replace one that does not.
@@ -20,13 +20,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::transport::CONNECT_TIMEOUT;
 
-/// For how long an address that did not answer is asked last: this, doubled with each failure in a row up to 64 times.
+/// An address that failed is tried last for this time. The time doubles with each consecutive failure, up to 64 times
+/// this value.
 const DOWN_INTERVAL: Duration = Duration::from_millis(125);
 /// Shortest and longest time to wait for the first connection to an address while another address responds.
-const LEAST_PATIENCE: Duration = Duration::from_millis(25);
-const MOST_PATIENCE: Duration = Duration::from_millis(250);
+const MIN_CONNECT_WAIT: Duration = Duration::from_millis(25);
+const MAX_CONNECT_WAIT: Duration = Duration::from_millis(250);
 
-/// What is known of each address.
+/// The reachability of each address.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reach {
     inner: Arc<Inner>,
@@ -36,7 +37,7 @@ pub(crate) struct Reach {
 struct Inner {
     addresses: Mutex<HashMap<Authority, State>>,
     /// Time to wait for a first connection, in microseconds.
-    patience_us: AtomicU64,
+    connect_wait_us: AtomicU64,
     /// Whether a first connection took too long. The next ones are not waited for.
     is_slow: AtomicBool,
 }
@@ -49,19 +50,20 @@ struct State {
     is_connecting: bool,
     /// Failures in a row.
     failures: u32,
-    /// It is asked last until then.
+    /// The address is tried last until this time.
     down_until: Option<Instant>,
 }
 
 impl Reach {
-    /// Sets the patience: members are usually about as far away as the endpoint that took this long to respond.
+    /// Derives the wait for a first connection from an endpoint's response time. Members usually have a similar
+    /// latency.
     pub(crate) fn set_distance(&self, took: Duration) {
-        let patience = (2 * took).clamp(LEAST_PATIENCE, MOST_PATIENCE);
-        let patience_us = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
-        self.inner.patience_us.store(patience_us, Ordering::Relaxed);
+        let connect_wait = (2 * took).clamp(MIN_CONNECT_WAIT, MAX_CONNECT_WAIT);
+        let connect_wait_us = u64::try_from(connect_wait.as_micros()).unwrap_or(u64::MAX);
+        self.inner.connect_wait_us.store(connect_wait_us, Ordering::Relaxed);
     }
 
-    /// Notes that an address did not answer.
+    /// Records that an address did not respond.
     pub(crate) fn mark_down(&self, address: &Authority) {
         let mut addresses = self.addresses();
         let state = addresses.entry(address.clone()).or_default();
@@ -70,7 +72,7 @@ impl Reach {
         state.failures += 1;
     }
 
-    /// Notes that an address answered.
+    /// Records that an address responded.
     pub(crate) fn mark_up(&self, address: &Authority) {
         let mut addresses = self.addresses();
         let state = match addresses.get_mut(address) {
@@ -85,8 +87,8 @@ impl Reach {
         self.addresses().get(address).is_some_and(|state| state.failures > 0)
     }
 
-    /// The first of these addresses that is not down, or else the first one. Only those that respond are considered if
-    /// `must_respond` is set. Returns with it whether it responds.
+    /// Returns the first candidate that is not down, or else the first candidate, and whether it is known to respond.
+    /// With `must_respond`, only candidates that are known to respond are considered.
     pub(crate) fn best<'a>(
         &self,
         candidates: impl Iterator<Item = &'a Authority>,
@@ -107,14 +109,14 @@ impl Reach {
         first
     }
 
-    /// Whether an address that has not answered yet should be asked now, although another one responds. It should not if no connection
-    /// is made soon. The attempt then continues in the background, and the address is used after it succeeds.
+    /// Returns whether to use an untested address although another one is known to respond. Returns false if connecting
+    /// is slow. The connection attempt then continues in the background, and the address is used once it succeeds.
     pub(crate) async fn connects(&self, address: &Authority) -> bool {
         let Some(attempt) = Attempt::begin(self, address) else { return false };
         let host = address.to_string();
         let mut connecting = Box::pin(async move { names::connect(&host, CONNECT_TIMEOUT).await.is_ok() });
         let is_slow = self.inner.is_slow.load(Ordering::Relaxed);
-        let patience_us = if is_slow { 0 } else { self.inner.patience_us.load(Ordering::Relaxed) };
+        let connect_wait_us = if is_slow { 0 } else { self.inner.connect_wait_us.load(Ordering::Relaxed) };
         tokio::select! {
             biased;
             is_connected = &mut connecting => {
@@ -124,7 +126,7 @@ impl Reach {
                 // The request itself finds out why a connection is refused.
                 return true;
             }
-            () = sleep(Duration::from_micros(patience_us)) => {}
+            () = sleep(Duration::from_micros(connect_wait_us)) => {}
         }
         self.inner.is_slow.store(true, Ordering::Relaxed);
         tokio::spawn(async move {
@@ -149,7 +151,7 @@ struct Attempt {
 }
 
 impl Attempt {
-    /// `None` while there is another one.
+    /// Returns `None` if another attempt is in progress.
     fn begin(reach: &Reach, address: &Authority) -> Option<Self> {
         let mut addresses = reach.addresses();
         let state = addresses.entry(address.clone()).or_default();

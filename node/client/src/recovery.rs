@@ -16,9 +16,9 @@ pub struct Preview {
     pub recovered_before: bool,
     /// Number of replicas of each key before the recovery.
     pub replication_factor: u32,
-    /// All members, also the lost ones.
+    /// All members, including lost ones.
     pub members: Vec<Member>,
-    /// All partitions, also those with a quorum.
+    /// All partitions, including those with a quorum.
     pub partitions: Vec<Partition>,
 }
 
@@ -28,7 +28,6 @@ pub struct Member {
     /// Identity of its volume.
     #[serde(with = "wire::text")]
     pub id: MemberId,
-    /// Name in its configuration.
     pub name: String,
     /// Reason why it counts as lost; `None` if it responds and has its data.
     pub lost: Option<String>,
@@ -37,13 +36,12 @@ pub struct Member {
 /// The part of a partition that is left.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Partition {
-    /// Its number, from 0.
     pub partition: u32,
     /// Whether it can continue without a recovery.
     pub has_quorum: bool,
     /// Acknowledged writes that may be missing after the recovery.
     pub loss: Loss,
-    /// It continues from the first one.
+    /// The surviving copies. The recovery uses the first one.
     pub copies: Vec<PartitionCopy>,
 }
 
@@ -51,9 +49,8 @@ pub struct Partition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Loss {
-    /// None.
     Nothing,
-    /// Those that only lost members had.
+    /// Writes that only the lost members had.
     LatestWrites,
     /// All: no copy is left.
     Everything,
@@ -62,10 +59,9 @@ pub enum Loss {
 /// One member's copy of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct PartitionCopy {
-    /// Its holder.
     #[serde(with = "wire::text")]
     pub member: MemberId,
-    /// It has no write with a higher version.
+    /// The copy has no write with a higher version.
     pub last_version: u64,
     /// Time since its last contact with a leader; `None` if there was none since the member started.
     pub age_ms: Option<u64>,

@@ -1,5 +1,5 @@
-//! The ring as `/v1/ring` tells it, checked once: a [`Ring`] has an assignment for every partition, in order, and names
-//! no member that it does not list.
+//! The validated response of `/v1/ring`. A [`Ring`] has one assignment per partition, in order, and its assignments
+//! refer only to listed members.
 
 use annulus_types::id::{ClusterId, MemberId, PartitionId};
 use annulus_types::member::{MAX_PARTITIONS, MemberState, replica_advice};
@@ -8,110 +8,96 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::{self, state_of, state_text};
 
-/// Who the members are and which of them hold which partition.
+/// The members of a store and the assignment of partitions to them.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(try_from = "WireRing", into = "WireRing")]
 pub struct Ring {
-    /// The store that this is the ring of.
     pub cluster: ClusterId,
-    /// Rises with every change of members or assignments; of two rings the one with the higher epoch is newer.
+    /// Increases with every change of members or assignments.
     pub epoch: u64,
-    /// How many copies each partition has.
+    /// Number of replicas of each partition.
     pub replication_factor: u32,
-    /// The members.
     pub members: Vec<Member>,
     assignments: Vec<Assignment>,
-    /// For each partition without a known leader: whether there is none; `None`: the member that was asked does not tell.
+    /// For each partition without a known leader, whether it really has none. `None` if the member did not report that.
     leaderless: Vec<Option<bool>>,
     moves: Vec<Move>,
     max_value_bytes: Option<usize>,
 }
 
-/// A member of the store.
+/// A member of the store. Optional fields are `None` if the responding node does not report them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its identity.
     pub id: MemberId,
-    /// Its name among people.
     pub name: String,
-    /// The zone it runs in; empty when zones are not told apart.
+    /// Empty if the store does not use zones.
     pub zone: String,
-    /// Where it is in its life.
     pub state: MemberState,
     /// `host:port` for clients.
     pub client_address: String,
-    /// Its share of the partitions relative to others; `None`: the node that was asked does not tell.
+    /// The member's share of the partitions, relative to other members.
     pub weight: Option<u32>,
-    /// `host:port` for other members; `None`: the node that was asked does not tell.
+    /// `host:port` for other members.
     pub peer_address: Option<String>,
-    /// `host:port` for the operator; `None`: the node that was asked does not tell.
+    /// `host:port` for the operator.
     pub admin_address: Option<String>,
 }
 
-/// Who holds a partition.
+/// The replicas and the leader of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     /// The members that hold a replica, in ring order of preference.
     pub replicas: Vec<MemberId>,
-    /// The one of them that leads. `None`: there is none, or it is not known; see [`Ring::is_leader_unknown`].
+    /// `None` if there is no leader or it is unknown. See [`Ring::is_leader_unknown`].
     pub leader: Option<MemberId>,
 }
 
-/// A replica on its way from one member to another. It only tells what goes on: requests are routed by the assignments.
+/// A replica that is moving between members. This is informational: requests are routed by the assignments.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Move {
     /// The group that the replica belongs to: 0 is the map group, `p + 1` that of partition `p`.
     pub group: u32,
-    /// The partition that the group replicates; `None`: it is the map group.
+    /// The partition that the group replicates, or `None` for the map group.
     pub partition: Option<u32>,
-    /// Who gives the replica up; `None`: there is one replica more afterwards.
+    /// The source, or `None` if the move adds a replica.
     #[serde(with = "wire::optional")]
     pub from: Option<MemberId>,
-    /// Who receives it; `None`: there is one replica fewer afterwards.
+    /// The destination, or `None` if the move removes a replica.
     #[serde(with = "wire::optional")]
     pub to: Option<MemberId>,
-    /// Whether it was called off and is being undone.
+    /// Whether the move was cancelled and is being undone.
     #[serde(default)]
     pub cancelled: bool,
 }
 
-/// Why a JSON document is not a ring.
+/// The error for a JSON document that is not a valid [`Ring`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RingError {
-    /// An id is none.
+    /// A cluster or member id is invalid.
     #[error(transparent)]
     Id(#[from] annulus_types::id::ParseError),
-    /// Not a power of two, or too many.
     #[error("partitions is {0}; it must be a power of two up to {MAX_PARTITIONS}")]
     Partitions(u32),
-    /// The assignments are not one for each partition in order.
-    #[error("the assignments are not one for each of the {0} partitions, in order")]
+    #[error("invalid assignments: expected one for each of the {0} partitions, in order")]
     Assignments(u32),
-    /// A partition is held or led by somebody who is not listed.
-    #[error("partition {partition} names member {member}, who is not listed")]
-    UnknownMember {
-        /// The partition.
-        partition: u32,
-        /// Who holds or leads it.
-        member: MemberId,
-    },
-    /// A member's state is not one that we know.
+    #[error("partition {partition} refers to member {member}, which is not listed")]
+    UnknownMember { partition: u32, member: MemberId },
     #[error("member state `{0}` is not joining, active, leaving or draining")]
     State(String),
 }
 
 impl Ring {
-    /// How many partitions the ring is cut into.
+    /// Returns the number of partitions.
     pub fn partitions(&self) -> u32 {
         u32::try_from(self.assignments.len()).expect("checked when read")
     }
 
-    /// The partition that a key lies in.
+    /// Returns the partition of a key.
     pub fn partition_of(&self, key: &[u8]) -> PartitionId {
         partition_of(key, self.partitions())
     }
 
-    /// What to do about partitions that have fewer replicas than the members allow. `None`: they have enough.
+    /// Returns advice if the partitions have fewer replicas than the number of members allows.
     pub fn replica_advice(&self) -> Option<String> {
         let holds = |member: &&Member| matches!(member.state, MemberState::Joining | MemberState::Active);
         replica_advice(self.replication_factor as usize, self.members.iter().filter(holds).count())
@@ -125,12 +111,12 @@ impl Ring {
             .count()
     }
 
-    /// Who holds each partition, in order of the partitions.
+    /// Returns the assignments, indexed by partition.
     pub fn assignments(&self) -> &[Assignment] {
         &self.assignments
     }
 
-    /// Who holds the partition that a key lies in.
+    /// Returns the assignment of a key's partition.
     pub fn assignment_of(&self, key: &[u8]) -> &Assignment {
         &self.assignments[self.partition_of(key).0 as usize]
     }
@@ -160,8 +146,8 @@ impl Ring {
         self.assignments.get(at).is_some_and(has_none)
     }
 
-    /// Fills in what another ring of this store knows about leaders. `member` is the one that returned it: for the partitions that
-    /// it holds, a missing leader is a fact in all releases.
+    /// Fills in unknown leaders from another ring of this store, which `member` returned. In all releases, a member
+    /// knows whether its own partitions have a leader.
     pub fn learn_leaders(&mut self, other: &Self, member: MemberId) {
         if other.cluster != self.cluster || other.partitions() != self.partitions() {
             return;
@@ -181,23 +167,23 @@ impl Ring {
         (0..).zip(&self.assignments).filter(|(_, assignment)| assignment.leader.is_none()).map(|(at, _)| at)
     }
 
-    /// Largest value that the member accepts which returned this ring. `None`: an older release does not report it.
+    /// Returns the value size limit of the member that returned this ring. Older releases do not report it.
     pub fn max_value_bytes(&self) -> Option<usize> {
         self.max_value_bytes
     }
 
-    /// The replicas that are on their way from one member to another.
+    /// Returns the moves in progress.
     pub fn moves(&self) -> &[Move] {
         &self.moves
     }
 
-    /// The member with this id.
+    /// Looks up a member by id.
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
 }
 
-/// The ring exactly as it stands in JSON.
+/// The JSON representation of a ring.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 struct WireRing {
     cluster: String,
@@ -339,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_is_written_as_it_was_read() {
+    fn ring_round_trips_through_json() {
         let ring: Ring = serde_json::from_value(wire()).unwrap();
         assert_eq!(serde_json::to_value(&ring).unwrap(), wire());
         // SHA-256 of `a` begins with 0xca: the upper half.
@@ -347,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_that_changes_tells_its_moves_and_where_its_members_are() {
+    fn ring_includes_moves_and_member_addresses() {
         let mut wire = wire();
         wire["members"][0] = json!({
             "id": "000000000000000a", "name": "node-1", "zone": "a", "state": "draining",
@@ -365,7 +351,7 @@ mod tests {
         assert_eq!(serde_json::to_value(&ring).unwrap(), wire);
     }
 
-    /// Four partitions that members 1 and 2 hold, and what a member says about their leaders.
+    /// Builds a ring with four partitions on members 1 and 2, and these `(leader, leaderless)` fields.
     fn known(leaders: [(Option<u64>, Option<bool>); 4]) -> Ring {
         let id = |number: u64| format!("{number:016x}");
         let member = |number| json!({"id": id(number), "name": format!("node-{number}"), "state": "active", "client_address": "h:1"});
@@ -386,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_member_does_not_know_about_leaders_is_learned_from_others() {
+    fn unknown_leaders_are_learned_from_other_members() {
         let id = |number| MemberId::new(number).unwrap();
         let first = known([(Some(1), None), (None, Some(true)), (None, Some(false)), (None, None)]);
         assert_eq!((first.leaderless(), first.unknown_leaders()), (1, 2));
@@ -396,12 +382,12 @@ mod tests {
         let mut ring = first.clone();
         ring.learn_leaders(&known([(Some(2), None), (Some(2), None), (None, Some(true)), (None, Some(false))]), id(3));
         assert_eq!(ring.assignments()[0].leader, Some(id(1)), "it was known before");
-        assert_eq!(ring.assignments()[1].leader, Some(id(2)), "a leader that one member reaches is there");
+        assert_eq!(ring.assignments()[1].leader, Some(id(2)), "a leader exists if any member reaches it");
         assert_eq!((ring.leaderless(), ring.unknown_leaders()), (1, 1));
     }
 
     #[test]
-    fn a_member_of_an_older_release_knows_only_leaders_of_what_it_holds() {
+    fn older_member_knows_only_the_leaders_of_its_partitions() {
         let id = |number| MemberId::new(number).unwrap();
         let nothing = known([(None, None); 4]);
         for (member, leaderless) in [(3, 0), (2, 4)] {
@@ -412,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_that_would_mislead_the_router_is_refused() {
+    fn invalid_ring_is_rejected() {
         let broken = |pointer: &str, value: serde_json::Value| {
             let mut wire = wire();
             *wire.pointer_mut(pointer).unwrap() = value;

@@ -1,4 +1,4 @@
-//! Keys in order, page by page.
+//! Paginated key scans.
 
 use std::time::Duration;
 
@@ -8,46 +8,43 @@ use serde::Deserialize;
 
 use crate::{Client, Result, Version, text};
 
-/// Which keys to scan, and how.
+/// Options for scanning keys.
 #[derive(Debug, Clone, Default)]
 pub struct Scan {
     /// Only keys that begin with this.
     pub prefix: Bytes,
-    /// At most this many keys a page (1 to 1000); `None`: as many as the store thinks right.
+    /// Maximum number of keys per page (1 to 1000), or `None` for the store's default.
     pub limit: Option<u32>,
-    /// Where to go on: the cursor of the page before.
+    /// The cursor of the previous page.
     pub cursor: Option<String>,
-    /// Whether the values come too.
+    /// Whether to include the values.
     pub values: bool,
-    /// Who may answer; `None`: linearizable.
+    /// Defaults to linearizable.
     pub consistency: Option<Consistency>,
-    /// How long one page may take, retries included; `None`: the client's own.
+    /// Timeout per page, including retries. Defaults to the client's timeout.
     pub deadline: Option<Duration>,
 }
 
 /// One page of keys in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The keys.
     pub entries: Vec<Entry>,
-    /// Where the next page begins; `None`: this was the last.
+    /// The cursor for the next page, or `None` on the last page.
     pub cursor: Option<String>,
 }
 
 /// A key on a page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The key.
     pub key: Bytes,
-    /// Its version.
     pub version: Version,
-    /// Its value, if values were asked for.
+    /// Set if the scan requested values.
     pub value: Option<Bytes>,
     /// Remaining time of the key, if it expires.
     pub ttl: Option<Duration>,
 }
 
-/// Pages one after the other (see [`Client::pages`]).
+/// An iterator over pages of keys (see [`Client::pages`]).
 #[derive(Debug)]
 pub struct Pages {
     client: Client,
@@ -67,7 +64,7 @@ impl Pages {
         Self { start: Some(Bytes::copy_from_slice(key.as_ref())), ..self }
     }
 
-    /// The next page; `None` after the last. After an error the same page is asked for again.
+    /// Fetches the next page, or returns `None` after the last. After an error, the next call retries the same page.
     pub async fn next(&mut self) -> Result<Option<Page>> {
         let Some(scan) = &mut self.scan else { return Ok(None) };
         let page = self.client.scan_from(scan, self.start.as_deref()).await?;
@@ -97,14 +94,14 @@ struct WireEntry {
 }
 
 impl Page {
-    /// Reads a page; `values` tells whether every key must come with its value.
+    /// Parses a page. If `values` is set, every key must have a value.
     pub(crate) fn read(body: &[u8], values: bool) -> std::result::Result<Self, String> {
         let wire: WirePage = serde_json::from_slice(body).map_err(|error| format!("not a page of keys: {error}"))?;
         let entry = |wire: WireEntry| {
-            let key = text::read(wire.key, wire.key_base64).ok_or("a key is missing or not what it says")?;
+            let key = text::read(wire.key, wire.key_base64).ok_or("a key is missing or invalid")?;
             let value = text::read(wire.value, wire.value_base64);
             if values && value.is_none() {
-                return Err("a value is missing or not what it says");
+                return Err("a value is missing or invalid");
             }
             let value = value.filter(|_| values).map(Bytes::from);
             let ttl = wire.ttl_ms.map(Duration::from_millis);
@@ -120,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_read_with_text_and_with_other_bytes() {
+    fn parses_text_and_binary_entries() {
         let body = br#"{"items":[{"key":"a","version":3,"value":"x","ttl_ms":1500},{"key_base64":"/w==","version":4,"value_base64":"/wA="}],"cursor":"c"}"#;
         let page = Page::read(body, true).unwrap();
         assert_eq!(page.cursor.as_deref(), Some("c"));

@@ -1,19 +1,18 @@
-//! Bytes in JSON: what is UTF-8 stands as `key` or `value`, anything else as `key_base64` or `value_base64`.
+//! Encodes bytes in JSON. Valid UTF-8 uses `key` or `value`, and other data uses `key_base64` or `value_base64`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// How some bytes stand in JSON: which name the field gets, and its text.
+/// The JSON representation of a byte string: plain text or base64.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BytesAsText {
     /// Whether the field's name ends in `_base64`.
     pub base64: bool,
-    /// The text itself.
     pub text: String,
 }
 
 impl BytesAsText {
-    /// The text form of these bytes.
+    /// Encodes bytes as text if they are valid UTF-8, otherwise as base64.
     pub fn new(bytes: &[u8]) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self { base64: false, text: text.to_owned() },
@@ -21,18 +20,18 @@ impl BytesAsText {
         }
     }
 
-    /// The bytes of this text; `None`: it is not base64, although it should be.
+    /// Decodes the bytes. Returns `None` for invalid base64.
     pub fn bytes(&self) -> Option<Vec<u8>> {
         if self.base64 { STANDARD.decode(&self.text).ok() } else { Some(self.text.as_bytes().to_vec()) }
     }
 
-    /// The name that a field called `name` has for these bytes.
+    /// Returns the field name, with the suffix `_base64` if needed.
     pub fn field(&self, name: &str) -> String {
         if self.base64 { format!("{name}_base64") } else { name.to_owned() }
     }
 }
 
-/// The bytes of a field that may stand in either form; `None` when both or neither are there, or the base64 is none.
+/// Decodes a field from either form. Returns `None` if both or neither are present, or if the base64 is invalid.
 pub(crate) fn read(text: Option<String>, base64: Option<String>) -> Option<Vec<u8>> {
     match (text, base64) {
         (Some(text), None) => Some(text.into_bytes()),
@@ -41,8 +40,8 @@ pub(crate) fn read(text: Option<String>, base64: Option<String>) -> Option<Vec<u
     }
 }
 
-/// Removes the byte order mark that editors of Windows put before JSON.
-pub(crate) fn without_mark(json: &[u8]) -> &[u8] {
+/// Removes the byte order mark that some Windows editors add.
+pub(crate) fn without_bom(json: &[u8]) -> &[u8] {
     json.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(json)
 }
 

@@ -21,10 +21,10 @@ const WHOLE_BYTES: usize = 16 * 1024;
 const PART_BYTES: usize = 4 * 1024;
 /// Size of the send buffer of a connection. Its bytes look as if they were sent, so it is small.
 pub(crate) const SEND_BUFFER_BYTES: usize = 64 * 1024;
-/// Most bytes of a body that hyper and the system, which doubles the size of the buffer, have taken but not sent.
+/// Maximum unsent bytes in the buffers of hyper and the kernel. The kernel doubles the requested buffer size.
 const BUFFERED_BYTES: usize = 16 * PART_BYTES + 2 * SEND_BUFFER_BYTES;
-/// Bytes per second of a slow line, for the time in which the buffers drain.
-const SLOW_LINE: usize = 32 * 1024;
+/// Bytes per second of a slow connection, used to estimate how long the buffers take to drain.
+const SLOW_BYTES_PER_SECOND: usize = 32 * 1024;
 
 /// The body of a request.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub(crate) struct Upload {
     progress: Progress,
 }
 
-/// How far the body of a request has been sent.
+/// The progress of an upload.
 #[derive(Debug, Clone)]
 pub(crate) struct Progress {
     length: usize,
@@ -57,28 +57,28 @@ impl Progress {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a response. `patience` starts again with each part of the body. `None`: it has not come.
-    pub(crate) async fn wait<T>(&self, response: impl Future<Output = T>, patience: Duration) -> Option<T> {
-        let (mut response, mut deadline) = (pin!(response), Instant::now() + patience);
+    /// Waits for a response, or returns `None` on timeout. The timeout restarts with each part of the body.
+    pub(crate) async fn wait<T>(&self, response: impl Future<Output = T>, timeout: Duration) -> Option<T> {
+        let (mut response, mut deadline) = (pin!(response), Instant::now() + timeout);
         loop {
             if let Ok(response) = timeout_at(deadline, &mut response).await {
                 return Some(response);
             }
-            deadline = self.response_deadline(patience).filter(|later| *later > Instant::now())?;
+            deadline = self.response_deadline(timeout).filter(|later| *later > Instant::now())?;
         }
     }
 
-    /// End of the wait for a response, if the server has this much time after the last byte has arrived. `None` for a small body, and
-    /// before anything was sent.
-    fn response_deadline(&self, patience: Duration) -> Option<Instant> {
+    /// Returns the deadline that gives the server `timeout` after the last byte has arrived. Returns `None` for a
+    /// small body, and before anything was sent.
+    fn response_deadline(&self, timeout: Duration) -> Option<Instant> {
         let (first, last) = self.taken().filter(|_| self.length > WHOLE_BYTES)?;
         let buffered = self.length.min(BUFFERED_BYTES);
-        let mut drains_in = Duration::from_secs_f64(buffered as f64 / SLOW_LINE as f64);
-        // Most of a large body has been seen on its way, so the speed of the line is known.
+        let mut drains_in = Duration::from_secs_f64(buffered as f64 / SLOW_BYTES_PER_SECOND as f64);
+        // Most of a large body has already left the buffers, so the speed of the connection is known.
         if self.length >= 2 * BUFFERED_BYTES {
             drains_in = drains_in.min(last - first);
         }
-        Some(last + drains_in + patience)
+        Some(last + drains_in + timeout)
     }
 }
 
@@ -107,7 +107,7 @@ impl Body for Upload {
     }
 }
 
-/// The body of a response that must not pause for too long.
+/// A response body with an idle timeout.
 #[derive(Debug)]
 pub(crate) struct Download<B> {
     body: B,
@@ -117,7 +117,7 @@ pub(crate) struct Download<B> {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// Why the rest of a response did not arrive.
+/// An error while receiving a response body.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Interrupted<E> {
     #[error("no data for {longest_pause:?}, after {received} bytes of the response")]
@@ -171,7 +171,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Takes a body of this many bytes in this time. Returns how much longer than the patience the wait for its response is.
+    /// Uploads a body in the given time. Returns how much the response deadline is extended.
     async fn upload(bytes: usize, takes: Duration) -> Option<Duration> {
         let mut body = Upload::new(Bytes::from(vec![b'x'; bytes]));
         let progress = body.progress();
@@ -196,14 +196,14 @@ mod tests {
     async fn the_wait_for_a_response_starts_when_the_body_has_left_the_buffers() {
         assert_eq!(upload(WHOLE_BYTES, Duration::ZERO).await, None, "a small body is sent at once");
         assert_eq!(upload(64 * 1024, Duration::ZERO).await, Some(2 * SECOND));
-        // The line is as fast as it looked. Timers count whole milliseconds, and there are 256 parts.
+        // The measured speed applies. Timers count whole milliseconds, and there are 256 parts.
         let fast = Duration::from_millis(512);
         assert!(upload(1 << 20, fast).await.unwrap() <= fast);
         assert_eq!(upload(1 << 20, 30 * SECOND).await, Some(6 * SECOND));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_response_may_take_as_long_as_it_needs_but_not_pause_for_long() {
+    async fn download_fails_only_when_it_stalls() {
         let parts = |pauses: &'static [u32]| {
             let parts = stream::unfold(pauses.iter().copied(), |mut pauses| async move {
                 let pause = pauses.next()?;

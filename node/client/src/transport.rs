@@ -1,7 +1,7 @@
-//! One request over one connection, and how it ended. Knows HTTP; knows nothing of rings and retries.
+//! Sends a single HTTP request, without routing or retries.
 //!
-//! Connections are kept and used again. A kept connection may be closed by the other side just as a request is written
-//! to it, and then the fate of that request is unknown; so idle ones are dropped long before a node does it (10 s).
+//! Connections are pooled. If the server closes a pooled connection just as a request is written, the outcome is
+//! unknown. The client therefore drops idle connections well before a node does (10 s).
 
 use std::time::Duration;
 
@@ -17,25 +17,25 @@ use hyper_util::client::legacy::connect::{Connect, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::Instant;
 
-use crate::answer_memory::{AnswerMemory, MemoryLimit, Unread};
 use crate::client::{endpoint, invalid};
 use crate::error::TLS_FAILED;
 use crate::long_body::{LongBody, READ_BUFFER_BYTES};
 use crate::options::ttl_text;
+use crate::response_memory::{MemoryLimit, ReadError, ResponseMemory};
 use crate::transfer::{Download, Interrupted, SEND_BUFFER_BYTES, Upload};
 use crate::{MemberId, Problem};
 
-/// How long a connection may take to come about, once it is known where to, and how long it may take to know that.
+/// Timeout for name resolution, and separately for connecting.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Shortest pause within a response that ends it.
-const LEAST_PAUSE: Duration = Duration::from_secs(10);
-/// How long an unused connection is kept.
+/// Minimum idle timeout while reading a response body.
+const MIN_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Idle timeout of pooled connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// The longest answer that is read. A node gives none that is nearly as long: a page ends after 1 MiB and the value that it is
-/// in, and what a transaction reads is bounded, too.
-pub(crate) const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
+/// Maximum size of a response. Real responses are much smaller: a page ends with the value that exceeds 1 MiB, and the
+/// reads of a transaction are also limited.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
 
-/// Says which store a request is for: another one at the same address refuses it.
+/// Identifies the target store. A different store at the same address rejects the request.
 pub(crate) const CLUSTER: HeaderName = HeaderName::from_static("annulus-cluster");
 /// A sidecar that uses TLS adds this header to the ring. Its clients must send all requests through it, because they lack its credentials.
 pub(crate) const RELAY: HeaderName = HeaderName::from_static("annulus-relay");
@@ -48,7 +48,7 @@ pub(crate) enum Transport {
     Tls(std::sync::Arc<crate::tls::Https>),
 }
 
-/// What is sent, whoever it goes to.
+/// A request without a destination.
 #[derive(Debug, Clone)]
 pub(crate) struct Message {
     pub(crate) method: Method,
@@ -57,24 +57,24 @@ pub(crate) struct Message {
     pub(crate) body: Bytes,
 }
 
-/// What came back.
+/// A response from a member.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     /// Empty if it was not read.
     pub(crate) body: Bytes,
-    /// A body that was not read because it is long, and the caller passes it on (see [`AnswerMemory::passing_on`]).
+    /// A large body that the caller streams instead of buffering it (see [`ResponseMemory::streaming`]).
     pub(crate) long_body: Option<Box<LongBody<Download<Incoming>>>>,
-    /// Why the body was not read, although it came.
-    pub(crate) lack: Option<MemoryLimit>,
-    /// When the message that it answers was sent, at the earliest. A lease that it grants counts from then.
+    /// Set if a memory limit prevented reading the body.
+    pub(crate) exceeded_limit: Option<MemoryLimit>,
+    /// The time just before the request was sent. Leases are measured from here.
     pub(crate) sent: BootInstant,
-    /// Whether an earlier attempt of the same call may have happened.
-    pub(crate) doubted: bool,
+    /// Whether an earlier attempt of the same call may have been applied.
+    pub(crate) after_unknown_attempt: bool,
 }
 
-/// Why nothing came back.
+/// The reason why an attempt got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     /// There was no connection: nothing was sent.
@@ -131,7 +131,7 @@ impl Transport {
         }
     }
 
-    /// Reads `host:port`, with or without a scheme. A scheme must be that of this transport.
+    /// Parses `host:port` with an optional scheme, which must match this transport.
     pub(crate) fn address(&self, text: &str) -> crate::Result<Authority> {
         let reason = match self.uses_tls() {
             true if text.starts_with("http://") => {
@@ -157,57 +157,58 @@ impl Transport {
         }
     }
 
-    /// Sends a message and reads the whole response. `deadline` is for the connection and the start of the response. It is later if the
-    /// body of the message takes long, and the body of the response may take as long as it needs while it makes progress.
-    pub(crate) async fn send(&self, to: &Authority, message: &Message, deadline: Instant) -> Result<Answer, Failure> {
-        self.send_with(to, message, None, deadline, &AnswerMemory::uncounted(MAX_ANSWER_BYTES)).await
+    /// Sends a message and reads the whole response. `deadline` covers connecting and the response headers, and is
+    /// extended during a slow upload. The response body has no time limit while it makes progress.
+    pub(crate) async fn send(&self, to: &Authority, message: &Message, deadline: Instant) -> Result<Reply, Failure> {
+        self.send_with(to, message, None, deadline, &ResponseMemory::uncounted(MAX_RESPONSE_BYTES)).await
     }
 
-    /// As [`Transport::send`], for a member of this store, with so much room for the answer. One that there is no room for is an answer without a body.
+    /// Like [`Transport::send`], with a cluster id and a memory limit. A response over the limit is returned without
+    /// its body.
     pub(crate) async fn send_with(
         &self,
         to: &Authority,
         message: &Message,
         cluster: Option<&HeaderValue>,
         deadline: Instant,
-        room: &AnswerMemory,
-    ) -> Result<Answer, Failure> {
+        response_memory: &ResponseMemory,
+    ) -> Result<Reply, Failure> {
         let body = Upload::new(message.body.clone());
         let request = || request(to, message, cluster, body.clone());
         let sent = BootInstant::now();
-        let patience = deadline.saturating_duration_since(Instant::now());
+        let timeout = deadline.saturating_duration_since(Instant::now());
         let progress = body.progress();
-        let response = match progress.wait(self.request(request), patience).await {
+        let response = match progress.wait(self.request(request), timeout).await {
             Some(response) => response?,
-            None => return Err(Failure::NoReply(format!("no response within {}", ttl_text(patience)))),
+            None => return Err(Failure::NoReply(format!("no response within {}", ttl_text(timeout)))),
         };
         let (parts, body) = response.into_parts();
-        let body = Download::new(body, patience.max(LEAST_PAUSE));
-        let answer = |body, long_body, lack| {
+        let body = Download::new(body, timeout.max(MIN_READ_TIMEOUT));
+        let reply = |body, long_body, exceeded_limit| {
             let (status, headers) = (parts.status, parts.headers);
-            Answer { status, headers, body, long_body, lack, sent, doubted: false }
+            Reply { status, headers, body, long_body, exceeded_limit, sent, after_unknown_attempt: false }
         };
-        if message.method == Method::GET && parts.status.is_success() && room.is_passed_on(&body) {
-            return Ok(match room.pass_on(body, to) {
-                Ok(long_body) => answer(Bytes::new(), Some(Box::new(long_body)), None),
-                Err(lack) => answer(Bytes::new(), None, Some(lack)),
+        if message.method == Method::GET && parts.status.is_success() && response_memory.should_stream(&body) {
+            return Ok(match response_memory.stream(body, to) {
+                Ok(long_body) => reply(Bytes::new(), Some(Box::new(long_body)), None),
+                Err(exceeded_limit) => reply(Bytes::new(), None, Some(exceeded_limit)),
             });
         }
-        let (body, lack) = match room.collect(body).await {
+        let (body, exceeded_limit) = match response_memory.collect(body).await {
             Ok(body) => (body, None),
-            Err(Unread::MemoryLimit(lack)) => (Bytes::new(), Some(lack)),
-            // What became of a write is told by the status alone, so that a body that broke off does not matter.
+            Err(ReadError::MemoryLimit(exceeded_limit)) => (Bytes::new(), Some(exceeded_limit)),
+            // The status alone reports the outcome of a write, so a truncated body does not matter.
             _ if message.method != Method::GET => (Bytes::new(), None),
-            Err(Unread::Broken(error @ Interrupted::Stalled { .. })) => {
+            Err(ReadError::Broken(error @ Interrupted::Stalled { .. })) => {
                 return Err(Failure::NoReply(error.to_string()));
             }
-            Err(Unread::Broken(error)) => return Err(Failure::Broken(error.to_string())),
+            Err(ReadError::Broken(error)) => return Err(Failure::Broken(error.to_string())),
         };
-        Ok(answer(body, None, lack))
+        Ok(reply(body, None, exceeded_limit))
     }
 }
 
-/// Why there is no response.
+/// Classifies an error from hyper.
 fn failure(error: &hyper_util::client::legacy::Error) -> Failure {
     match open_files::exhausted(error) {
         Some(reason) if error.is_connect() => Failure::OpenFiles(reason),
@@ -239,18 +240,18 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     cause.to_string()
 }
 
-impl Answer {
-    /// The epoch of the answering node's map.
+impl Reply {
+    /// Returns the epoch of the responding node's map.
     pub(crate) fn epoch(&self) -> Option<u64> {
         self.headers.get("annulus-epoch")?.to_str().ok()?.parse().ok()
     }
 
-    /// Who leads the partition that was asked for, if it is not the node that answered.
+    /// Returns the leader of the partition, if it is not the responding node.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         self.headers.get("annulus-leader")?.to_str().ok()?.parse().ok()
     }
 
-    /// How long the node asks to be left alone. (The form with a date is not used by Annulus.)
+    /// Returns the `Retry-After` delay. Annulus does not use the date form.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let seconds: u64 = self.headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
         Some(Duration::from_secs(seconds))
@@ -261,7 +262,7 @@ impl Answer {
         matches!(self.status.as_u16(), 400 | 401 | 403) && self.problem().is_denied()
     }
 
-    /// The problem that this answer tells.
+    /// Parses the body as a problem.
     pub(crate) fn problem(&self) -> Problem {
         Problem::read(self.status.as_u16(), &self.body)
     }

@@ -1,4 +1,5 @@
-//! Quotas of a client without the feature `sidecar`. Only the sidecar limits the memory for all responses together, so there are none.
+//! Uninhabited placeholders for the quota types, used without the feature `sidecar`. Only the sidecar limits the total
+//! memory of responses.
 
 use std::convert::Infallible;
 

@@ -1,140 +1,138 @@
-//! What the end of one attempt means for the call. A pure function: this is where "retry only what is safe" lives.
+//! The retry policy: a pure function that decides whether it is safe to retry an attempt.
 //!
-//! | the attempt ended with | a read | a write |
+//! | Result of the attempt | Read | Write |
 //! | --- | --- | --- |
-//! | 2xx, 3xx, 4xx (but these) | answered | answered |
-//! | 429, 503 | wait | wait: nothing was changed |
-//! | 421 `wrong-cluster` | elsewhere: this is another store | elsewhere: nothing was changed |
-//! | 507 | answered | answered: nothing was changed, and waiting a moment will not free the disk |
-//! | 409 `txn-conflict` | wait | wait: others were in the transaction's way, and nothing was changed |
-//! | no connection | elsewhere | elsewhere: nothing was sent |
-//! | failed TLS handshake | elsewhere, but not for long | the same: the member has read nothing |
-//! | too many open files here | wait | wait: nothing was sent |
-//! | 504, other 5xx, broken connection, no answer in time | elsewhere | unknown |
+//! | 2xx, 3xx, other 4xx | return | return |
+//! | 429, 503 | back off | back off: nothing was changed |
+//! | 421 `wrong-cluster` | try another member | try another member: nothing was changed |
+//! | 507 | return | return: nothing was changed, and a short wait will not free the disk |
+//! | 409 `txn-conflict` | back off | back off: nothing was changed |
+//! | no connection | try another member | try another member: nothing was sent |
+//! | failed TLS handshake | try another member, for a few rounds | the same: the member has read nothing |
+//! | too many open files here | back off | back off: nothing was sent |
+//! | 504, other 5xx, broken connection, timeout | try another member | outcome unknown |
 
 use std::time::Duration;
 
 use annulus_types::UnknownCause;
 use http::StatusCode;
 
-use crate::transport::{Answer, Failure};
+use crate::transport::{Failure, Reply};
 
 /// A call ends after this many rounds in which every handshake failed. One is not enough, because several members can be behind one address.
 pub(crate) const MAX_TLS_ROUNDS: u32 = 6;
 
-/// What a call does, as far as repeating it goes.
+/// The effect of sending a request more than once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Safety {
-    /// Changes nothing: repeat at will.
+    /// Changes nothing, so retries are always safe.
     Read,
-    /// Can't happen twice, because its condition names a version, which never comes back. But a repetition can't tell
-    /// its own first attempt from somebody else's write.
+    /// Conditional on a version, so it cannot be applied twice. However, a retry cannot distinguish the first attempt
+    /// from another client's write.
     Guarded,
-    /// The store remembers it by its idempotency key: a repetition is answered like the first.
-    Named,
-    /// Comes to the same however often it is done, as a renewal or a release of a token: the last answer says what is so.
+    /// Has an idempotency key, so a retry gets the response of the first attempt.
+    Keyed,
+    /// Repeating it has no further effect, as with a renewal or a release. The last response is authoritative.
     Idempotent,
-    /// The store does it once under its id, however often it is asked. But whoever was asked first may still be at it: what
-    /// another one refuses may be done yet.
+    /// Applied only once per id. However, the first attempt may still commit after a retry was rejected.
     Transaction,
-    /// May happen twice when repeated.
+    /// A retry could apply it twice.
     Once,
 }
 
 impl Safety {
-    /// Whether it may be sent again when it may have happened already.
+    /// Returns whether a retry is safe after an unknown outcome.
     pub(crate) fn repeatable(self) -> bool {
         self != Self::Once
     }
 }
 
-/// Why a node does not do it now.
+/// The cause of a temporary failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trouble {
-    /// There is nobody to do it.
-    Away,
-    /// It has too much to do.
+pub(crate) enum RetryCause {
+    /// No leader is available.
+    Unavailable,
     Overloaded,
-    /// Others are in a transaction's way.
+    /// The transaction conflicted with another one.
     Conflict,
     /// This process has too many open files.
     OpenFiles,
 }
 
-/// What to do next.
+/// The decision after an attempt.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// This is the answer.
-    Answered(Answer),
-    /// Nothing was changed; ask another member.
+    /// A final response.
+    Answered(Reply),
+    /// Nothing was changed. Try another member.
     Elsewhere(String),
     /// Nothing was changed. Another member may have a valid certificate, but waiting does not help.
     TlsFailed(String),
-    /// Nothing was changed; ask again later, at the earliest after what the node said.
+    /// Nothing was changed. Retry after a delay.
     Later {
-        /// What the node answered.
         reason: String,
-        /// How long it asks to be left alone.
+        /// The node's `Retry-After`.
         after: Option<Duration>,
-        /// Why it does not do it now.
-        trouble: Trouble,
-        /// What it answered, word for word.
-        answer: Answer,
+        retry_cause: RetryCause,
+        reply: Reply,
     },
     /// Nothing was sent, because this process has too many open files; try again when others are closed.
     NotSent(String),
-    /// It may have happened.
-    Unknown(Doubt),
+    /// The request may have been applied.
+    Unknown(UnknownAttempt),
 }
 
-/// Why an attempt may have changed something.
+/// Describes an attempt with an unknown outcome.
 #[derive(Debug)]
-pub(crate) struct Doubt {
-    /// How the attempt ended.
+pub(crate) struct UnknownAttempt {
     pub(crate) reason: String,
     pub(crate) cause: UnknownCause,
 }
 
-/// Judges how an attempt ended.
-pub(crate) fn judge(safety: Safety, ended: Result<Answer, Failure>) -> Verdict {
+/// Classifies the result of an attempt.
+pub(crate) fn classify(safety: Safety, result: Result<Reply, Failure>) -> Verdict {
     let doubtful = |reason, cause| {
-        if safety == Safety::Read { Verdict::Elsewhere(reason) } else { Verdict::Unknown(Doubt { reason, cause }) }
+        if safety == Safety::Read {
+            Verdict::Elsewhere(reason)
+        } else {
+            Verdict::Unknown(UnknownAttempt { reason, cause })
+        }
     };
-    let answer = match ended {
+    let reply = match result {
         Err(Failure::OpenFiles(reason)) => return Verdict::NotSent(reason),
         Err(failure @ Failure::Connect(_)) => return Verdict::Elsewhere(failure.to_string()),
         Err(failure @ (Failure::Tls(_) | Failure::PlainResponse)) => return Verdict::TlsFailed(failure.to_string()),
         Err(failure @ Failure::Broken(_)) => return doubtful(failure.to_string(), UnknownCause::ConnectionLost),
         Err(failure @ Failure::NoReply(_)) => return doubtful(failure.to_string(), UnknownCause::NoReply),
-        Ok(answer) => answer,
+        Ok(reply) => reply,
     };
-    let later = |trouble, answer: Answer| {
-        let (reason, after) = (answer.problem().to_string(), answer.retry_after());
-        Verdict::Later { reason, after, trouble, answer }
+    let later = |retry_cause, reply: Reply| {
+        let (reason, after) = (reply.problem().to_string(), reply.retry_after());
+        Verdict::Later { reason, after, retry_cause, reply }
     };
-    match answer.status {
-        StatusCode::TOO_MANY_REQUESTS => later(Trouble::Overloaded, answer),
-        StatusCode::SERVICE_UNAVAILABLE => later(Trouble::Away, answer),
-        StatusCode::CONFLICT if answer.problem().kind() == "txn-conflict" => later(Trouble::Conflict, answer),
-        StatusCode::INSUFFICIENT_STORAGE => Verdict::Answered(answer),
-        StatusCode::MISDIRECTED_REQUEST => Verdict::Elsewhere(answer.problem().to_string()),
+    match reply.status {
+        StatusCode::TOO_MANY_REQUESTS => later(RetryCause::Overloaded, reply),
+        StatusCode::SERVICE_UNAVAILABLE => later(RetryCause::Unavailable, reply),
+        StatusCode::CONFLICT if reply.problem().kind() == "txn-conflict" => later(RetryCause::Conflict, reply),
+        StatusCode::INSUFFICIENT_STORAGE => Verdict::Answered(reply),
+        StatusCode::MISDIRECTED_REQUEST => Verdict::Elsewhere(reply.problem().to_string()),
         status if status.is_server_error() => {
-            let problem = answer.problem();
+            let problem = reply.problem();
             let cause = problem.other.get("cause").and_then(|cause| cause.as_str()).unwrap_or_default();
             doubtful(problem.to_string(), UnknownCause::from_name(cause))
         }
-        _ => Verdict::Answered(answer),
+        _ => Verdict::Answered(reply),
     }
 }
 
-/// What the last answer says of a call of which an earlier attempt may have happened.
+/// Returns whether this status determines the outcome, although an earlier attempt may have been applied.
 pub(crate) fn settles(safety: Safety, status: StatusCode) -> bool {
     let remembered = [StatusCode::NOT_FOUND, StatusCode::CONFLICT, StatusCode::PRECONDITION_FAILED];
     match safety {
         Safety::Read => true,
-        // The store remembers what came of the first attempt, and would have answered that; or it makes no difference.
-        Safety::Named | Safety::Idempotent => status.is_success() || remembered.contains(&status),
-        // A condition that no longer holds may have been ended by the first attempt itself.
+        // Either the store would have returned the result of the first attempt, or that result does not matter.
+        Safety::Keyed | Safety::Idempotent => status.is_success() || remembered.contains(&status),
+        // The first attempt itself may have made the condition fail.
         Safety::Guarded | Safety::Transaction | Safety::Once => status.is_success(),
     }
 }
@@ -148,7 +146,7 @@ mod tests {
     use super::*;
 
     const ALL: [Safety; 6] =
-        [Safety::Read, Safety::Guarded, Safety::Named, Safety::Idempotent, Safety::Transaction, Safety::Once];
+        [Safety::Read, Safety::Guarded, Safety::Keyed, Safety::Idempotent, Safety::Transaction, Safety::Once];
 
     fn verdict(safety: Safety, status: u16) -> &'static str {
         let status = StatusCode::from_u16(status).unwrap();
@@ -157,9 +155,17 @@ mod tests {
 
     fn ended_with(safety: Safety, status: StatusCode, body: &'static str) -> &'static str {
         let (headers, body) = (HeaderMap::new(), Bytes::from_static(body.as_bytes()));
-        name(&judge(
+        name(&classify(
             safety,
-            Ok(Answer { status, headers, body, long_body: None, lack: None, sent: BootInstant::now(), doubted: false }),
+            Ok(Reply {
+                status,
+                headers,
+                body,
+                long_body: None,
+                exceeded_limit: None,
+                sent: BootInstant::now(),
+                after_unknown_attempt: false,
+            }),
         ))
     }
 
@@ -167,16 +173,16 @@ mod tests {
         match verdict {
             Verdict::Answered(_) => "answered",
             Verdict::Elsewhere(_) | Verdict::TlsFailed(_) => "elsewhere",
-            Verdict::Later { trouble: Trouble::Away, .. } => "later",
-            Verdict::Later { trouble: Trouble::Overloaded, .. } => "overloaded",
-            Verdict::Later { trouble: Trouble::Conflict, .. } => "conflict",
-            Verdict::NotSent(_) | Verdict::Later { trouble: Trouble::OpenFiles, .. } => "not sent",
+            Verdict::Later { retry_cause: RetryCause::Unavailable, .. } => "later",
+            Verdict::Later { retry_cause: RetryCause::Overloaded, .. } => "overloaded",
+            Verdict::Later { retry_cause: RetryCause::Conflict, .. } => "conflict",
+            Verdict::NotSent(_) | Verdict::Later { retry_cause: RetryCause::OpenFiles, .. } => "not sent",
             Verdict::Unknown(_) => "unknown",
         }
     }
 
     #[test]
-    fn every_status_class_is_judged_the_same_whatever_is_asked_but_for_the_doubtful_ones() {
+    fn only_ambiguous_statuses_differ_for_reads_and_writes() {
         for safety in ALL {
             for status in [200, 201, 204, 304, 400, 403, 404, 409, 412, 413, 422, 423, 507] {
                 assert_eq!(verdict(safety, status), "answered", "{safety:?} {status}");
@@ -191,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_is_waited_for_only_if_it_is_that_of_a_transaction() {
+    fn only_transaction_conflicts_are_retried() {
         for safety in ALL {
             let judged = |body| ended_with(safety, StatusCode::CONFLICT, body);
             assert_eq!(judged(r#"{"type":"https://annulus.dev/problems/txn-conflict"}"#), "conflict");
@@ -200,40 +206,48 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_sent_may_go_elsewhere_and_what_may_have_been_sent_is_unknown() {
+    fn outcome_is_unknown_only_if_a_write_may_have_been_sent() {
         for safety in ALL {
-            assert_eq!(name(&judge(safety, Err(Failure::Connect(String::new())))), "elsewhere");
-            assert_eq!(name(&judge(safety, Err(Failure::OpenFiles(String::new())))), "not sent");
+            assert_eq!(name(&classify(safety, Err(Failure::Connect(String::new())))), "elsewhere");
+            assert_eq!(name(&classify(safety, Err(Failure::OpenFiles(String::new())))), "not sent");
         }
-        assert_eq!(name(&judge(Safety::Read, Err(Failure::Broken(String::new())))), "elsewhere");
-        assert_eq!(name(&judge(Safety::Read, Err(Failure::NoReply(String::new())))), "elsewhere");
+        assert_eq!(name(&classify(Safety::Read, Err(Failure::Broken(String::new())))), "elsewhere");
+        assert_eq!(name(&classify(Safety::Read, Err(Failure::NoReply(String::new())))), "elsewhere");
         for safety in ALL.into_iter().filter(|safety| *safety != Safety::Read) {
-            assert_eq!(name(&judge(safety, Err(Failure::Broken(String::new())))), "unknown");
-            assert_eq!(name(&judge(safety, Err(Failure::NoReply(String::new())))), "unknown");
+            assert_eq!(name(&classify(safety, Err(Failure::Broken(String::new())))), "unknown");
+            assert_eq!(name(&classify(safety, Err(Failure::NoReply(String::new())))), "unknown");
         }
     }
 
     #[test]
     fn an_unknown_outcome_has_the_cause_that_the_member_reported() {
-        let cause = |ended| match judge(Safety::Once, ended) {
-            Verdict::Unknown(doubt) => doubt.cause,
+        let cause = |result| match classify(Safety::Once, result) {
+            Verdict::Unknown(unknown_attempt) => unknown_attempt.cause,
             verdict => panic!("{verdict:?}"),
         };
-        let answer = |status, body: &'static str| {
+        let reply = |status, body: &'static str| {
             let (headers, body) = (HeaderMap::new(), Bytes::from_static(body.as_bytes()));
-            Ok(Answer { status, headers, body, long_body: None, lack: None, sent: BootInstant::now(), doubted: false })
+            Ok(Reply {
+                status,
+                headers,
+                body,
+                long_body: None,
+                exceeded_limit: None,
+                sent: BootInstant::now(),
+                after_unknown_attempt: false,
+            })
         };
         let reported = r#"{"type":"https://annulus.dev/problems/outcome-unknown","cause":"replica-moved"}"#;
-        assert_eq!(cause(answer(StatusCode::GATEWAY_TIMEOUT, reported)), UnknownCause::ReplicaMoved);
-        assert_eq!(cause(answer(StatusCode::BAD_GATEWAY, "<html>")), UnknownCause::Unreported);
+        assert_eq!(cause(reply(StatusCode::GATEWAY_TIMEOUT, reported)), UnknownCause::ReplicaMoved);
+        assert_eq!(cause(reply(StatusCode::BAD_GATEWAY, "<html>")), UnknownCause::Unreported);
         assert_eq!(cause(Err(Failure::Broken(String::new()))), UnknownCause::ConnectionLost);
         assert_eq!(cause(Err(Failure::NoReply(String::new()))), UnknownCause::NoReply);
     }
 
     #[test]
-    fn after_a_doubtful_attempt_only_what_comes_to_the_same_trusts_a_refusal() {
+    fn rejection_after_an_unknown_attempt_is_final_only_if_idempotent() {
         for (safety, refusal, success) in [
-            (Safety::Named, true, true),
+            (Safety::Keyed, true, true),
             (Safety::Idempotent, true, true),
             (Safety::Guarded, false, true),
             (Safety::Transaction, false, true),

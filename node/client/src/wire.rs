@@ -1,4 +1,4 @@
-//! How ids and states stand in JSON: as text. For `#[serde(with = …)]`.
+//! Serializes ids and states as JSON strings. For `#[serde(with = …)]`.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -73,7 +73,7 @@ pub(crate) mod state {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MemberState, D::Error> {
         let text = String::deserialize(deserializer)?;
-        state_of(&text).ok_or_else(|| D::Error::custom(format!("member state `{text}` is not one that we know")))
+        state_of(&text).ok_or_else(|| D::Error::custom(format!("unknown member state `{text}`")))
     }
 }
 
@@ -87,7 +87,7 @@ pub fn state_text(state: MemberState) -> &'static str {
     }
 }
 
-/// The state that has this name.
+/// Parses the name of a state.
 pub(crate) fn state_of(text: &str) -> Option<MemberState> {
     let all = [MemberState::Joining, MemberState::Active, MemberState::Leaving, MemberState::Draining];
     all.into_iter().find(|state| state_text(*state) == text)

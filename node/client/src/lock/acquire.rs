@@ -1,17 +1,17 @@
-//! Asking for a lock, for as long as its wait lasts.
+//! Acquires a lock, with retries until the wait time has elapsed.
 //!
-//! One wish has one name (its idempotency key), under which the store finds its place in the queue, or its grant, again.
-//! So it is asked again whenever an answer was lost, by a new request that says how long is left; and also when none was,
-//! before the wait that the store knows of is over, so that a wait of any length stays a wait of bounded requests. With a
-//! deadline of 10 s, of which the others are multiples:
+//! All requests of one acquisition share an idempotency key, which the store uses to find the queue position or the
+//! grant. After a lost response, the client sends a new request with the remaining wait time. It also sends a new
+//! request before the previous one expires, so that even an unlimited wait consists of bounded requests. The intervals
+//! are proportional to the client's timeout, which is 10 s here:
 //!
 //! ```text
-//!  asked, to wait 60 s ──── 20 s ──────┬───────▶ given up 5 s later: the store lets the place be, since it was
-//!                                      │         asked for again meanwhile
-//!                                      └─▶ asked again, to wait 60 s ───── 20 s ────┬──▶ …
+//!  request 1, wait 60 s ──── 20 s ─────┬───────▶ dropped 5 s later; the store keeps the queue position
+//!                                      │         for request 2
+//!                                      └─▶ request 2, wait 60 s ───── 20 s ────┬──▶ …
 //! ```
 //!
-//! Each time the ring is looked at again too: a leader that hangs says nothing of its own, but others know of the next.
+//! The client also refreshes the ring each time. A hanging leader sends no error, but other members know its successor.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -28,36 +28,35 @@ use tokio::time::{Instant, sleep, timeout};
 use super::leave::LeaveOnDrop;
 use super::list::mode_text;
 use super::{Holding, Lease, Lock, lease, name_of, path, post, refusal, release};
-use crate::answer_memory::AnswerMemory;
-use crate::call::{Call, Unanswered};
-use crate::client::{invalid, name_request, strange_write};
-use crate::directory::Place as Asked;
+use crate::call::{Call, CallError};
+use crate::client::{add_idempotency_key, invalid, unexpected_write};
+use crate::directory::Target;
 use crate::options::{millis, with_timeout};
-use crate::transport::{Answer, Message};
+use crate::response_memory::ResponseMemory;
+use crate::transport::{Message, Reply};
 use crate::verdict::Safety;
 use crate::{Client, Error, Result};
 
-/// The longest answer that is read, in bytes.
-const LONGEST_ANSWER: usize = 64 * 1024;
-/// The longest wait that one request asks for, in deadlines of the client: so long is a place kept for one whose machine is
-/// gone without a word.
-const LONGEST_WAIT: u32 = 6;
-/// When the place is asked for again, in deadlines of the client.
-const AGAIN_AFTER: u32 = 2;
-/// For this part of a deadline after that the older request is kept.
-const OLDER_SHARE: u32 = 2;
-/// How long a look at the ring may take then.
-const RING_PATIENCE: Duration = Duration::from_secs(2);
-/// The pause after a request that failed.
-const PAUSE: Duration = Duration::from_millis(100);
-/// An attempt may take this part of the client's deadline beside its wait.
-const ATTEMPT_SHARE: u32 = 4;
-/// No further request is sent when less than this part of the deadline is left: its answer would come too late.
-const LEAST_SHARE: u32 = 10;
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+/// Maximum wait of one request, in multiples of the client's timeout. This limits how long a client stays in the queue
+/// after its machine has failed silently.
+const MAX_WAIT_FACTOR: u32 = 6;
+/// Interval between two requests, in multiples of the client's timeout.
+const RESEND_FACTOR: u32 = 2;
+/// The previous request stays open for the client's timeout divided by this number.
+const OVERLAP_DIVISOR: u32 = 2;
+/// Timeout for refreshing the ring before a new request.
+const RING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay after a failed request.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// An attempt may exceed its wait by the client's timeout divided by this number.
+const ATTEMPT_DIVISOR: u32 = 4;
+/// No request is sent with less time left than the grace period divided by this number. The response would be too late.
+const MIN_ATTEMPT_DIVISOR: u32 = 10;
 
-/// A wish for a lock, to be asked with [`Request::acquire`].
+/// A builder for a lock request. Send it with [`Request::acquire`].
 ///
-/// Unless it says otherwise it is for the lock alone, with a lease of 10 s, and does not wait.
+/// By default, the lock is exclusive, the lease is 10 s, and the request does not wait.
 #[derive(Debug, Clone)]
 pub struct Request {
     client: Client,
@@ -87,80 +86,84 @@ impl Request {
         Self { client, name, owner, description, mode, ttl, wait, idempotency_key, deadline, grace }
     }
 
-    /// By which name it is held, for people: 1 to 255 bytes (`process-` and this process's number).
+    /// Sets the human-readable name of the holder, 1 to 255 bytes. The default is `process-<pid>`.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.owner = owner.into();
         self
     }
 
-    /// What it is wanted for, for people: up to 255 bytes.
+    /// Sets a human-readable description of the purpose, up to 255 bytes.
     pub fn description(mut self, description: impl Into<String>) -> Self {
         self.description = description.into();
         self
     }
 
-    /// Lets others hold it too that share it.
+    /// Requests shared mode, in which several clients can hold the lock together.
     pub fn shared(mut self) -> Self {
         self.mode = Mode::Shared;
         self
     }
 
-    /// How long the lease is, from 500 ms to 24 h (10 s): how soon others get the lock when this process dies, and how
-    /// long the store may be gone before this process loses it.
+    /// Sets the lease duration, from 500 ms to 24 h. The default is 10 s.
+    ///
+    /// It determines how soon others get the lock if this process dies, and how long the store can be unreachable
+    /// before this process loses the lock.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// How long to wait for it, behind whoever came before.
+    /// Sets the maximum time to wait in the queue. Waiters are served in order of arrival.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = Wait::For(wait);
         self
     }
 
-    /// Waits for it without end.
+    /// Waits for the lock without a time limit.
     pub fn wait_forever(mut self) -> Self {
         self.wait = Wait::Forever;
         self
     }
 
-    /// The name of this wish, 1 to 255 visible ASCII characters (drawn at random): asked again under the same name by the
-    /// same owner, it finds its place or its grant again.
+    /// Sets the idempotency key, 1 to 255 visible ASCII characters. The default is random. A request with the same key
+    /// and owner gets the same queue position or grant.
     pub fn idempotency_key(mut self, name: impl Into<String>) -> Self {
         self.idempotency_key = Some(name.into());
         self
     }
 
-    /// How long the store may take to respond after the wait (as long as the client lets every call).
+    /// Sets how long the store may take to respond after the wait. The default is the client's timeout.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = Some(grace);
         self
     }
 
-    /// How long the store may take beside the wait (as long as the client lets every call).
+    /// Overrides the client's timeout. The wait time is added to it.
     pub(crate) fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = Some(deadline);
         self
     }
 
-    /// Asks as [`Request::acquire`] does, for somebody who keeps the lock himself.
+    /// Like [`Request::acquire`], for a caller that renews the lock itself.
     pub(crate) async fn granted(self) -> std::result::Result<Granted, Refused> {
-        let wish = Wish::new(self).map_err(Unanswered::from)?;
-        wish.client.directory().table(Instant::now() + wish.deadline).await.map_err(Unanswered::from)?;
-        wish.granted().await
+        let acquisition = Acquisition::new(self).map_err(CallError::from)?;
+        acquisition.client.directory().table(Instant::now() + acquisition.deadline).await.map_err(CallError::from)?;
+        acquisition.granted().await
     }
 
-    /// Asks for the lock until it is held or its wait is over, through lost members and connections.
+    /// Acquires the lock. Retries after member and connection failures until the wait time has elapsed.
     ///
-    /// If the future is dropped before that, the client leaves the queue in the background, while its Tokio runtime runs. A request with an
-    /// [idempotency key](Request::idempotency_key) of yours keeps its place for 10 s, so that you can ask again. [`Request::leave`] gives that
-    /// place up.
+    /// If the future is dropped, the client leaves the queue in the background, provided that the Tokio runtime keeps
+    /// running. A request with your own [idempotency key](Request::idempotency_key) instead keeps its position for 10
+    /// s, so that you can retry. [`Request::leave`] gives up that position.
     ///
     /// # Errors
     ///
-    /// [`Error::LockHeld`] when others hold it and the wait is over. [`Error::Unavailable`] when the store can't be found
-    /// within the client's deadline, or was not there for that long at the end of the wait. [`Error::OutcomeUnknown`]
-    /// when the last answer was lost; the lock may then be held by this owner until its lease ends.
+    /// - [`Error::LockHeld`] if the lock is still held by others after the wait.
+    /// - [`Error::Unavailable`] if the store is unreachable for the client's timeout, either at the start or after the
+    ///   wait.
+    /// - [`Error::OutcomeUnknown`] if the last response was lost. This owner may then hold the lock until the lease
+    ///   expires.
     pub async fn acquire(self) -> Result<Lock> {
         let (leaving, request) = LeaveOnDrop::new(self);
         let acquired = request.acquired().await;
@@ -169,21 +172,22 @@ impl Request {
     }
 
     async fn acquired(self) -> Result<Lock> {
-        let wish = Wish::new(self)?;
-        // A store that was never there is not worth a wait.
-        let patience = wish.end().map_or(wish.deadline, |end| end.saturating_duration_since(BootInstant::now()));
-        wish.client.directory().table(Instant::now() + patience.min(wish.deadline)).await?;
-        let granted = wish.granted().await.map_err(|refused| refused.unanswered.error)?;
-        Ok(wish.keep(&granted))
+        let acquisition = Acquisition::new(self)?;
+        // Do not use the whole wait time on a store that has never responded.
+        let remaining =
+            acquisition.end().map_or(acquisition.deadline, |end| end.saturating_duration_since(BootInstant::now()));
+        acquisition.client.directory().table(Instant::now() + remaining.min(acquisition.deadline)).await?;
+        let granted = acquisition.granted().await.map_err(|refused| refused.call_error.error)?;
+        Ok(acquisition.into_lock(&granted))
     }
 
     /// As [`Request::acquire`], with the response of the store.
-    pub(crate) async fn acquire_with_answer(self) -> std::result::Result<(Lock, Answer), Refused> {
+    pub(crate) async fn acquire_with_answer(self) -> std::result::Result<(Lock, Reply), Refused> {
         let (leaving, request) = LeaveOnDrop::new(self);
-        let wish = Wish::new(request).map_err(Unanswered::from)?;
-        let granted = wish.granted().await;
+        let acquisition = Acquisition::new(request).map_err(CallError::from)?;
+        let granted = acquisition.granted().await;
         leaving.disarm();
-        granted.map(|granted| (wish.keep(&granted), granted.answer))
+        granted.map(|granted| (acquisition.into_lock(&granted), granted.reply))
     }
 
     /// Leaves the queue that an earlier call with the same [idempotency key](Request::idempotency_key) waits in, or releases the lock if
@@ -194,13 +198,13 @@ impl Request {
     /// [`Error::Unavailable`] and [`Error::OutcomeUnknown`] if the store does not respond. It then removes the place 10 s after the
     /// connection of the earlier call has ended.
     pub async fn leave(self) -> Result<()> {
-        let wish = Wish::new(self.wait(Duration::ZERO))?;
-        match wish.granted().await {
-            Ok(Granted { token, .. }) => match release(&wish.client, &wish.name, token).await {
+        let acquisition = Acquisition::new(self.wait(Duration::ZERO))?;
+        match acquisition.granted().await {
+            Ok(Granted { token, .. }) => match release(&acquisition.client, &acquisition.name, token).await {
                 Ok(()) | Err(Error::LockNotHeld(_)) => Ok(()),
                 Err(error) => Err(error),
             },
-            Err(refused) => match refused.unanswered.error {
+            Err(refused) => match refused.call_error.error {
                 Error::LockHeld(_) => Ok(()),
                 error => Err(error),
             },
@@ -208,42 +212,40 @@ impl Request {
     }
 }
 
-/// A wish that can be sent.
-struct Wish {
+/// A validated lock request.
+struct Acquisition {
     client: Client,
     name: Name,
     owner: String,
     description: String,
     mode: Mode,
     ttl: Duration,
-    /// When the wait is over; `None`: never.
+    /// The end of the wait, or `None` to wait forever.
     until: Option<BootInstant>,
     deadline: Duration,
-    /// How long a response may take after the wait.
+    /// Time allowed for a response after the wait.
     grace: Duration,
     message: Message,
 }
 
-/// A lock as it was granted.
+/// A successful acquisition.
 #[derive(Debug)]
 pub(crate) struct Granted {
     pub(crate) token: u64,
     pub(crate) ends: BootInstant,
-    /// How the store said so.
-    pub(crate) answer: Answer,
+    pub(crate) reply: Reply,
 }
 
-/// A lock is not to be had.
+/// A failed acquisition.
 #[derive(Debug)]
 pub(crate) struct Refused {
-    pub(crate) unanswered: Unanswered,
-    /// How the store said so, if it did.
-    pub(crate) answer: Option<Box<Answer>>,
+    pub(crate) call_error: CallError,
+    pub(crate) reply: Option<Box<Reply>>,
 }
 
-impl From<Unanswered> for Refused {
-    fn from(unanswered: Unanswered) -> Self {
-        Self { unanswered, answer: None }
+impl From<CallError> for Refused {
+    fn from(call_error: CallError) -> Self {
+        Self { call_error, reply: None }
     }
 }
 
@@ -253,21 +255,21 @@ struct WireGranted {
     valid_ms: u64,
 }
 
-/// How a request ended.
-enum Asking {
+/// The result of one attempt.
+enum Attempt {
     Granted(Granted),
-    /// No better answer will come.
-    Over(Refused),
-    /// It may be asked again.
-    Again(Unanswered),
+    /// A final failure.
+    Failed(Refused),
+    /// A failure that can be retried.
+    Retry(CallError),
 }
 
-fn still_queued(denial: &Error) -> Unanswered {
-    let reason = format!("an earlier request may still get the lock, and its repetition was {denial}");
-    Unanswered { error: Error::OutcomeUnknown { reason }, cause: Some(UnknownCause::NoReply) }
+fn still_queued(denial: &Error) -> CallError {
+    let reason = format!("an earlier request may still get the lock, and its retry was {denial}");
+    CallError { error: Error::OutcomeUnknown { reason }, cause: Some(UnknownCause::NoReply) }
 }
 
-impl Wish {
+impl Acquisition {
     fn new(request: Request) -> Result<Self> {
         let Request { client, name, owner, description, mode, ttl, wait, idempotency_key, deadline, grace } = request;
         let name = name_of(&name)?;
@@ -283,7 +285,7 @@ impl Wish {
         }
         let mut message = post(path(&name, "")?, Bytes::new());
         let key = idempotency_key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
-        name_request(&mut message.headers, &key)?;
+        add_idempotency_key(&mut message.headers, &key)?;
         let until = match wait {
             Wait::For(wait) => BootInstant::now().checked_add(wait),
             Wait::Forever => None,
@@ -293,28 +295,28 @@ impl Wish {
         Ok(Self { client, name, owner, description, mode, ttl, until, deadline, grace, message })
     }
 
-    /// The lock that was granted, which is renewed from now on.
-    fn keep(self, granted: &Granted) -> Lock {
+    /// Creates the guard for a granted lock and starts renewing it.
+    fn into_lock(self, granted: &Granted) -> Lock {
         let Self { client, name, owner, mode, ttl, .. } = self;
         let lease = Lease::new(granted.ends);
         Lock::new(Holding { client, name, token: granted.token, owner, mode, ttl, lease })
     }
 
-    /// Asks until there is an answer or no time is left.
+    /// Retries until there is a final result or the time is up.
     async fn granted(&self) -> std::result::Result<Granted, Refused> {
-        let (mut doubt, mut has_waited) = (None, false);
+        let (mut unknown_attempt, mut has_waited) = (None, false);
         let mut older: Option<Pin<Box<_>>> = None;
         let mut older_until = BootInstant::now();
         loop {
-            let again_at = BootInstant::now() + self.deadline * AGAIN_AFTER;
-            let mut newest = Box::pin(self.ask(older.is_some()));
-            let ended = loop {
+            let again_at = BootInstant::now() + self.deadline * RESEND_FACTOR;
+            let mut newest = Box::pin(self.attempt(older.is_some()));
+            let result = loop {
                 tokio::select! {
-                    // A grant is what both wait for: it does not matter whom it is told.
-                    ended = &mut newest => break Some(ended),
-                    ended = async { older.as_mut().expect("it is there").await }, if older.is_some() => {
+                    // Either request may receive the grant.
+                    result = &mut newest => break Some(result),
+                    result = async { older.as_mut().expect("checked by the guard").await }, if older.is_some() => {
                         older = None;
-                        if let Asking::Granted(granted) = ended {
+                        if let Attempt::Granted(granted) = result {
                             return Ok(granted);
                         }
                     }
@@ -322,125 +324,128 @@ impl Wish {
                     () = sleep_until(again_at) => break None,
                 }
             };
-            match ended {
-                Some(Asking::Granted(granted)) => return Ok(granted),
+            match result {
+                Some(Attempt::Granted(granted)) => return Ok(granted),
                 // This does not show the outcome of earlier requests, which can still get the lock.
-                Some(Asking::Over(refused)) if refused.unanswered.error.is_denied() => {
-                    let doubt = doubt.or_else(|| has_waited.then(|| still_queued(&refused.unanswered.error)));
-                    return Err(doubt.map_or(refused, Refused::from));
+                Some(Attempt::Failed(refused)) if refused.call_error.error.is_denied() => {
+                    let unknown_attempt =
+                        unknown_attempt.or_else(|| has_waited.then(|| still_queued(&refused.call_error.error)));
+                    return Err(unknown_attempt.map_or(refused, Refused::from));
                 }
-                Some(Asking::Over(refused)) => return Err(refused),
-                Some(Asking::Again(unanswered)) => {
-                    if let Error::OutcomeUnknown { .. } = unanswered.error {
-                        doubt.get_or_insert_with(|| unanswered.clone());
+                Some(Attempt::Failed(refused)) => return Err(refused),
+                Some(Attempt::Retry(call_error)) => {
+                    if let Error::OutcomeUnknown { .. } = call_error.error {
+                        unknown_attempt.get_or_insert_with(|| call_error.clone());
                     }
                     // A client in the queue keeps its place while certificates are corrected.
-                    let is_misconfigured = unanswered.error.is_tls_failure() && doubt.is_none() && !has_waited;
+                    let is_misconfigured =
+                        call_error.error.is_tls_failure() && unknown_attempt.is_none() && !has_waited;
                     if is_misconfigured || self.no_time_left() || self.client.max_attempts() == 1 {
-                        return Err(doubt.unwrap_or(unanswered).into());
+                        return Err(unknown_attempt.unwrap_or(call_error).into());
                     }
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
                 None => {
                     has_waited = true;
-                    (older, older_until) = (Some(newest), BootInstant::now() + self.deadline / OLDER_SHARE);
+                    (older, older_until) = (Some(newest), BootInstant::now() + self.deadline / OVERLAP_DIVISOR);
                 }
             }
         }
     }
 
     fn no_time_left(&self) -> bool {
-        self.end().is_some_and(|end| BootInstant::now() + PAUSE + self.grace / LEAST_SHARE >= end)
+        self.end().is_some_and(|end| BootInstant::now() + RETRY_DELAY + self.grace / MIN_ATTEMPT_DIVISOR >= end)
     }
 
-    /// When an answer must be there, however many requests it takes; `None`: the wait has no end.
+    /// Returns the deadline for all attempts, or `None` if the wait is unlimited.
     fn end(&self) -> Option<BootInstant> {
         self.until.map(|until| until + self.grace)
     }
 
-    /// The longest wait that one request asks for.
+    /// Returns the maximum wait of one request.
     fn longest_wait(&self) -> Duration {
-        (self.deadline * LONGEST_WAIT).min(Duration::from_millis(MAX_WAIT_MS))
+        (self.deadline * MAX_WAIT_FACTOR).min(Duration::from_millis(MAX_WAIT_MS))
     }
 
-    /// How long a request that is sent now has to wait.
+    /// Returns the wait time for a request that is sent now.
     fn wait(&self, now: BootInstant) -> Duration {
         let longest = self.longest_wait();
         self.until.map_or(longest, |until| until.saturating_duration_since(now).min(longest))
     }
 
-    /// Asks once. A request that broke off is not sent again by the call: the next one is to be the newest at the store.
-    async fn ask(&self, looks: bool) -> Asking {
-        if looks {
-            // Whether or not somebody tells it: it is asked all the same.
-            let _ = timeout(RING_PATIENCE, self.client.fresh_ring()).await;
+    /// Makes one attempt. `Call` must not resend an interrupted request, because the next attempt has to be the newest
+    /// at the store.
+    async fn attempt(&self, refresh_ring: bool) -> Attempt {
+        if refresh_ring {
+            // Send the request even if the refresh fails.
+            let _ = timeout(RING_TIMEOUT, self.client.fresh_ring()).await;
         }
         let complete = |message: &mut Message, left: Duration| {
             let wait = self.wait(BootInstant::now());
-            let mut wish = json!({
+            let mut body = json!({
                 "owner": self.owner, "description": self.description, "mode": mode_text(self.mode),
                 "ttl_ms": millis(self.ttl), "wait_ms": millis(wait),
             });
             // By default, a sidecar would keep the lock after this process has died.
             if self.client.directory().uses_sidecar() {
-                wish["renewal"] = json!("client");
+                body["renewal"] = json!("client");
             }
             message.path = with_timeout(&message.path, left.saturating_sub(wait));
-            message.body = Bytes::from(wish.to_string());
+            message.body = Bytes::from(body.to_string());
         };
         let now = BootInstant::now();
         let wait = self.wait(now);
         let longest = wait + self.deadline;
         let call = Call {
-            place: Asked::Leader(self.name.bytes()),
+            target: Target::Leader(self.name.bytes()),
             message: self.message.clone(),
             complete: Some(&complete),
             safety: Safety::Once,
             time: self.end().map_or(longest, |end| end.saturating_duration_since(now).min(longest)),
-            patience: Some(wait + self.deadline / ATTEMPT_SHARE),
+            attempt_timeout: Some(wait + self.deadline / ATTEMPT_DIVISOR),
             max_attempts: self.client.max_attempts(),
-            room: AnswerMemory::uncounted(LONGEST_ANSWER),
+            response_memory: ResponseMemory::uncounted(MAX_RESPONSE_BYTES),
         };
-        match self.client.make_with_cause(call).await {
-            Ok(answer) => self.judge(answer),
-            Err(unanswered) => match unanswered.error {
-                Error::Unavailable { .. } | Error::OutcomeUnknown { .. } => Asking::Again(unanswered),
-                _ => Asking::Over(unanswered.into()),
+        match self.client.call_with_cause(call).await {
+            Ok(reply) => self.classify(reply),
+            Err(call_error) => match call_error.error {
+                Error::Unavailable { .. } | Error::OutcomeUnknown { .. } => Attempt::Retry(call_error),
+                _ => Attempt::Failed(call_error.into()),
             },
         }
     }
 
-    fn judge(&self, answer: Answer) -> Asking {
-        if answer.status == StatusCode::OK {
-            let Ok(granted) = serde_json::from_slice::<WireGranted>(&answer.body) else {
-                let error = strange_write(&answer);
-                return Asking::Again(Unanswered { error, cause: Some(UnknownCause::Unreported) });
+    fn classify(&self, reply: Reply) -> Attempt {
+        if reply.status == StatusCode::OK {
+            let Ok(granted) = serde_json::from_slice::<WireGranted>(&reply.body) else {
+                let error = unexpected_write(&reply);
+                return Attempt::Retry(CallError { error, cause: Some(UnknownCause::Unreported) });
             };
-            let ends = lease::ends(answer.sent, Duration::from_millis(granted.valid_ms));
+            let ends = lease::ends(reply.sent, Duration::from_millis(granted.valid_ms));
             if ends <= BootInstant::now() {
                 let reason = "the response arrived after the end of the lease".into();
                 let error = Error::OutcomeUnknown { reason };
-                return Asking::Again(Unanswered { error, cause: Some(UnknownCause::NoReply) });
+                return Attempt::Retry(CallError { error, cause: Some(UnknownCause::NoReply) });
             }
-            return Asking::Granted(Granted { token: granted.token, ends, answer });
+            return Attempt::Granted(Granted { token: granted.token, ends, reply });
         }
         let is_last =
-            self.until.is_some_and(|until| until.saturating_duration_since(answer.sent) <= self.longest_wait());
-        let error = refusal(&answer);
+            self.until.is_some_and(|until| until.saturating_duration_since(reply.sent) <= self.longest_wait());
+        let error = refusal(&reply);
         let is_over = match &error {
             Error::Conflict(_) | Error::Refused(_) => true,
             Error::LockHeld(_) => is_last,
             // The disk may have space again before the end of a wait.
-            Error::Unavailable { .. } if answer.status == StatusCode::INSUFFICIENT_STORAGE => {
+            Error::Unavailable { .. } if reply.status == StatusCode::INSUFFICIENT_STORAGE => {
                 self.wait(BootInstant::now()).is_zero()
             }
             _ => false,
         };
-        let unanswered = error.into();
+        let call_error = error.into();
         if is_over {
-            Asking::Over(Refused { unanswered, answer: Some(Box::new(answer)) })
+            Attempt::Failed(Refused { call_error, reply: Some(Box::new(reply)) })
         } else {
-            Asking::Again(unanswered)
+            Attempt::Retry(call_error)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a write carries to say under which lock it is done.
+//! Fences, which tie a write to a lock.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,7 +23,7 @@ pub struct Fence {
     token: u64,
 }
 
-/// A text that should have been a fence and is not.
+/// The error for a string that is not a valid [`Fence`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not NAME=TOKEN, such as jobs%2Fnightly=42 (a name of 1 to 512 bytes, percent-encoded, and a number)")]
 pub struct ParseFenceError(String);
@@ -33,12 +33,12 @@ impl Fence {
         Self { name, token }
     }
 
-    /// The lock's name.
+    /// Returns the name of the lock.
     pub fn name(&self) -> &Bytes {
         self.name.bytes()
     }
 
-    /// The token.
+    /// Returns the fencing token.
     pub fn token(&self) -> u64 {
         self.token
     }
@@ -59,7 +59,7 @@ impl fmt::Display for Fence {
 impl FromStr for Fence {
     type Err = ParseFenceError;
 
-    /// Reads what `Display` writes, and a name that was not encoded if it has no `%`.
+    /// Parses the `Display` format. Also accepts an unencoded name that contains no `%`.
     fn from_str(text: &str) -> Result<Self, ParseFenceError> {
         let error = || ParseFenceError(text.to_owned());
         let (name, token) = text.rsplit_once('=').ok_or_else(error)?;
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fence_is_read_as_it_is_written_whatever_bytes_its_lock_has() {
+    fn fence_round_trips_with_any_lock_name() {
         for (name, written) in
             [("jobs/nightly", "jobs%2Fnightly=7"), ("a=b, c", "a%3Db%2C%20c=7"), ("100%", "100%25=7")]
         {

@@ -1,46 +1,48 @@
-//! How long a lock is held, as this process counts. Pure but for the watch that tells of the end: times come with each call. They
-//! include the time for which the machine was suspended.
+//! Tracks the lease of a lock on the client side.
+//!
+//! Callers pass in the current time, except to `Lease::lost`. The clock includes time in which the machine was
+//! suspended.
 //!
 //! ```text
-//!           extended, before it is over
+//!         extended before expiry
 //!             ┌──┐
 //!             ▼  │
-//!  granted ─▶ held ──its time is over, the store says so──▶ lost, for good
+//!  granted ─▶ held ──expired, or rejected by the store──▶ lost
 //! ```
 //!
-//! What it never does: come back. Whoever has seen that the lock is lost may have stopped its work already.
+//! A lost lease never becomes valid again, because the holder may already have stopped its work.
 
 use std::time::Duration;
 
 use annulus_clock::{BootInstant, sleep_until};
 use tokio::sync::watch;
 
-/// A lease is taken to be shorter by this part: the clocks of two machines may run at rates that differ by so much.
+/// Leases are shortened by 1/`MARGIN` to allow for clock drift between machines.
 const MARGIN: u32 = 100;
 
-/// Why a lock is held no more.
+/// The reason why a lock was lost.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Loss {
-    /// The lease ran out: no renewal was answered in time, or this process did not run for so long.
-    #[error("its lease ran out{}", because(.0.as_deref()))]
+    /// The lease expired, because no renewal succeeded in time or this process was paused.
+    #[error("its lease expired{}", renewal_error_suffix(.0.as_deref()))]
     RanOut(Option<String>),
-    /// The store says that it is held no more.
-    #[error("the store says that it is not held any more: {0}")]
+    /// The store rejected a renewal.
+    #[error("the store reports that it is no longer held: {0}")]
     Refused(String),
 }
 
-fn because(trouble: Option<&str>) -> String {
-    trouble.map(|trouble| format!(": the last renewal failed: {trouble}")).unwrap_or_default()
+fn renewal_error_suffix(last_error: Option<&str>) -> String {
+    last_error.map(|last_error| format!(": the last renewal failed: {last_error}")).unwrap_or_default()
 }
 
-/// When a lease ends that a store granted for so long in answer to a request that was sent then.
+/// Returns the local expiry time of a lease of duration `valid` that was requested at `sent`.
 ///
-/// The store's lease begins when it takes the request, which is later than when that was sent.
+/// This is conservative, because the store starts the lease later, when it receives the request.
 pub(crate) fn ends(sent: BootInstant, valid: Duration) -> BootInstant {
     sent + (valid - valid / MARGIN)
 }
 
-/// A lease, shared by whoever looks at it and whoever renews it.
+/// A lease, shared between the lock guard and the renewal task.
 #[derive(Debug)]
 pub(super) struct Lease {
     state: watch::Sender<State>,
@@ -49,17 +51,17 @@ pub(super) struct Lease {
 #[derive(Debug)]
 struct State {
     ends: BootInstant,
-    /// Why the last renewal failed, if it did.
-    trouble: Option<String>,
+    /// The error of the last renewal, if it failed.
+    last_error: Option<String>,
     loss: Option<Loss>,
 }
 
 impl State {
-    /// Takes note of the end when it has come; says whether that is new.
-    fn look(&mut self, now: BootInstant) -> bool {
+    /// Marks the lease as lost if it has expired. Returns whether the state changed.
+    fn check_expiry(&mut self, now: BootInstant) -> bool {
         let is_over = self.loss.is_none() && now >= self.ends;
         if is_over {
-            self.loss = Some(Loss::RanOut(self.trouble.take()));
+            self.loss = Some(Loss::RanOut(self.last_error.take()));
         }
         is_over
     }
@@ -67,16 +69,16 @@ impl State {
 
 impl Lease {
     pub(super) fn new(ends: BootInstant) -> Self {
-        Self { state: watch::Sender::new(State { ends, trouble: None, loss: None }) }
+        Self { state: watch::Sender::new(State { ends, last_error: None, loss: None }) }
     }
 
-    /// Why it is over, if it is.
+    /// Returns the reason if the lease is lost.
     pub(super) fn loss(&self, now: BootInstant) -> Option<Loss> {
-        self.state.send_if_modified(|state| state.look(now));
+        self.state.send_if_modified(|state| state.check_expiry(now));
         self.state.borrow().loss.clone()
     }
 
-    /// How long it still lasts.
+    /// Returns the remaining time.
     pub(super) fn left(&self, now: BootInstant) -> Duration {
         match self.loss(now) {
             None => self.state.borrow().ends.saturating_duration_since(now),
@@ -84,37 +86,37 @@ impl Lease {
         }
     }
 
-    /// A renewal was granted: the lease ends then, unless it was over before the answer came.
+    /// Extends the lease after a renewal, unless it expired before the response arrived.
     pub(super) fn extend(&self, now: BootInstant, ends: BootInstant) {
         self.state.send_if_modified(|state| {
-            let is_over = state.look(now);
+            let is_over = state.check_expiry(now);
             if state.loss.is_none() {
-                (state.ends, state.trouble) = (state.ends.max(ends), None);
+                (state.ends, state.last_error) = (state.ends.max(ends), None);
             }
             is_over
         });
     }
 
-    /// A renewal failed, which may be because of this.
-    pub(super) fn note(&self, trouble: String) {
+    /// Records the error of a failed renewal.
+    pub(super) fn record_error(&self, last_error: String) {
         self.state.send_if_modified(|state| {
-            state.trouble = Some(trouble);
+            state.last_error = Some(last_error);
             false
         });
     }
 
-    /// The store says that it is over.
-    pub(super) fn refuse(&self, words: String) {
+    /// Ends the lease because the store rejected a renewal.
+    pub(super) fn refuse(&self, reason: String) {
         self.state.send_if_modified(|state| {
             let is_new = state.loss.is_none();
             if is_new {
-                state.loss = Some(Loss::Refused(words));
+                state.loss = Some(Loss::Refused(reason));
             }
             is_new
         });
     }
 
-    /// Waits until it is over.
+    /// Waits until the lease is lost.
     pub(super) async fn lost(&self) -> Loss {
         let mut changes = self.state.subscribe();
         loop {
@@ -123,7 +125,7 @@ impl Lease {
             }
             let ends = changes.borrow_and_update().ends;
             tokio::select! {
-                // The sender is here: it does not go meanwhile.
+                // Cannot fail, because `self` owns the sender.
                 _ = changes.changed() => {}
                 () = sleep_until(ends) => {}
             }
@@ -138,29 +140,29 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_lease_counts_from_when_its_request_was_sent_and_a_hundredth_is_given_away() {
+    fn lease_starts_at_send_time_with_a_one_percent_margin() {
         let sent = BootInstant::now();
         assert_eq!(ends(sent, 100 * SECOND), sent + 99 * SECOND);
     }
 
     #[test]
-    fn a_lease_that_was_seen_to_be_over_never_comes_back() {
+    fn expired_lease_stays_lost() {
         let now = BootInstant::now();
         let lease = Lease::new(now + SECOND);
         lease.extend(now, now + 2 * SECOND);
         assert_eq!((lease.left(now + SECOND), lease.loss(now + SECOND)), (SECOND, None));
-        // An older answer that comes late takes nothing away.
+        // A late response to an older renewal does not shorten the lease.
         lease.extend(now + SECOND, now + SECOND);
         assert_eq!(lease.left(now + SECOND), SECOND);
-        lease.note("no answer in time".into());
+        lease.record_error("no answer in time".into());
         let loss = lease.loss(now + 2 * SECOND).unwrap();
-        assert_eq!(loss.to_string(), "its lease ran out: the last renewal failed: no answer in time");
+        assert_eq!(loss.to_string(), "its lease expired: the last renewal failed: no answer in time");
         lease.extend(now + 2 * SECOND, now + 9 * SECOND);
         assert_eq!((lease.left(now), lease.loss(now)), (Duration::ZERO, Some(loss)));
     }
 
     #[test]
-    fn an_extension_that_comes_when_it_is_over_is_none_even_if_nobody_has_looked() {
+    fn late_renewal_does_not_extend_an_unchecked_lease() {
         let now = BootInstant::now();
         let lease = Lease::new(now + SECOND);
         lease.extend(now + SECOND, now + 9 * SECOND);
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_ends_a_lease_at_once_and_whoever_waits_for_that_is_told() {
+    async fn rejection_ends_the_lease_and_wakes_waiters() {
         let lease = Lease::new(BootInstant::now() + 60 * SECOND);
         let (loss, ()) = tokio::join!(lease.lost(), async { lease.refuse("gone".into()) });
         assert_eq!(loss, Loss::Refused("gone".into()));

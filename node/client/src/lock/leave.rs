@@ -1,14 +1,15 @@
 //! Leaves the queue of a lock before the wait is over.
 //!
-//! The store keeps the place of a client that has lost its connection, because the client may ask again. A client that no longer wants the lock
-//! repeats its request with `wait_ms: 0`, and the store ends the wait at once. If the client has got the lock in the meantime, it releases it.
+//! The store keeps the queue position of a disconnected client, because the client may retry. A client that no longer
+//! wants the lock repeats its request with `wait_ms: 0`, which ends the wait immediately. If the lock was already
+//! granted, the client releases it.
 
 use tokio::runtime::Handle;
 
 use super::Request;
 
-/// Leaves the queue in the background when a call of [`Request::acquire`] is dropped. Does nothing for a request with an idempotency key of the
-/// caller, who may ask again under that key.
+/// Leaves the queue in the background when a call of [`Request::acquire`] is dropped. Does nothing if the caller set
+/// the idempotency key, because the caller may retry with it.
 #[derive(Debug)]
 pub(super) struct LeaveOnDrop(Option<Request>);
 
@@ -22,7 +23,7 @@ impl LeaveOnDrop {
         (Self(Some(request.clone())), request)
     }
 
-    /// The call has ended by itself.
+    /// Disables the guard after the call has completed.
     pub(super) fn disarm(mut self) {
         self.0 = None;
     }
@@ -31,7 +32,7 @@ impl LeaveOnDrop {
 impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
         if let (Some(request), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
-            // If it fails, the store removes the place when it has been kept long enough.
+            // If this fails, the queue position expires in the store.
             runtime.spawn(async move { drop(request.leave().await) });
         }
     }

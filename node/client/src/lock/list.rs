@@ -1,4 +1,4 @@
-//! Who holds which lock and who waits for it, for people: by the time it is read it may be over.
+//! Lists the holders and waiters of locks. The results are informational and may be stale by the time they are read.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,89 +10,83 @@ use percent_encoding::percent_encode;
 use serde::Deserialize;
 
 use super::{name_of, path, problem_is};
-use crate::client::{PLAIN, path_of, read_refusal, strange_read};
-use crate::directory::Place as Asked;
+use crate::client::{PLAIN, path_of, read_refusal, unexpected_read};
+use crate::directory::Target;
 use crate::transport::Message;
 use crate::verdict::Safety;
 use crate::{Client, Problem, Result, text};
 
-/// A lock, and who is at it.
+/// A lock with its holders and waiters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// Its name.
     pub name: Bytes,
-    /// Who holds it: one, or some that share it.
+    /// One exclusive holder, or any number of shared holders.
     pub holders: Vec<Place>,
-    /// The first of those that wait, in order.
+    /// The first waiters, in queue order.
     pub waiting: Vec<Place>,
-    /// How many wait.
+    /// The total number of waiters.
     pub waiting_count: u64,
 }
 
-/// One that holds a lock, or waits for it.
+/// A holder or waiter of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Its token; for one that waits, the one that it will have.
+    /// For a waiter, the token that it will get.
     pub token: u64,
-    /// Its name.
     pub owner: Bytes,
-    /// What for; empty when it does not say.
+    /// Empty if none was given.
     pub description: Bytes,
-    /// Whether others may share it.
     pub mode: Mode,
-    /// The lease that it asked for.
+    /// The requested lease duration.
     pub ttl: Duration,
-    /// How long it has held it, or waited.
+    /// Time spent holding the lock or waiting for it.
     pub since: Duration,
-    /// How long its lease, or its wait, still lasts at least.
+    /// The minimum remaining time of the lease or the wait.
     pub left: Duration,
-    /// Whether the client lost its connection before it had a response. Unless it asks again, it loses its place after `left`.
+    /// Whether the client disconnected before it got a response. Unless it retries, it loses its position after `left`.
     pub is_disconnected: bool,
 }
 
-/// Who stands in the way of one that would have a lock.
+/// The holder that blocks a lock request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// Its token.
     pub token: u64,
-    /// Its name.
     pub owner: Bytes,
-    /// What for; empty when it does not say.
+    /// Empty if none was given.
     pub description: Bytes,
 }
 
-/// Why a lock is not to be had.
+/// The state of a lock that could not be acquired.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Held {
-    /// Who holds it; `None`: the store does not say.
+    /// The holder, if the store reported it.
     pub by: Option<Holder>,
-    /// How many wait for it.
+    /// The number of waiters.
     pub waiting: u64,
 }
 
-/// Which locks to list, and how.
+/// Options for listing locks.
 #[derive(Debug, Clone, Default)]
 pub struct Scan {
     /// Only locks whose names begin with this.
     pub prefix: Bytes,
-    /// At most this many locks a page (1 to 1000); `None`: as many as the store thinks right.
+    /// Maximum number of locks per page (1 to 1000), or `None` for the store's default.
     pub limit: Option<u32>,
-    /// Where to go on: the cursor of the page before.
+    /// The cursor of the previous page.
     pub cursor: Option<String>,
-    /// How long one page may take, retries included; `None`: the client's own.
+    /// Timeout per page, including retries. Defaults to the client's timeout.
     pub deadline: Option<Duration>,
 }
 
 /// One page of locks in the order of their names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The locks.
     pub locks: Vec<View>,
-    /// Where the next page begins; `None`: this was the last.
+    /// The cursor for the next page, or `None` on the last page.
     pub cursor: Option<String>,
 }
 
-/// Pages one after the other (see [`Client::lock_pages`]).
+/// An iterator over pages of locks (see [`Client::lock_pages`]).
 #[derive(Debug)]
 pub struct Pages {
     client: Client,
@@ -105,7 +99,7 @@ impl Pages {
         Self { client, scan: Some(scan) }
     }
 
-    /// The next page; `None` after the last. After an error the same page is asked for again.
+    /// Fetches the next page, or returns `None` after the last. After an error, the next call retries the same page.
     pub async fn next(&mut self) -> Result<Option<Page>> {
         let Some(scan) = &mut self.scan else { return Ok(None) };
         let page = self.client.locks(scan).await?;
@@ -120,12 +114,12 @@ impl Pages {
 pub(crate) async fn view(client: &Client, name: &[u8]) -> Result<Option<View>> {
     let name = name_of(name)?;
     let message = get(path(&name, "")?);
-    let answer = client.run(Asked::Leader(name.bytes()), message, Safety::Read, None).await?;
-    match answer.status {
-        StatusCode::OK => View::read(&answer.body).map(Some).map_err(|reason| strange_read(&reason)),
-        StatusCode::NOT_FOUND if problem_is(&answer, "lock-not-found") => Ok(None),
-        StatusCode::NOT_FOUND => Err(strange_read("404 of something else")),
-        _ => Err(read_refusal(&answer)),
+    let reply = client.run(Target::Leader(name.bytes()), message, Safety::Read, None).await?;
+    match reply.status {
+        StatusCode::OK => View::read(&reply.body).map(Some).map_err(|reason| unexpected_read(&reason)),
+        StatusCode::NOT_FOUND if problem_is(&reply, "lock-not-found") => Ok(None),
+        StatusCode::NOT_FOUND => Err(unexpected_read("status 404 with an unexpected problem type")),
+        _ => Err(read_refusal(&reply)),
     }
 }
 
@@ -138,10 +132,10 @@ pub(crate) async fn page(client: &Client, scan: &Scan) -> Result<Page> {
     if let Some(cursor) = &scan.cursor {
         path.push_str(&format!("&cursor={}", encode(cursor.as_bytes())));
     }
-    let answer = client.run(Asked::AnyMember, get(path_of(path)?), Safety::Read, scan.deadline).await?;
-    match answer.status {
-        StatusCode::OK => Page::read(&answer.body).map_err(|reason| strange_read(&reason)),
-        _ => Err(read_refusal(&answer)),
+    let reply = client.run(Target::AnyMember, get(path_of(path)?), Safety::Read, scan.deadline).await?;
+    match reply.status {
+        StatusCode::OK => Page::read(&reply.body).map_err(|reason| unexpected_read(&reason)),
+        _ => Err(read_refusal(&reply)),
     }
 }
 
@@ -207,7 +201,7 @@ impl TryFrom<WireView> for View {
 
     fn try_from(wire: WireView) -> std::result::Result<Self, String> {
         let places = |wire: Vec<WirePlace>| wire.into_iter().map(Place::try_from).collect();
-        let name = text::read(wire.name, wire.name_base64).ok_or("a lock's name is missing or not what it says")?;
+        let name = text::read(wire.name, wire.name_base64).ok_or("a lock name is missing or invalid")?;
         let (holders, waiting): (std::result::Result<_, String>, _) = (places(wire.holders), places(wire.waiting));
         Ok(Self { name: name.into(), holders: holders?, waiting: waiting?, waiting_count: wire.waiting_count })
     }
@@ -217,7 +211,7 @@ impl TryFrom<WireHolder> for Holder {
     type Error = String;
 
     fn try_from(wire: WireHolder) -> std::result::Result<Self, String> {
-        let owner = text::read(wire.owner, wire.owner_base64).ok_or("an owner is missing or not what it says")?;
+        let owner = text::read(wire.owner, wire.owner_base64).ok_or("an owner is missing or invalid")?;
         let description = text::read(wire.description, wire.description_base64).unwrap_or_default();
         Ok(Self { token: wire.token, owner: owner.into(), description: description.into() })
     }
@@ -228,14 +222,14 @@ impl TryFrom<WirePlace> for Place {
 
     fn try_from(wire: WirePlace) -> std::result::Result<Self, String> {
         let Holder { token, owner, description } = wire.who.try_into()?;
-        let mode = mode_of(&wire.mode).ok_or_else(|| format!("a mode `{}` that we do not know", wire.mode))?;
+        let mode = mode_of(&wire.mode).ok_or_else(|| format!("unknown lock mode `{}`", wire.mode))?;
         let [ttl, since, left] = [wire.ttl_ms, wire.held_ms, wire.left_ms].map(Duration::from_millis);
         Ok(Self { token, owner, description, mode, ttl, since, left, is_disconnected: wire.disconnected })
     }
 }
 
 impl Held {
-    /// What a refusal tells of it.
+    /// Extracts the holder and the number of waiters from an error response.
     pub(super) fn read(problem: &Problem) -> Self {
         let holder = problem.other.get("holder").cloned();
         let holder = holder.and_then(|holder| serde_json::from_value::<WireHolder>(holder).ok());
@@ -248,19 +242,19 @@ impl fmt::Display for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.by {
             Some(holder) => write!(f, "held by {holder}")?,
-            None => write!(f, "held by another")?,
+            None => write!(f, "held by another client")?,
         }
         match self.waiting {
             0 => Ok(()),
-            1 => write!(f, "; 1 waits for it"),
-            waiting => write!(f, "; {waiting} wait for it"),
+            1 => write!(f, "; 1 client is waiting"),
+            waiting => write!(f, "; {waiting} clients are waiting"),
         }
     }
 }
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Whoever named themselves with a line's end or an escape does not get to write on somebody else's terminal.
+        // Replace control characters, so that a holder cannot inject newlines or escape sequences into a terminal.
         let plain = |bytes: &[u8]| String::from_utf8_lossy(bytes).replace(char::is_control, "\u{fffd}");
         write!(f, "`{}`", plain(&self.owner))?;
         if !self.description.is_empty() {
@@ -278,7 +272,7 @@ pub fn mode_text(mode: Mode) -> &'static str {
     }
 }
 
-/// The mode that has this name.
+/// Parses the name of a mode.
 pub(crate) fn mode_of(text: &str) -> Option<Mode> {
     [Mode::Exclusive, Mode::Shared].into_iter().find(|mode| mode_text(*mode) == text)
 }
@@ -288,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_is_read_with_who_holds_it_and_who_waits() {
+    fn parses_holders_and_waiters() {
         let body = br#"{"name_base64":"/w==","holders":[{"token":7,"owner":"a","description":"d","mode":"shared",
             "ttl_ms":10000,"held_ms":5,"left_ms":9}],"waiting":[{"token":8,"owner_base64":"/w==","mode":"exclusive",
             "ttl_ms":500,"waited_ms":6,"left_ms":4,"disconnected":true}],"waiting_count":101}"#;
@@ -302,10 +296,10 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_tells_who_is_in_the_way_as_far_as_the_store_says() {
+    fn error_names_the_holder_if_the_store_reports_it() {
         let body = br#"{"type":"lock-held","holder":{"token":7,"owner":"pod\n1","description":"nightly"},"waiting":2}"#;
         let held = Held::read(&Problem::read(423, body));
-        assert_eq!(held.to_string(), "held by `pod\u{fffd}1` (nightly) with token 7; 2 wait for it");
-        assert_eq!(Held::read(&Problem::read(423, b"")).to_string(), "held by another");
+        assert_eq!(held.to_string(), "held by `pod\u{fffd}1` (nightly) with token 7; 2 clients are waiting");
+        assert_eq!(Held::read(&Problem::read(423, b"")).to_string(), "held by another client");
     }
 }

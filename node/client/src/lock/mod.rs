@@ -1,19 +1,20 @@
-//! Locks: asked for, held and renewed, given up; and who else holds which.
+//! Acquires, renews, releases and lists locks.
 //!
 //! ```text
-//!  Request::acquire ──▶ Lock ──release, drop──▶ free for the next
-//!    again under the      │ renewed in the background, at a third of its lease
-//!    same name until      └──its time is over, the store says so──▶ lost, for good
-//!    its wait is over
+//!  Request::acquire ──▶ Lock ──release, drop──▶ free for the next client
+//!    retries with one     │ renewed in the background after a third of the lease
+//!    idempotency key      └──expired, or rejected by the store──▶ lost permanently
+//!    until the wait ends
 //! ```
 //!
-//! A lock is a lease: it is held until a time, and renewed before that. Time is counted on this machine's monotonic clock
-//! from when the request was *sent* that the store answered, and the store counts from when it took it; a hundredth of
-//! each lease is given away besides, for clocks that run at different rates. So [`Lock::is_held`] says no before any other
-//! client can get the lock, also if the process was paused or the machine was suspended meanwhile. Two cases remain: a process
-//! can be paused after it has checked and before it acts, and a hypervisor can pause a virtual machine without its clocks.
+//! A lock is a lease that expires unless it is renewed. The client measures the lease on its monotonic clock, from the
+//! time at which it *sent* the request. The store measures from the time at which it received the request. The client
+//! also subtracts 1% for clock drift. [`Lock::is_held`] therefore returns false before any other client can get the
+//! lock, even if the process was paused or the machine was suspended.
 //!
-//! What holds also then is the [`Fence`]: a write that carries it does not write over a later holder's.
+//! Two risks remain. A process can be paused between checking the lock and acting on it, and a hypervisor can pause a
+//! virtual machine together with its clocks. A [`Fence`] covers both: a fenced write never overwrites the write of a
+//! later holder.
 //!
 //! ```no_run
 //! # async fn example(client: annulus_client::Client) -> Result<(), annulus_client::Error> {
@@ -49,10 +50,10 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::client::{SEGMENT, invalid, path_of, strange_write, write_refusal};
-use crate::directory::Place as Asked;
+use crate::client::{SEGMENT, invalid, path_of, unexpected_write, write_refusal};
+use crate::directory::Target;
 use crate::options::millis;
-use crate::transport::{Answer, Message};
+use crate::transport::{Message, Reply};
 use crate::verdict::Safety;
 use crate::{Client, Error, Result};
 pub use acquire::Request;
@@ -64,14 +65,14 @@ pub(crate) use lease::ends;
 pub use list::{Held, Holder, Page, Pages, Place, Scan, View, mode_text};
 pub(crate) use list::{mode_of, page, view};
 
-/// The longest pause after a renewal that failed; a short lease has shorter ones.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// Maximum delay after a failed renewal. Short leases use shorter delays.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A lock that this process holds.
 ///
-/// It is renewed by a task of the runtime in which it was acquired, so that runtime must go on running. When it is
-/// dropped, it is given up in the background, if a Tokio runtime is there and goes on; else it is free when its lease
-/// ends. [`Lock::release`] does it here and now.
+/// A task on the runtime that acquired the lock renews it, so that runtime must keep running. Dropping the lock
+/// releases it in the background if a Tokio runtime is running. Otherwise the lock is freed when its lease expires. Use
+/// [`Lock::release`] to wait for the release.
 #[derive(Debug)]
 pub struct Lock {
     holding: Arc<Holding>,
@@ -97,57 +98,58 @@ impl Lock {
         Self { holding, renewing, is_released: false }
     }
 
-    /// Its name.
+    /// Returns the name of the lock.
     pub fn name(&self) -> &Bytes {
         self.holding.name.bytes()
     }
 
-    /// Its token: higher than that of whoever held the lock before.
+    /// Returns the fencing token, which is higher than those of all previous holders.
     pub fn token(&self) -> u64 {
         self.holding.token
     }
 
-    /// By which name it is held.
+    /// Returns the name of the holder.
     pub fn owner(&self) -> &str {
         &self.holding.owner
     }
 
-    /// Whether others may share it.
+    /// Returns whether the lock is exclusive or shared.
     pub fn mode(&self) -> Mode {
         self.holding.mode
     }
 
-    /// What a write carries that is made under this lock.
+    /// Returns the fence to attach to writes that this lock protects.
     pub fn fence(&self) -> Fence {
         Fence::new(self.holding.name.clone(), self.holding.token)
     }
 
-    /// Whether it is held still. Once it is not, it never is again.
+    /// Returns whether the lock is still held. Once false, it stays false.
     pub fn is_held(&self) -> bool {
         self.loss().is_none()
     }
 
-    /// Why it is held no more; `None`: it is.
+    /// Returns the reason if the lock was lost.
     pub fn loss(&self) -> Option<Loss> {
         self.holding.lease.loss(BootInstant::now())
     }
 
-    /// How long it is held from now on, even if it can't be renewed; zero when it is lost.
+    /// Returns how long the lock stays valid without a renewal, or zero if it was lost.
     pub fn valid_for(&self) -> Duration {
         self.holding.lease.left(BootInstant::now())
     }
 
-    /// Waits until it is lost, and says why. May be dropped and called again.
+    /// Waits until the lock is lost, and returns the reason. This method is cancel safe.
     pub async fn lost(&self) -> Loss {
         self.holding.lease.lost().await
     }
 
-    /// Gives it up. Sent again when it is not known what became of it; that it is not held any more then is as good.
+    /// Releases the lock. Retries after an unknown outcome, and succeeds if a retry finds that the lock is no longer
+    /// held.
     ///
     /// # Errors
     ///
-    /// [`Error::LockNotHeld`] when it was lost before; [`Error::OutcomeUnknown`] and [`Error::Unavailable`] when the store
-    /// does not answer: then it is free when its lease ends.
+    /// [`Error::LockNotHeld`] if the lock was already lost. [`Error::OutcomeUnknown`] or [`Error::Unavailable`] if the
+    /// store does not respond. The lock is then freed when its lease expires.
     pub async fn release(mut self) -> Result<()> {
         self.renewing.abort();
         let released = self.holding.release().await;
@@ -164,7 +166,7 @@ impl Drop for Lock {
         }
         if let Ok(runtime) = Handle::try_current() {
             let holding = Arc::clone(&self.holding);
-            // Nobody is left who could be told how it ended.
+            // There is no caller to report the result to.
             runtime.spawn(async move { drop(holding.release().await) });
         }
     }
@@ -173,14 +175,14 @@ impl Drop for Lock {
 /// Renews a lock until it is lost.
 async fn renew(holding: Arc<Holding>) {
     let Holding { lease, ttl, .. } = &*holding;
-    let pause = (*ttl / 20).min(LONGEST_PAUSE);
+    let pause = (*ttl / 20).min(MAX_RETRY_DELAY);
     loop {
         let now = BootInstant::now();
         let left = lease.left(now);
         if left.is_zero() {
             return;
         }
-        // At a third of the lease. One that was shortened by the wait for it is renewed at once.
+        // Renew after a third of the lease. A lease that was shortened by waiting is renewed immediately.
         let begin = left.saturating_sub(*ttl / 3 * 2);
         if !begin.is_zero() {
             sleep_until(now + begin).await;
@@ -195,7 +197,7 @@ async fn renew(holding: Arc<Holding>) {
             Ok(ends) => lease.extend(BootInstant::now(), ends),
             Err(Error::LockNotHeld(problem)) => return lease.refuse(problem.to_string()),
             Err(error) => {
-                lease.note(error.to_string());
+                lease.record_error(error.to_string());
                 sleep(pause).await;
             }
         }
@@ -208,20 +210,20 @@ struct Renewed {
 }
 
 impl Holding {
-    /// Renews it once, within this time; tells when it ends then.
+    /// Renews the lock once, with a timeout of `within`. Returns the new expiry time.
     async fn renewed(&self, within: Duration) -> Result<BootInstant> {
         let body = json!({"token": self.token, "ttl_ms": millis(self.ttl)});
         let message = post(path(&self.name, "/renew")?, Bytes::from(body.to_string()));
-        // One that was not answered may be sent again: it does the same once more. What is left when a call has failed is
-        // for another one, which knows why.
+        // Renewals are idempotent. Use only part of the lease, so that the error is recorded and another call can
+        // follow.
         let within = within.min(self.ttl / 3).min(self.client.deadline());
-        let answer =
-            self.client.run(Asked::Leader(self.name.bytes()), message, Safety::Idempotent, Some(within)).await?;
-        if answer.status != StatusCode::OK {
-            return Err(refusal(&answer));
+        let reply =
+            self.client.run(Target::Leader(self.name.bytes()), message, Safety::Idempotent, Some(within)).await?;
+        if reply.status != StatusCode::OK {
+            return Err(refusal(&reply));
         }
-        let renewed: Renewed = serde_json::from_slice(&answer.body).map_err(|_| strange_write(&answer))?;
-        Ok(ends(answer.sent, Duration::from_millis(renewed.valid_ms)))
+        let renewed: Renewed = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
+        Ok(ends(reply.sent, Duration::from_millis(renewed.valid_ms)))
     }
 
     async fn release(&self) -> Result<()> {
@@ -232,26 +234,26 @@ impl Holding {
 async fn release(client: &Client, name: &Name, token: u64) -> Result<()> {
     let path = path(name, &format!("?token={token}"))?;
     let message = Message { method: Method::DELETE, path, headers: HeaderMap::new(), body: Bytes::new() };
-    let answer = client.run(Asked::Leader(name.bytes()), message, Safety::Idempotent, None).await?;
-    match refusal(&answer) {
-        _ if answer.status.is_success() => Ok(()),
-        // The first attempt gave it up, or its lease is over by now.
-        Error::LockNotHeld(_) if answer.doubted => Ok(()),
+    let reply = client.run(Target::Leader(name.bytes()), message, Safety::Idempotent, None).await?;
+    match refusal(&reply) {
+        _ if reply.status.is_success() => Ok(()),
+        // An earlier attempt released the lock, or the lease has expired since.
+        Error::LockNotHeld(_) if reply.after_unknown_attempt => Ok(()),
         error => Err(error),
     }
 }
 
-/// What an answer means that is not success.
-fn refusal(answer: &Answer) -> Error {
-    match answer.status {
-        StatusCode::LOCKED => Error::LockHeld(Box::new(Held::read(&answer.problem()))),
-        StatusCode::CONFLICT if problem_is(answer, "lock-not-held") => Error::LockNotHeld(Box::new(answer.problem())),
-        _ => write_refusal(answer),
+/// Converts an unsuccessful response into an error.
+fn refusal(reply: &Reply) -> Error {
+    match reply.status {
+        StatusCode::LOCKED => Error::LockHeld(Box::new(Held::read(&reply.problem()))),
+        StatusCode::CONFLICT if problem_is(reply, "lock-not-held") => Error::LockNotHeld(Box::new(reply.problem())),
+        _ => write_refusal(reply),
     }
 }
 
-fn problem_is(answer: &Answer, kind: &str) -> bool {
-    answer.problem().kind() == kind
+fn problem_is(reply: &Reply, kind: &str) -> bool {
+    reply.problem().kind() == kind
 }
 
 fn name_of(name: &[u8]) -> Result<Name> {

@@ -1,4 +1,4 @@
-//! From a request to its answer: the service of every connection.
+//! The sidecar's HTTP server: accepts connections and routes requests to handlers.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -59,7 +59,7 @@ async fn serve_connection(accepted: Accepted, port: Port, edge: Arc<Edge>, stop:
     accepted.serve(timeouts, TokioExecutor::new(), stop, handler).await;
 }
 
-/// Counts what is rejected before a handler receives it.
+/// Counts connections and requests that are rejected before they reach a handler.
 fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
     let metrics = Arc::clone(metrics);
     OnRejected::new(move |problem| {
@@ -75,10 +75,10 @@ fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
 /// Pause between two attempts to find a store.
 const FIND_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Names the lock under which a write is done, for the sidecar to say with which token.
+/// Names the lock that protects a write. The sidecar adds the token.
 pub(super) const LOCK_HEADER: HeaderName = HeaderName::from_static("annulus-lock");
 
-/// What all connections share.
+/// State shared by all connections.
 #[derive(Debug)]
 pub(super) struct Edge {
     pub(super) client: Client,
@@ -87,9 +87,9 @@ pub(super) struct Edge {
     pub(super) metrics: Arc<Metrics>,
     #[cfg(feature = "tls")]
     pub(super) status_tls: Option<annulus_tls::ServerTls>,
-    /// When a leader answered last.
+    /// The time of the last response from a leader.
     reached: Mutex<Option<Instant>>,
-    /// Held while the store is asked whether it can be reached.
+    /// Locked while a readiness check of the store is in flight.
     pub(super) probing: tokio::sync::Mutex<()>,
     stopping: watch::Sender<bool>,
 }
@@ -118,7 +118,7 @@ impl Edge {
         let framing = framing(&parts);
         let route = Route::of(port, parts.uri.path());
         let mut result = match exchange.fault() {
-            None => self.answer(port, connection, route, parts, &mut body).await,
+            None => self.dispatch(port, connection, route, parts, &mut body).await,
             Some(fault) => Err(Problem::from(fault)),
         };
         if let Err(problem) = result {
@@ -130,7 +130,7 @@ impl Edge {
         response
     }
 
-    async fn answer(
+    async fn dispatch(
         &self,
         port: Port,
         connection: &Connection,
@@ -148,7 +148,7 @@ impl Edge {
             return Err(Problem::new(Kind::MethodNotAllowed, detail).allow(&methods));
         };
         if parts.headers.contains_key(LOCK_HEADER) && !operation.is_fenced {
-            let detail = "`Annulus-Lock` means something on `PUT` and `DELETE` of keys and on `POST /v1/txn` only";
+            let detail = "`Annulus-Lock` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`";
             return Err(Problem::new(Kind::InvalidHeader, detail).with("header", LOCK_HEADER.as_str()));
         }
         if is_relayed(port, route) {
@@ -160,7 +160,7 @@ impl Edge {
             (Route::Ready, _) => probes::ready(self).await,
             (Route::Metrics, _) => probes::metrics(self),
             (Route::Kept, _) => probes::kept(self, connection.source()),
-            (Route::OpenApi, _) => openapi::answer(self, parts).await,
+            (Route::OpenApi, _) => openapi::reply(self, parts).await,
             (Route::Lock, &Method::POST) => locks::acquire(self, parts, body).await,
             (Route::LockRenew, _) => locks::renew_one(self, parts, body).await,
             (Route::Renewals, _) => locks::renew_many(self, parts, body).await,
@@ -172,8 +172,8 @@ impl Edge {
         }
     }
 
-    /// Removes `Annulus-Cluster` if it names this store. The sidecar adds it to each attempt. A request that keeps the header counts as
-    /// one that the store will reject, so it would get neither retries nor time to wait for a lock.
+    /// Removes `Annulus-Cluster` if it names this store, since the sidecar adds it to each attempt. If the header
+    /// stayed, the sidecar would expect a rejection, and would neither retry the request nor let it wait for a lock.
     fn remove_own_cluster(&self, parts: &mut Parts) {
         if parts.headers.contains_key(CLUSTER)
             && let Some(table) = self.client.directory().current()
@@ -200,7 +200,7 @@ impl Edge {
         }
     }
 
-    /// From now on each answer over HTTP/1.1 is the last of its connection, and nobody waits for a lock.
+    /// Starts the shutdown. HTTP/1.1 connections close after their next response, and all waits for locks end.
     pub(super) fn stop(&self) {
         self.stopping.send_replace(true);
     }
@@ -210,24 +210,24 @@ impl Edge {
         self.stopping.subscribe()
     }
 
-    /// Waits until the sidecar is to end.
+    /// Waits until the shutdown starts.
     pub(super) async fn stopped(&self) {
-        // The sender is here: it does not go meanwhile.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.stopping.subscribe().wait_for(|stop| *stop).await;
     }
 
-    /// Takes note that a leader has answered.
+    /// Records a response from a leader.
     pub(super) fn reached(&self) {
         *self.reached.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
-    /// Whether a leader has answered within this time.
+    /// Returns whether a leader has responded within `time`.
     pub(super) fn reached_within(&self, time: Duration) -> bool {
         let reached = *self.reached.lock().unwrap_or_else(PoisonError::into_inner);
         reached.is_some_and(|reached| reached.elapsed() < time)
     }
 
-    /// What is counted, at the moment.
+    /// Returns the current values for the metrics.
     pub(super) fn counts(&self) -> Counts {
         Counts {
             in_flight: self.resources.in_flight.used(),
@@ -240,7 +240,7 @@ impl Edge {
     }
 }
 
-/// A copy of what [`upload::discard`] reads, because handlers consume the request.
+/// Copies the parts that [`upload::discard`] needs, because handlers consume the request.
 fn framing(parts: &Parts) -> Parts {
     let (mut copy, ()) = Request::new(()).into_parts();
     copy.version = parts.version;
@@ -253,7 +253,7 @@ fn is_relayed(port: Port, route: Route) -> bool {
     port == Port::Sidecar && route.declaration().relay != Relay::None
 }
 
-/// HTTP/1.1 has `Host` once.
+/// Rejects a repeated `Host` header, and a missing one in HTTP/1.1.
 fn check_host(parts: &Parts) -> Result<(), Problem> {
     let hosts = parts.headers.get_all(HOST).iter().count();
     let named = hosts > 0 || parts.uri.authority().is_some() || parts.version < Version::HTTP_11;

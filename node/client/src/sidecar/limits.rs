@@ -1,4 +1,4 @@
-//! What a sidecar allows, and the counters that hold it to that.
+//! The sidecar's resource limits, and the quotas that enforce them.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use hyper::body::Incoming;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::memory::default_memory;
-use crate::answer_memory::AnswerMemory;
-use crate::transport::MAX_ANSWER_BYTES;
+use crate::response_memory::ResponseMemory;
+use crate::transport::MAX_RESPONSE_BYTES;
 
-/// Largest body of a write of a key, in bytes. The store may be configured for less, and says so then.
+/// Maximum body size of a write. The store may enforce a lower limit.
 pub(super) const MAX_KEY_BODY_BYTES: usize = MAX_VALUE_BYTES;
 /// Largest body of a request for a lock.
 pub(super) const MAX_LOCK_BODY_BYTES: usize = 16 * 1024;
@@ -22,25 +22,23 @@ const OWN_FILES: usize = 64;
 /// Name of this server in error messages.
 pub(super) const SERVER: &str = "sidecar";
 
-/// What a sidecar allows.
 #[derive(Debug, Clone)]
 pub(super) struct Limits {
-    /// Most connections open on the application's port, or its socket.
+    /// Maximum number of connections on the application port or socket.
     pub(super) connections: usize,
-    /// Most connections open on the status port.
     pub(super) status_connections: usize,
-    /// Most requests that are on their way to the store at once.
+    /// Maximum number of concurrent requests to the store.
     pub(super) in_flight: usize,
-    /// Most of these whose answers may have many values.
+    /// Maximum number of in-flight requests that can return many values.
     pub(super) lists: usize,
-    /// Most requests that wait for locks at once.
+    /// Maximum number of requests that wait for locks.
     pub(super) lock_waits: usize,
-    /// Most bytes of bodies held at once, of requests and of answers.
+    /// Total memory for request and response bodies.
     pub(super) bytes: usize,
-    /// How long a body may take to arrive.
+    /// Timeout for receiving a request body.
     pub(super) body_timeout: Duration,
     pub(super) timeouts: Timeouts,
-    /// How long open requests have to end when the sidecar stops, and how long its locks have then to be given up.
+    /// At shutdown, the timeout for open requests, and then again for releasing the locks.
     pub(super) shutdown_timeout: Duration,
 }
 
@@ -66,8 +64,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// These limits, or lower ones if the process can have only this many open files. Half of the files are for connections to the
-    /// store, so that accepted requests can be forwarded.
+    /// Lowers the limits to fit the open file limit. Half of the files are reserved for connections to the store, so
+    /// that accepted requests can be forwarded.
     pub(super) fn fit(self, files: usize) -> Self {
         let half = files.saturating_sub(OWN_FILES + self.status_connections) / 2;
         let connections = self.connections.min(half).max(1);
@@ -75,7 +73,7 @@ impl Limits {
             tracing::warn!(
                 files,
                 connections,
-                "few open files are allowed, so fewer connections are accepted; raise the limit (ulimit -n)"
+                "the open file limit is low, so fewer connections are accepted; raise the limit (ulimit -n)"
             );
         }
         let in_flight = self.in_flight.min(half / 2).max(1);
@@ -84,7 +82,7 @@ impl Limits {
     }
 }
 
-/// What all connections share.
+/// Quotas shared by all connections.
 #[derive(Debug)]
 pub(super) struct Resources {
     pub(super) limits: Limits,
@@ -110,27 +108,27 @@ impl Resources {
         }
     }
 
-    /// The connections of a port.
+    /// Returns the connection quota of a port.
     pub(super) fn slots(&self, port: Port) -> &Quota {
         if port == Port::SidecarStatus { &self.status_connections } else { &self.connections }
     }
 
-    /// Takes a place among the requests that are on their way.
+    /// Reserves a slot for an in-flight request.
     pub(super) fn admit(&self, route: Route) -> Result<(Reservation, Option<Reservation>), Problem> {
-        let place = take(&self.in_flight, self.limits.in_flight, "requests are on their way")?;
+        let slot = take(&self.in_flight, self.limits.in_flight, "requests in flight")?;
         let is_list = route.declaration().relay == Relay::AnyMemberForList;
-        let list = is_list.then(|| take(&self.lists, self.limits.lists, "lists are on their way"));
-        Ok((place, list.transpose()?))
+        let list = is_list.then(|| take(&self.lists, self.limits.lists, "list requests in flight"));
+        Ok((slot, list.transpose()?))
     }
 
-    /// Takes a place among those who wait for a lock.
+    /// Reserves a slot for a request that waits for a lock.
     pub(super) fn admit_wait(&self) -> Result<Reservation, Problem> {
-        take(&self.lock_waits, self.limits.lock_waits, "requests wait for locks")
+        take(&self.lock_waits, self.limits.lock_waits, "requests waiting for locks")
     }
 
-    /// Memory for the response to one request, as part of the memory of all bodies.
-    pub(super) fn room(&self) -> AnswerMemory {
-        AnswerMemory::of(&self.memory.quota, MAX_ANSWER_BYTES)
+    /// Returns the memory limit for one response, charged to the shared quota.
+    pub(super) fn response_memory(&self) -> ResponseMemory {
+        ResponseMemory::of(&self.memory.quota, MAX_RESPONSE_BYTES)
     }
 
     /// Reads the body of a request that has at most `limit` bytes. Keep the reservation until the request has its response.
@@ -142,7 +140,7 @@ impl Resources {
 
 fn take(quota: &Quota, limit: usize, what: &str) -> Result<Reservation, Problem> {
     quota.take(1).ok_or_else(|| {
-        let detail = format!("{limit} {what} through this sidecar already, and it takes no more; nothing was changed");
+        let detail = format!("the sidecar has reached its limit of {limit} {what}; nothing was changed");
         Problem::temporary(Kind::Overloaded, detail).with("limit", limit)
     })
 }
@@ -156,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_requests_than_there_is_room_for_are_told_to_come_back() {
+    fn requests_over_the_limit_are_rejected_as_overloaded() {
         let resources = Resources::new(Limits { in_flight: 3, lists: 1, ..Limits::default() });
         let list = resources.admit(Route::List).unwrap();
         assert_eq!(resources.admit(Route::Locks).unwrap_err().kind(), Kind::Overloaded);
@@ -182,17 +180,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_and_answers_share_one_memory() {
+    async fn requests_and_responses_share_one_memory_quota() {
         let resources = Resources::new(Limits { bytes: 100, ..Limits::default() });
-        let room = resources.room();
-        let answer = |bytes| room.collect(Full::new(Bytes::from(vec![0; bytes])));
+        let response_memory = resources.response_memory();
+        let reply = |bytes| response_memory.collect(Full::new(Bytes::from(vec![0; bytes])));
         let request = resources.memory.reserve(60).unwrap();
-        assert!(answer(41).await.is_err(), "the request takes it");
-        let answered = answer(40).await.unwrap_or_default();
+        assert!(reply(41).await.is_err(), "the request uses the memory");
+        let answered = reply(40).await.unwrap_or_default();
         let refused = resources.memory.reserve(1).unwrap_err();
         assert_eq!(refused.kind(), Kind::Overloaded);
         assert!(refused.into_response().headers().contains_key(RETRY_AFTER));
         drop((request, answered));
-        assert!(answer(100).await.is_ok() && answer(101).await.is_err());
+        assert!(reply(100).await.is_ok() && reply(101).await.is_err());
     }
 }

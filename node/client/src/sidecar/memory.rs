@@ -1,13 +1,13 @@
-//! Memory for the bodies of requests and responses, unless the user sets it.
+//! The default memory limit for request and response bodies.
 
 use annulus_http::MemoryLimit;
 
-/// Without a limit on the container.
+/// The default if the container has no memory limit.
 const UNLIMITED: usize = 64 * 1024 * 1024;
 /// Smallest setting: one value of the default size.
 pub const MIN_MEMORY: usize = 1024 * 1024;
 
-/// Memory for bodies unless the user sets it: half of the container's limit, or 64 MiB if it has none.
+/// Returns the default memory for bodies: half of the container's limit, or 64 MiB if it has none.
 pub fn default_memory() -> usize {
     share(MemoryLimit::of_process())
 }

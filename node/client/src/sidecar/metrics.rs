@@ -1,4 +1,4 @@
-//! What a sidecar counts: OpenMetrics text, for Prometheus. On the hot path nothing looks a label up.
+//! The sidecar's Prometheus metrics, in OpenMetrics format. Label lookups are cached to keep them off the hot path.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -40,16 +40,16 @@ pub(super) struct Metrics {
     resolved_latency: [OnceLock<Histogram>; ROUTES],
     /// Error responses of the sidecar itself.
     pub(super) problems: ReportedProblems,
-    /// Connections turned away because too many were open.
+    /// Connections rejected because of the connection limit.
     pub(super) connections_refused: Counter,
-    /// Renewals of single locks that brought nothing.
+    /// Failed renewals, counted per lock.
     pub(super) renewals_failed: Counter,
-    seen: Seen,
+    sampled: Sampled,
 }
 
-/// What others count, taken over when it is read.
+/// Metrics that are copied from [`Counts`] at each scrape.
 #[derive(Debug, Default)]
-struct Seen {
+struct Sampled {
     in_flight: Gauge<i64, AtomicI64>,
     lock_waits: Gauge<i64, AtomicI64>,
     connections: Gauge<i64, AtomicI64>,
@@ -58,7 +58,7 @@ struct Seen {
     retries: Counter<u64, AtomicU64>,
 }
 
-/// What others count, at the moment.
+/// Current values of counters that other components own.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counts {
     pub(super) in_flight: usize,
@@ -72,22 +72,22 @@ pub(super) struct Counts {
 impl Metrics {
     pub(super) fn new() -> Self {
         let mut registry = Registry::with_prefix("annulus_sidecar");
-        let (requests, seen) = (Family::default(), Seen::default());
+        let (requests, sampled) = (Family::default(), Sampled::default());
         let latency = Family::new_with_constructor(latency_histogram as fn() -> Histogram);
         let problems = ReportedProblems::default();
         let (connections_refused, renewals_failed) = (Counter::default(), Counter::default());
-        registry.register("requests", "Requests answered", Clone::clone(&requests));
-        let help = "From the head of a request to its answer";
+        registry.register("requests", "Completed requests", Clone::clone(&requests));
+        let help = "Time from the request headers to the response";
         registry.register_with_unit("request_duration", help, Unit::Seconds, latency.clone());
         problems.register(&mut registry);
-        registry.register("in_flight", "Requests on their way to the store now", seen.in_flight.clone());
-        registry.register("lock_waits", "Requests that wait for a lock now", seen.lock_waits.clone());
-        registry.register("connections", "Connections of the application now", seen.connections.clone());
-        registry.register("connections_refused", "Connections turned away", connections_refused.clone());
-        registry.register("retries", "Requests sent to the store once more", seen.retries.clone());
-        registry.register("locks_held", "Locks that are kept now", seen.locks.clone());
-        registry.register("locks_lost", "Locks that were lost", seen.lost.clone());
-        registry.register("renewals_failed", "Renewals of locks that brought nothing", renewals_failed.clone());
+        registry.register("in_flight", "Requests in flight to the store", sampled.in_flight.clone());
+        registry.register("lock_waits", "Requests waiting for a lock", sampled.lock_waits.clone());
+        registry.register("connections", "Open connections from the application", sampled.connections.clone());
+        registry.register("connections_refused", "Connections rejected at the limit", connections_refused.clone());
+        registry.register("retries", "Retries of requests to the store", sampled.retries.clone());
+        registry.register("locks_held", "Locks currently held", sampled.locks.clone());
+        registry.register("locks_lost", "Locks that were lost", sampled.lost.clone());
+        registry.register("renewals_failed", "Failed lock renewals", renewals_failed.clone());
         registry.register("build", "The sidecar's version", Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]));
         Self {
             registry,
@@ -98,11 +98,11 @@ impl Metrics {
             problems,
             connections_refused,
             renewals_failed,
-            seen,
+            sampled,
         }
     }
 
-    /// Counts one answered request.
+    /// Records a completed request.
     pub(super) fn observe(&self, route: Route, status: u16, took: Duration) {
         let (index, route) = (route as usize, route.declaration().name);
         let class = status_class(status);
@@ -116,17 +116,17 @@ impl Metrics {
             .observe(took.as_secs_f64());
     }
 
-    /// All of them as OpenMetrics text.
+    /// Encodes all metrics as OpenMetrics text.
     pub(super) fn encode(&self, counts: Counts) -> Result<String, fmt::Error> {
         let gauge = |gauge: &Gauge<i64, AtomicI64>, value: usize| {
             gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         };
-        gauge(&self.seen.in_flight, counts.in_flight);
-        gauge(&self.seen.lock_waits, counts.lock_waits);
-        gauge(&self.seen.connections, counts.connections);
-        gauge(&self.seen.locks, counts.locks);
-        self.seen.lost.inner().store(counts.lost, Ordering::Relaxed);
-        self.seen.retries.inner().store(counts.retries, Ordering::Relaxed);
+        gauge(&self.sampled.in_flight, counts.in_flight);
+        gauge(&self.sampled.lock_waits, counts.lock_waits);
+        gauge(&self.sampled.connections, counts.connections);
+        gauge(&self.sampled.locks, counts.locks);
+        self.sampled.lost.inner().store(counts.lost, Ordering::Relaxed);
+        self.sampled.retries.inner().store(counts.retries, Ordering::Relaxed);
         let mut written = String::with_capacity(8 * 1024);
         text::encode(&mut written, &self.registry)?;
         Ok(written)
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_counted_by_route_and_class_of_status_and_what_others_count_is_taken_over() {
+    fn encodes_request_metrics_and_sampled_counts() {
         let metrics = Metrics::new();
         metrics.observe(Route::Key, 204, Duration::from_micros(70));
         metrics.observe(Route::Key, 200, Duration::from_micros(70));

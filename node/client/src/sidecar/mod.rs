@@ -1,24 +1,57 @@
-//! A store on an application's localhost: the whole client API, sent on to the leaders, and locks that are kept.
+//! A proxy that serves the client API on the application's localhost, routes requests to the leaders, and renews locks.
 //!
 //! ```text
 //!  application ─HTTP, loopback─▶ server ─▶ edge ─┬─▶ relay ───▶ Client ─▶ leader
-//!                                                │     ▲ Annulus-Fence of a lock that is kept
+//!                                                │     ▲ Annulus-Fence of a held lock
 //!                                                └─▶ locks: keeper ◀─renewing─▶ POST /v1/renewals
-//!                                                                 └─▶ saved: a file that outlives a crash
+//!                                                                 └─▶ saved: a file that survives a crash
 //! ```
 //!
-//! What comes in goes out as it is, but for what makes it safe to send twice: an `Idempotency-Key` for a write, an `id` for a
-//! transaction. So a lost member, leader or answer costs the application a short delay. What the store answers comes back as it
-//! is.
+//! Requests and responses are forwarded unchanged, except that writes get an `Idempotency-Key` and transactions get an
+//! `id`. That makes retries safe, so the application sees a lost member, leader or response only as a short delay.
 //!
-//! A lock that is taken through it is kept until the application gives it up or the sidecar ends: renewed in the background,
-//! also while the application that asked for it is restarted. A request that names no `owner` is made in the name of the sidecar, and
-//! so of its pod: what the pod holds already is answered with the same token, so that an application that was started again goes on
-//! where it was. One with an `Idempotency-Key` is a wish of its own under that name, and waits also for what the pod holds.
-//! Processes of one pod that are to exclude each other name owners.
+//! By default, the sidecar renews a lock until the application releases it or the sidecar exits, even while the
+//! application restarts.
 //!
-//! What it never does: repeat a write that could then happen twice; say of a lock that it is held when it is not; listen for
-//! the application on anything but loopback; forward the application's `Authorization`.
+//! # Invariants
+//!
+//! - A write is never retried if it could be applied twice.
+//! - No lock is reported as held after its lease, or before the store has confirmed it to this process.
+//! - The application port listens only on loopback.
+//! - The application's `Authorization` header is never forwarded.
+//!
+//! # Why locks belong to the pod
+//!
+//! A request without an `owner` acts for the whole pod, like the holder identity of a Kubernetes Lease. If the pod
+//! already holds the lock, the request gets the same token. Otherwise a restarted application would wait for its own
+//! lock, which the sidecar still renews. A request with an `Idempotency-Key` is a separate acquisition, and waits even
+//! if the pod holds the lock.
+//!
+//! Processes in one pod that must exclude each other set different owners. `Annulus-Lock` does not identify the
+//! process, so it works only for locks of the whole pod.
+//!
+//! Locks are not tied to a container, because the sidecar cannot see the pod's containers. They are tied to a
+//! connection only on request, because proxies and pools close connections for their own reasons.
+//!
+//! # Why a sidecar serves only one store
+//!
+//! A store that is deleted and recreated has the same addresses and issues the same first tokens. A sidecar with an old
+//! token could renew another client's lock there. Every request therefore has an `Annulus-Cluster` header, which other
+//! stores reject with 421. The state file also records the cluster.
+//!
+//! A sidecar that finds a different store drops its locks and exits, and serves the new store after its restart. It
+//! does not switch while running, because the application's data came from the old store, and an exit is visible to the
+//! pod's administrator.
+//!
+//! # Why the liveness probe uses loopback
+//!
+//! Any client that reaches the pod can use up the connections of the status port. A probe on that port would then time
+//! out, and the sidecar would be stopped and its locks released.
+//!
+//! # Why it has its own server
+//!
+//! Members and sidecars need the same limits on clients, and share that code in `annulus-http`. The rest is separate,
+//! because a member runs many threads without shared state, while a sidecar runs one.
 
 mod edge;
 mod limits;
@@ -53,82 +86,75 @@ use locks::Locks;
 pub use memory::{MIN_MEMORY, default_memory};
 use metrics::Metrics;
 
-/// How a sidecar is to be.
+/// The settings of a sidecar.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Where the application finds it: a loopback address.
+    /// The address for the application. Must be a loopback address.
     pub listen: SocketAddr,
-    /// A Unix socket where it finds it besides. Its mode is 0666: whoever reaches its directory may use it.
+    /// An additional Unix socket for the application. Its mode is 0666, so any process with access to the directory can
+    /// use it.
     pub unix_socket: Option<PathBuf>,
-    /// Where `/healthz`, `/readyz`, `/metrics` and `/sidecar/locks` are, and nothing else. `[::]` is every address, of both
-    /// kinds.
+    /// An address that serves only `/healthz`, `/readyz`, `/metrics` and `/sidecar/locks`. `[::]` means all IPv4 and
+    /// IPv6 addresses.
     pub status_listen: Option<SocketAddr>,
-    /// The file that names the locks that are kept, for the next process if this one crashes.
+    /// The file in which held locks are saved, so that they survive a crash.
     pub state: Option<PathBuf>,
-    /// By which name locks are held for which the application names no owner: 1 to 255 bytes.
+    /// The owner for lock requests that specify none, 1 to 255 bytes.
     pub owner: String,
-    /// How many bytes the bodies of requests and answers may take at once, all together: [`MIN_MEMORY`] at least. There is
-    /// [`default_memory`].
+    /// Total bytes for request and response bodies, at least [`MIN_MEMORY`]. See [`default_memory`].
     pub memory: usize,
 }
 
-/// Why a sidecar can't begin.
+/// An error while starting a sidecar.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Anybody could reach the application's store there.
+    /// The address would expose the application's access to the store.
     #[error(
-        "{0} is not a loopback address, such as 127.0.0.1:7070: whoever reaches a sidecar has its application's locks"
+        "{0} is not a loopback address, such as 127.0.0.1:7070: any client that reaches a sidecar can use the \
+         application's locks"
     )]
     NotLoopback(SocketAddr),
-    /// It can't be listened there.
-    #[error("{at} can't be listened on: {error}")]
+    #[error("cannot listen on {at}: {error}")]
     Listen {
-        /// Where.
         at: String,
-        /// Why.
         #[source]
         error: io::Error,
     },
-    /// Another sidecar keeps its locks in that file, or there is no place for it.
-    #[error("{at} can't be used for the locks: {why}")]
-    State {
-        /// The file.
-        at: PathBuf,
-        /// Why.
-        why: String,
-    },
-    /// Somebody serves that socket.
-    #[error("{0} is the socket of another process that answers")]
+    /// The state file is in use by another sidecar, or cannot be created.
+    #[error("cannot use {at} as the state file: {why}")]
+    State { at: PathBuf, why: String },
+    #[error("the socket {0} is in use by another process")]
     SocketInUse(PathBuf),
 }
 
-/// Why a sidecar has ended.
+/// The reason why a sidecar stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
-    /// It was told to.
+    /// The `stop` future completed.
     Told,
-    /// Another store was found at the addresses of its own.
+    /// The endpoints now belong to a different store.
     OtherStore,
 }
 
-/// A sidecar that listens, and serves when it is [`run`](Sidecar::run).
+/// A sidecar with bound ports. Call [`run`](Sidecar::run) to serve requests.
 #[derive(Debug)]
 pub struct Sidecar {
     edge: Arc<Edge>,
     ports: Vec<(Listener, Port)>,
     socket: Option<PathBuf>,
     address: SocketAddr,
-    /// Held for as long as it runs.
+    /// Keeps the state file locked.
     _state_lock: Option<File>,
 }
 
 impl Sidecar {
-    /// Listens, and reads what an earlier process has left. Raises the limit on open files of this process. Must run inside a Tokio
-    /// runtime.
+    /// Binds the ports, restores the locks from the state file, and raises the open file limit of the process. Must run
+    /// inside a Tokio runtime.
     ///
     /// # Errors
     ///
-    /// [`Error`] when it can't listen where it is to. A file that can't be read is told and moved aside, and no error.
+    /// Fails if a port cannot be bound or the state file cannot be locked. An unreadable state file is not an error. It
+    /// is logged and renamed.
     pub async fn bind(client: Client, config: Config) -> Result<Self, Error> {
         if !config.listen.ip().is_loopback() {
             return Err(Error::NotLoopback(config.listen));
@@ -156,43 +182,46 @@ impl Sidecar {
         Arc::get_mut(&mut self.edge).expect("only `run` shares it").status_tls = Some(tls);
     }
 
-    /// Where the application finds it.
+    /// Returns the bound address of the application port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves until `stop` ends; then lets open requests end, gives up every lock, and is done. Each of the two takes 5 s at
-    /// most. Ends by itself, too, when another store is found where its own was: whoever runs it begins anew then.
+    /// Serves requests until `stop` completes. Then waits up to 5 s for open requests, and up to 5 s to release all
+    /// locks.
+    ///
+    /// Also stops if the endpoints now belong to a different store. The caller should then restart the sidecar.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Ended {
-        let (tell, told) = watch::channel(false);
+        let (stop_sender, stop_receiver) = watch::channel(false);
         let mut serving = JoinSet::new();
         for (listener, port) in self.ports {
-            serving.spawn(edge::serve(listener, port, Arc::clone(&self.edge), told.clone()));
+            serving.spawn(edge::serve(listener, port, Arc::clone(&self.edge), stop_receiver.clone()));
         }
         let mut keeping = JoinSet::new();
         keeping.spawn(locks::renew(Arc::clone(&self.edge.locks)));
         keeping.spawn(locks::save(Arc::clone(&self.edge.locks)));
         let ended = tokio::select! {
             () = stop => Ended::Told,
-            () = self.edge.client.directory().foreign() => Ended::OtherStore,
+            () = self.edge.client.directory().cluster_replaced() => Ended::OtherStore,
         };
         if ended == Ended::OtherStore {
-            self.edge
-                .locks
-                .lose_all("the store that it was taken of is not there any more: another one is in its place");
+            self.edge.locks.lose_all("the store that granted it was replaced by another store");
         }
         self.edge.stop();
-        tell.send_replace(true);
+        stop_sender.send_replace(true);
         let grace = self.edge.resources.limits.shutdown_timeout;
         while serving.join_next().await.is_some() {}
         let released = timeout(grace, self.edge.locks.release_all()).await;
         let left = self.edge.locks.count();
         if released.is_err() || left > 0 {
-            tracing::warn!(locks = left, "locks could not be given up in time; each is free when its lease ends");
+            tracing::warn!(
+                locks = left,
+                "could not release all locks in time; they will be freed when their leases expire"
+            );
         }
         self.edge.locks.save_now().await;
         if let Some(socket) = self.socket {
-            // Whoever comes next removes it otherwise.
+            // If this fails, the next process removes the socket.
             let _ = std::fs::remove_file(socket);
         }
         ended
@@ -203,29 +232,29 @@ fn listen(at: SocketAddr) -> Result<TcpListener, Error> {
     annulus_http::listener::listen(at).map_err(|error| Error::Listen { at: at.to_string(), error })
 }
 
-/// Takes the file of locks for this process alone: two that kept the same locks would give up each other's. The file itself is
-/// replaced with each write, so another one beside it is locked.
+/// Locks the state file, because two sidecars with the same file would release each other's locks. The lock is on a
+/// separate `.lock` file, since each write replaces the state file.
 fn lock_state(state: &Path) -> Result<File, Error> {
     let failed = |why: String| Error::State { at: state.to_owned(), why };
-    let mut beside = state.as_os_str().to_owned();
-    beside.push(".lock");
-    let file = File::options().write(true).create(true).truncate(false).open(&beside);
+    let mut lock_path = state.as_os_str().to_owned();
+    lock_path.push(".lock");
+    let file = File::options().write(true).create(true).truncate(false).open(&lock_path);
     let file = file.map_err(|error| failed(error.to_string()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
-            Err(failed("another sidecar keeps its locks there; name another file".to_owned()))
+            Err(failed("another sidecar is using it; specify a different file".to_owned()))
         }
         Err(TryLockError::Error(error)) => Err(failed(error.to_string())),
     }
 }
 
-/// Listens on a socket that whoever reaches its directory may use (mode 0666): the containers of a pod run as different users. One that
-/// was left behind by a process that is gone is replaced.
+/// Listens on a Unix socket, replacing a stale one. The mode is 0666, because the containers of a pod run as different
+/// users.
 async fn listen_unix(path: &Path) -> Result<UnixListener, Error> {
     use std::os::unix::fs::{FileTypeExt, PermissionsExt};
     let failed = |error| Error::Listen { at: path.display().to_string(), error };
-    if std::fs::symlink_metadata(path).is_ok_and(|there| there.file_type().is_socket()) {
+    if std::fs::symlink_metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket()) {
         if UnixStream::connect(path).await.is_ok() {
             return Err(Error::SocketInUse(path.to_owned()));
         }

@@ -1,4 +1,4 @@
-//! `/openapi.json`: that of a member, and what a sidecar adds to it.
+//! Serves `/openapi.json`: a member's API description with the sidecar's additions.
 
 use std::time::Duration;
 
@@ -11,48 +11,49 @@ use serde_json::{Value, json};
 
 use super::edge::Edge;
 use super::problem::{Kind, Problem};
-use super::relay::{Sending, message, response, time};
+use super::relay::{Forward, message, response, time};
 
-use crate::directory::Place;
+use crate::directory::Target;
 use crate::options::ttl_text;
 use crate::verdict::Safety;
 
-const ABOUT: &str = "This is a sidecar: it sends each request to the leader of its key, repeats what is safe to repeat, and gives each \
-    write an Idempotency-Key that has none. It keeps the locks that are taken through it: it renews them until they are given up or \
-    the pod ends, and tells by `lock-lost` of one that it could not keep.";
-const LOCK: &str = "The lock of this pod under which the write is done, percent-encoded; in the place of Annulus-Fence, whose token \
-    the sidecar knows. 409 `lock-lost`: it was held, and is not any more; 409 `lock-not-held`: the pod does not hold it, or a process \
-    with an `owner` of its own does.";
-const IDEMPOTENCY_KEY: &str = "The name that the sidecar gave a write. Only in problems of the type `outcome-unknown`: the same write with \
-    this Idempotency-Key is done once.";
-const OWNER: &str = " Without one the lock is the pod's: who asks once more gets what is held already, with the same token, and \
-    Annulus-Lock stands for it.";
+const ABOUT: &str = "This is a sidecar. It sends each request to the leader of its key, retries when that is safe, and adds an \
+ Idempotency-Key to writes that have none. It renews the locks that are acquired through it until they are \
+ released or the pod ends. It reports a lost lock with the problem type `lock-lost`.";
+const LOCK: &str = "Percent-encoded name of the pod's lock that protects this write. Use it instead of Annulus-Fence: the sidecar \
+ adds the token. Returns 409 `lock-lost` if the lock is no longer held. Returns 409 `lock-not-held` if the pod \
+ does not hold it, or if it was acquired with a different `owner`.";
+const IDEMPOTENCY_KEY: &str = "The idempotency key that the sidecar used for a write. Only in problems of the type `outcome-unknown`. If you \
+ retry with this Idempotency-Key, the write is applied only once.";
+const OWNER: &str = " If omitted, the lock belongs to the pod: a repeated request returns the same token, and writes \
+                     can use Annulus-Lock.";
 
-const RENEWAL: &str = "Who renews the lock. pod (or left out): the sidecar, until the lock is released or the pod ends; a process that \
-    dies keeps it. connection: the sidecar, while the response is open; its first line is the grant, and it ends with a line with `lost` if the \
-    lock is lost; close the connection to release the lock. client: the client, with `/v1/locks/{name}/renew`; otherwise the lock ends after \
-    `ttl_ms`. With connection and client, writes need Annulus-Fence with the token.";
+const RENEWAL: &str = "Renewal mode. `pod` (default): the sidecar renews the lock until it is released or the pod ends, even if the \
+ process dies. `connection`: the sidecar renews it while the response is open. The first line is the grant, and \
+ a final line with `lost` reports a loss. Close the connection to release the lock. `client`: the client must \
+ call `/v1/locks/{name}/renew`, or the lock expires after `ttl_ms`. With `connection` and `client`, writes need \
+ Annulus-Fence with the token.";
 
-/// Answers with the description of what this port takes.
-pub(super) async fn answer(edge: &Edge, mut parts: http::request::Parts) -> Result<Response, Problem> {
-    let _place = edge.resources.admit(Route::OpenApi)?;
+/// Handles a request for the API description.
+pub(super) async fn reply(edge: &Edge, mut parts: http::request::Parts) -> Result<Response, Problem> {
+    let _slot = edge.resources.admit(Route::OpenApi)?;
     let time = time(edge, parts.uri.query());
-    // HEAD is told how long that is which GET gets.
+    // HEAD must report the length of the extended document.
     parts.method = Method::GET;
     let message = message(parts, Bytes::new())?;
-    let sending = Sending { place: Place::AnyMember, message, safety: Safety::Read, time, is_timed: false };
-    let mut answer = sending.answer(edge).await?;
-    if answer.status == StatusCode::OK
-        && let Ok(mut description) = serde_json::from_slice(&answer.body)
+    let forward = Forward { target: Target::AnyMember, message, safety: Safety::Read, time, is_timed: false };
+    let mut reply = forward.send(edge).await?;
+    if reply.status == StatusCode::OK
+        && let Ok(mut description) = serde_json::from_slice(&reply.body)
     {
         extend(&mut description, edge.client.deadline());
-        answer.body = Bytes::from(description.to_string());
-        answer.headers.remove(header::CONTENT_LENGTH);
+        reply.body = Bytes::from(description.to_string());
+        reply.headers.remove(header::CONTENT_LENGTH);
     }
-    Ok(response(answer))
+    Ok(response(reply))
 }
 
-/// Makes a member's description a sidecar's. Of one that is built otherwise than it is known, what is not found stays as it is.
+/// Adds the sidecar's features to a member's description. Parts with an unexpected structure are left unchanged.
 fn extend(description: &mut Value, timeout_by_default: Duration) {
     if let Some(Value::String(about)) = description.pointer_mut("/info/description") {
         *about = format!("{ABOUT} {about}");
@@ -79,21 +80,21 @@ fn extend(description: &mut Value, timeout_by_default: Duration) {
     if let Some(Value::Object(fields)) = description.pointer_mut("/components/schemas/Problem/properties") {
         fields.insert("idempotency_key".to_owned(), json!({"type": "string", "description": IDEMPOTENCY_KEY}));
     }
-    let Some(wish) = description.pointer_mut("/components/schemas/LockWish") else { return };
-    if let Some(required) = wish.get_mut("required").and_then(Value::as_array_mut) {
+    let Some(schema) = description.pointer_mut("/components/schemas/LockWish") else { return };
+    if let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) {
         required.retain(|field| field != "owner");
     }
-    if let Some(properties) = wish.get_mut("properties").and_then(Value::as_object_mut) {
+    if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
         let renewals = ["pod", "connection", "client"];
         properties.insert("renewal".to_owned(), json!({"type": "string", "enum": renewals, "description": RENEWAL}));
     }
-    if let Some(owner) = wish.pointer_mut("/properties/owner").and_then(Value::as_object_mut) {
+    if let Some(owner) = schema.pointer_mut("/properties/owner").and_then(Value::as_object_mut) {
         let about = owner.get("description").and_then(Value::as_str).unwrap_or_default().to_owned();
         owner.insert("description".to_owned(), json!((about + OWNER).trim()));
     }
 }
 
-/// Whatever takes a fence takes the name of a lock in its place.
+/// Adds `Annulus-Lock` to an operation that accepts a fence.
 fn offer_lock(operation: &mut Value) {
     let Some(parameters) = operation.get_mut("parameters").and_then(Value::as_array_mut) else { return };
     let is_fence = |parameter: &Value| {
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_members_description_tells_of_locks_and_of_no_admin() {
+    fn description_gains_lock_options_and_loses_admin_routes() {
         let mut description = serde_json::from_str(include_str!("../../../server/src/http/openapi.json")).unwrap();
         extend(&mut description, Duration::from_secs(10));
         let paths = description["paths"].as_object().unwrap();
@@ -131,15 +132,15 @@ mod tests {
         assert!(types.contains(&json!("https://annulus.dev/problems/lock-lost")));
         assert_eq!(description["components"]["parameters"]["Timeout"]["schema"]["default"], "10s");
         assert_eq!(description["components"]["schemas"]["Problem"]["properties"]["idempotency_key"]["type"], "string");
-        let wish = &description["components"]["schemas"]["LockWish"];
-        assert_eq!(wish["required"], json!(["ttl_ms"]));
-        assert_eq!(wish["properties"]["renewal"]["enum"][1], "connection");
-        assert!(wish["properties"]["owner"]["description"].as_str().unwrap().contains("the lock is the pod's"));
+        let schema = &description["components"]["schemas"]["LockWish"];
+        assert_eq!(schema["required"], json!(["ttl_ms"]));
+        assert_eq!(schema["properties"]["renewal"]["enum"][1], "connection");
+        assert!(schema["properties"]["owner"]["description"].as_str().unwrap().contains("belongs to the pod"));
         assert!(description["info"]["description"].as_str().unwrap().starts_with("This is a sidecar"));
     }
 
     #[test]
-    fn of_one_that_is_built_otherwise_nothing_is_lost() {
+    fn unexpected_structure_is_left_unchanged() {
         for other in [json!([]), json!({"paths": {"/v1/kv/{key}": {"put": 7}}, "components": {"schemas": 1}})] {
             let mut extended = other.clone();
             extend(&mut extended, Duration::from_secs(10));

@@ -14,38 +14,37 @@ use tokio::time::timeout;
 use super::edge::Edge;
 use super::limits::MAX_KEY_BODY_BYTES;
 use super::problem::{Kind, Problem};
-use crate::answer_memory::AnswerMemory;
 use crate::call::Call;
-use crate::directory::Place;
+use crate::directory::Target;
 use crate::lock::mode_text;
 use crate::options::millis;
+use crate::response_memory::ResponseMemory;
 use crate::text::BytesAsText;
 use crate::transport::Message;
 use crate::verdict::Safety;
 
-/// An answer of a leader is believed for so long.
+/// The sidecar counts as ready for this time after a response from a leader.
 const FRESH: Duration = Duration::from_secs(5);
-/// How long a leader may take to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The key that a probe asks for. Whether it is there does not matter.
+/// The key that a probe reads. It does not need to exist.
 const PROBE_KEY: &[u8] = b"annulus/sidecar/probe";
 const PROBE_PATH: &str = "/v1/kv/annulus/sidecar/probe";
 
-/// The process answers, so it lives.
+/// Handles the liveness probe, which always succeeds.
 pub(super) fn health() -> Response {
     content("text/plain; charset=utf-8", Bytes::from_static(b"ok\n"))
 }
 
-/// Whether the ring is known and a leader has answered a moment ago, or does now.
+/// Handles the readiness probe. It succeeds if the ring is known and a leader has responded recently, or responds now.
 pub(super) async fn ready(edge: &Edge) -> Result<Response, Problem> {
     let probed = timeout(PROBE_TIMEOUT, probe(edge)).await;
-    match probed.unwrap_or_else(|_| Err("no leader answered in time".to_owned())) {
+    match probed.unwrap_or_else(|_| Err("no leader responded in time".to_owned())) {
         Ok(()) => Ok(content("text/plain; charset=utf-8", Bytes::from_static(b"ready\n"))),
         Err(reason) => Err(Problem::temporary(Kind::NotReady, reason.clone()).with("reasons", vec![reason])),
     }
 }
 
-/// One at a time: whoever comes meanwhile takes its answer.
+/// Checks the store. Only one check runs at a time, and concurrent callers share its success.
 async fn probe(edge: &Edge) -> Result<(), String> {
     if edge.reached_within(FRESH) {
         return Ok(());
@@ -73,23 +72,23 @@ async fn check_ring(edge: &Edge) -> Result<(), String> {
 async fn read_key(edge: &Edge) -> Result<(), String> {
     let path = PathAndQuery::from_static(PROBE_PATH);
     let call = Call {
-        place: Place::Leader(PROBE_KEY),
+        target: Target::Leader(PROBE_KEY),
         message: Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() },
         complete: None,
         safety: Safety::Read,
         time: PROBE_TIMEOUT,
-        patience: None,
+        attempt_timeout: None,
         max_attempts: edge.client.max_attempts(),
-        room: AnswerMemory::uncounted(MAX_KEY_BODY_BYTES),
+        response_memory: ResponseMemory::uncounted(MAX_KEY_BODY_BYTES),
     };
-    let answer = edge.client.make(call).await.map_err(|error| error.to_string())?;
-    if ![StatusCode::OK, StatusCode::NOT_FOUND].contains(&answer.status) {
-        return Err(format!("a leader answered: {}", answer.problem()));
+    let reply = edge.client.call(call).await.map_err(|error| error.to_string())?;
+    if ![StatusCode::OK, StatusCode::NOT_FOUND].contains(&reply.status) {
+        return Err(format!("a leader returned an error: {}", reply.problem()));
     }
     Ok(())
 }
 
-/// Everything that is counted.
+/// Handles `/metrics`.
 pub(super) fn metrics(edge: &Edge) -> Result<Response, Problem> {
     let text = edge.metrics.encode(edge.counts());
     text.map(|text| content(CONTENT_TYPE, Bytes::from(text)))
@@ -116,25 +115,25 @@ struct KeptLock {
     owner: String,
     ttl_ms: u64,
     left_ms: u64,
-    /// `held`, or `unsure` in a new process that has not heard of it from the store yet.
+    /// `held`, or `unsure` for a restored lock that the store has not confirmed yet.
     state: &'static str,
 }
 
-/// The locks that are kept, in the order of their names.
+/// Lists the sidecar's locks, sorted by name.
 pub(super) fn kept(edge: &Edge, source: Option<SocketAddr>) -> Result<Response, Problem> {
     check_caller(edge.client.has_credentials(), source)?;
-    let locks = edge.locks.shown().into_iter().map(|shown| {
-        let name = BytesAsText::new(shown.grant.name.bytes());
+    let locks = edge.locks.snapshot().into_iter().map(|snapshot| {
+        let name = BytesAsText::new(snapshot.grant.name.bytes());
         let (text, base64) = if name.base64 { (None, Some(name.text)) } else { (Some(name.text), None) };
         KeptLock {
             name: text,
             name_base64: base64,
-            token: shown.grant.token,
-            mode: mode_text(shown.grant.mode),
-            owner: shown.grant.owner,
-            ttl_ms: millis(shown.grant.ttl),
-            left_ms: millis(shown.left),
-            state: if shown.is_unsure { "unsure" } else { "held" },
+            token: snapshot.grant.token,
+            mode: mode_text(snapshot.grant.mode),
+            owner: snapshot.grant.owner,
+            ttl_ms: millis(snapshot.grant.ttl),
+            left_ms: millis(snapshot.left),
+            state: if snapshot.is_unsure { "unsure" } else { "held" },
         }
     });
     let kept = Kept {

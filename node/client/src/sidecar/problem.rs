@@ -4,11 +4,11 @@ pub(super) use annulus_http::{Kind, Problem};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 
 use crate::Error;
-use crate::call::Unanswered;
+use crate::call::CallError;
 
 /// The problem of a request without a response. `remedy` is what the application can do if the outcome is unknown.
-pub(super) fn unanswered(unanswered: Unanswered, remedy: &str) -> Problem {
-    let Unanswered { error, cause } = unanswered;
+pub(super) fn with_remedy(call_error: CallError, remedy: &str) -> Problem {
+    let CallError { error, cause } = call_error;
     if !matches!(error, Error::OutcomeUnknown { .. }) {
         return error.into();
     }
@@ -16,7 +16,7 @@ pub(super) fn unanswered(unanswered: Unanswered, remedy: &str) -> Problem {
     cause.into_iter().fold(problem, |problem, cause| problem.because(cause.name()))
 }
 
-/// The store has denied the sidecar's own request for the ring, so that of the application was not sent.
+/// Reports that the store denied the sidecar's request for the ring. The application's request was not sent.
 fn denied(problem: &crate::Problem) -> Problem {
     let kind = Kind::ALL.iter().copied().find(|kind| kind.slug() == problem.kind()).unwrap_or(Kind::Forbidden);
     let denied = Problem::new(kind, format!("the store rejected the sidecar: {}", problem.detail));
@@ -26,9 +26,9 @@ fn denied(problem: &crate::Problem) -> Problem {
     }
 }
 
-impl From<Unanswered> for Problem {
-    fn from(without_remedy: Unanswered) -> Self {
-        unanswered(without_remedy, "repeat the request")
+impl From<CallError> for Problem {
+    fn from(without_remedy: CallError) -> Self {
+        with_remedy(without_remedy, "repeat the request")
     }
 }
 
@@ -56,7 +56,8 @@ impl From<Error> for Problem {
             }
             Error::TwoClusters { .. } => {
                 let detail = format!(
-                    "{detail}; if the store was made anew, the sidecar is started again for the new one; else its --endpoint is wrong"
+                    "{detail}; if the store was recreated, the sidecar restarts and uses the new one; otherwise \
+                     check its --endpoint"
                 );
                 Problem::temporary(Kind::NoLeader, detail)
             }
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_error_of_the_client_has_its_status_and_says_whether_something_was_changed() {
+    fn client_errors_map_to_problems() {
         let reason = || "node-1: gone".to_owned();
         let unavailable = |overloaded| Error::Unavailable { reason: reason(), overloaded, attempts: 3 };
         for (error, status, slug, retry) in [

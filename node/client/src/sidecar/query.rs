@@ -1,5 +1,5 @@
-//! Query parameters and percent-encoded names of requests, as members read them. What is invalid goes to the store as it is, which
-//! rejects it with the reason.
+//! Parses query parameters and percent-encoded names in the same way as members. Invalid input is forwarded unchanged,
+//! so that the store rejects it with the reason.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -13,8 +13,7 @@ pub(super) fn named(route: Route, path: &str) -> &str {
     if route.declaration().relay == Relay::Leader { route.parameter(path) } else { "" }
 }
 
-/// The bytes that percent-encoded text stands for, as a node reads it. Wrong encoding is for the node to refuse: it goes to
-/// anybody then.
+/// Percent-decodes text. Invalid escapes are left for the member to reject.
 pub(super) fn decoded(text: &str) -> Bytes {
     match Cow::from(percent_decode_str(text)) {
         Cow::Borrowed(bytes) => Bytes::copy_from_slice(bytes),
@@ -22,19 +21,19 @@ pub(super) fn decoded(text: &str) -> Bytes {
     }
 }
 
-/// Whether a `%` stands there that is not followed by two hexadecimal digits.
-pub(super) fn is_broken(text: &str) -> bool {
+/// Returns whether the text has a `%` that is not followed by two hexadecimal digits.
+pub(super) fn has_invalid_escape(text: &str) -> bool {
     let bytes = text.as_bytes();
     let is_hex = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_hexdigit);
     (0..bytes.len()).any(|at| bytes[at] == b'%' && !(is_hex(at + 1) && is_hex(at + 2)))
 }
 
-/// The value of a parameter of a query; `None` if it is not there.
+/// Returns the value of a query parameter, if present.
 pub(super) fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<&'a str> {
     query?.split('&').filter_map(|pair| pair.split_once('=')).find(|(known, _)| *known == name).map(|(_, value)| value)
 }
 
-/// A query without one parameter, with a question mark before it if something is left.
+/// Removes a parameter from a query. The result starts with `?` unless it is empty.
 pub(super) fn without(query: Option<&str>, name: &str) -> String {
     let pairs = query.unwrap_or_default().split('&');
     let others =
@@ -43,7 +42,7 @@ pub(super) fn without(query: Option<&str>, name: &str) -> String {
     if others.is_empty() { others } else { format!("?{others}") }
 }
 
-/// `timeout=5s`, if it is one that a node takes: from 1 ms to a minute. Any other is for the node to refuse.
+/// Parses the `timeout` parameter. Returns `None` unless it is valid for a member (1 ms to 1 minute).
 pub(super) fn timeout(query: Option<&str>) -> Option<Duration> {
     let text = parameter(query, "timeout")?;
     let digits = text.find(|sign: char| !sign.is_ascii_digit())?;
@@ -58,8 +57,8 @@ pub(super) fn timeout(query: Option<&str>) -> Option<Duration> {
     (Duration::from_millis(1)..=Duration::from_secs(60)).contains(&timeout).then_some(timeout)
 }
 
-/// Whether an attempt may say in `timeout` how long it may take: there is none yet, or one that a node takes. Else it stays as it
-/// is, for the node to refuse.
+/// Returns whether an attempt may set its own `timeout`, which requires that the parameter is absent or valid. An
+/// invalid one is left for the member to reject.
 pub(super) fn is_timed(query: Option<&str>) -> bool {
     let pairs = query.unwrap_or_default().split('&');
     match pairs.filter(|pair| pair.split_once('=').map_or(*pair, |(known, _)| known) == "timeout").count() {
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_is_read_as_a_node_reads_it() {
+    fn timeout_is_parsed_like_on_a_member() {
         for (query, expected) in [
             ("timeout=5s", Some(5000)),
             ("a=1&timeout=250ms", Some(250)),
@@ -99,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_replaced_only_where_a_node_would_take_it() {
+    fn invalid_timeout_is_not_replaced() {
         for (query, expected) in [
             ("", true),
             ("a=1", true),
@@ -125,9 +124,9 @@ mod tests {
         }
 
         #[test]
-        fn bytes_come_back_from_their_encoding_whatever_they_are(bytes in prop::collection::vec(any::<u8>(), 0..50)) {
+        fn percent_encoding_round_trips(bytes in prop::collection::vec(any::<u8>(), 0..50)) {
             let encoded = percent_encoding::percent_encode(&bytes, percent_encoding::NON_ALPHANUMERIC).to_string();
-            prop_assert!(!is_broken(&encoded));
+            prop_assert!(!has_invalid_escape(&encoded));
             prop_assert_eq!(&decoded(&encoded)[..], &bytes[..]);
         }
     }

@@ -1,4 +1,4 @@
-//! Sends a request on to whoever is to answer it, and the answer back as it is.
+//! Forwards requests to the right member, and returns the responses unchanged.
 
 use std::time::Duration;
 
@@ -20,27 +20,26 @@ use tokio::time::{Instant, sleep};
 
 use super::edge::{Edge, LOCK_HEADER};
 use super::limits::MAX_KEY_BODY_BYTES;
-use super::problem::{Kind, Problem, unanswered};
+use super::problem::{Kind, Problem, with_remedy};
 use super::query;
 use super::txn::Txn;
 use crate::Error;
-use crate::answer_memory::{AnswerMemory, MemoryLimit};
-use crate::call::{Call, Complete, Unanswered};
+use crate::call::{Call, CallError, Complete};
 use crate::client::fence_header;
-use crate::directory::Place;
+use crate::directory::Target;
 use crate::lock::Fence;
 use crate::options::{ttl_text, with_timeout};
-use crate::transport::{Answer, Message, RELAY};
+use crate::response_memory::{MemoryLimit, ResponseMemory};
+use crate::transport::{Message, RELAY, Reply};
 use crate::txn::store_timeout;
 use crate::verdict::Safety;
 
 const FENCE_HEADER: HeaderName = HeaderName::from_static("annulus-fence");
-/// The name under which the store remembers a write.
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
-/// Headers of one connection, which are not sent on. What frames a message is written anew.
-const OF_ONE_CONNECTION: [HeaderName; 10] = [
+/// Hop-by-hop headers, which are not forwarded. Framing headers are regenerated.
+const HOP_BY_HOP_HEADERS: [HeaderName; 10] = [
     header::CONNECTION,
     header::HOST,
     header::TRANSFER_ENCODING,
@@ -52,167 +51,174 @@ const OF_ONE_CONNECTION: [HeaderName; 10] = [
     KEEP_ALIVE,
     PROXY_CONNECTION,
 ];
-/// Of a transaction's time one attempt may take this part (see the client's own transactions).
-const TXN_ATTEMPT_SHARE: u32 = 2;
+/// An attempt times out after the transaction's timeout divided by this number, as in `crate::txn`.
+const TXN_ATTEMPT_DIVISOR: u32 = 2;
 /// Most versions in the `If-Match` of a write with an `Idempotency-Key`.
 const MAX_NAMED_VERSIONS: usize = 8;
-/// The pause after an answer that broke off.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Delay after a truncated response.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A request on its way.
-pub(super) struct Sending<'a> {
-    pub(super) place: Place<'a>,
+/// A request to forward to the store.
+pub(super) struct Forward<'a> {
+    pub(super) target: Target<'a>,
     pub(super) message: Message,
     pub(super) safety: Safety,
     pub(super) time: Duration,
-    /// Whether each attempt says how much time is left, in `timeout`.
+    /// Whether each attempt sends the remaining time in the `timeout` parameter.
     pub(super) is_timed: bool,
 }
 
-impl Sending<'_> {
-    /// Sends it until there is an answer that is whole.
-    pub(super) async fn answer(self, edge: &Edge) -> Result<Answer, Unanswered> {
-        self.answer_within(edge, &edge.resources.room()).await
+impl Forward<'_> {
+    /// Sends the request, and retries until a complete response arrives.
+    pub(super) async fn send(self, edge: &Edge) -> Result<Reply, CallError> {
+        self.send_with_memory(edge, &edge.resources.response_memory()).await
     }
 
-    /// The same, with this memory for the answer.
-    async fn answer_within(self, edge: &Edge, room: &AnswerMemory) -> Result<Answer, Unanswered> {
+    /// Sends the request with a specific memory limit for the response.
+    async fn send_with_memory(self, edge: &Edge, response_memory: &ResponseMemory) -> Result<Reply, CallError> {
         let until = Instant::now() + self.time;
-        let asked = self.message.path.clone();
+        let original = self.message.path.clone();
         let complete = |message: &mut Message, left: Duration| {
-            let (path, others) = (asked.path(), query::without(asked.query(), "timeout"));
+            let (path, others) = (original.path(), query::without(original.query(), "timeout"));
             let sign = if others.is_empty() { '?' } else { '&' };
             let timed = format!("{path}{others}{sign}timeout={}", ttl_text(store_timeout(left)));
             message.path = PathAndQuery::try_from(timed).unwrap_or_else(|_| message.path.clone());
         };
         // Without a timeout of its own, an attempt ends before the member can report what is wrong.
         let limit = |message: &mut Message, left: Duration| {
-            let others = format!("{}{}", asked.path(), query::without(asked.query(), "timeout"));
+            let others = format!("{}{}", original.path(), query::without(original.query(), "timeout"));
             let limited = PathAndQuery::try_from(others).map(|others| (with_timeout(&others, left), others));
             if let Some((limited, _)) = limited.ok().filter(|(limited, others)| limited != others) {
                 message.path = limited;
             }
         };
-        let complete: Option<&Complete<'_>> = match asked.path() {
+        let complete: Option<&Complete<'_>> = match original.path() {
             _ if self.is_timed => Some(&complete),
-            path if path.starts_with("/v1/") && path != "/v1/ring" && query::is_timed(asked.query()) => Some(&limit),
+            path if path.starts_with("/v1/") && path != "/v1/ring" && query::is_timed(original.query()) => Some(&limit),
             _ => None,
         };
         let is_get = matches!(self.message.method, Method::GET | Method::HEAD);
-        let (mut message, mut doubt) = (Some(self.message), None::<Unanswered>);
+        let (mut message, mut unknown_attempt) = (Some(self.message), None::<CallError>);
         loop {
             let time = until.saturating_duration_since(Instant::now());
             let again = (!is_get && self.safety.repeatable()).then(|| message.clone()).flatten();
             let call = Call {
-                place: self.place,
-                message: message.take().expect("there is one for each round"),
+                target: self.target,
+                message: message.take().expect("the message is set before each round"),
                 complete,
                 safety: self.safety,
                 time,
-                patience: self.is_timed.then(|| time / TXN_ATTEMPT_SHARE),
+                attempt_timeout: self.is_timed.then(|| time / TXN_ATTEMPT_DIVISOR),
                 max_attempts: edge.client.max_attempts(),
-                room: room.clone(),
+                response_memory: response_memory.clone(),
             };
-            let answer = edge.client.relay(call).await.map_err(|error| doubt.take().unwrap_or(error))?;
-            if let Some(doubt) = doubt.take_if(|_| answer.is_denied()) {
-                return Err(doubt);
+            let reply = edge.client.relay(call).await.map_err(|error| unknown_attempt.take().unwrap_or(error))?;
+            if let Some(unknown_attempt) = unknown_attempt.take_if(|_| reply.is_denied()) {
+                return Err(unknown_attempt);
             }
-            // Of what is no GET the client takes a status for an answer, although its body broke off.
-            if is_get || is_whole(&answer) {
-                return Ok(answer);
+            // For methods other than GET, the client returns a response even if its body was truncated.
+            if is_get || is_complete(&reply) {
+                return Ok(reply);
             }
-            let is_hopeless = matches!(answer.lack, Some(MemoryLimit::TooLong(_)));
-            if again.is_none() || is_hopeless || Instant::now() + PAUSE >= until {
-                return Err(unread(self.safety, &answer));
+            let is_too_large = matches!(reply.exceeded_limit, Some(MemoryLimit::TooLong(_)));
+            if again.is_none() || is_too_large || Instant::now() + RETRY_DELAY >= until {
+                return Err(unread(self.safety, &reply));
             }
             message = again;
-            doubt = (self.safety != Safety::Read).then(|| unread(self.safety, &answer));
-            sleep(PAUSE).await;
+            unknown_attempt = (self.safety != Safety::Read).then(|| unread(self.safety, &reply));
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
-/// The error that an answer without its body comes to, if it is no GET's.
-fn unread(safety: Safety, answer: &Answer) -> Unanswered {
-    let (reason, cause) = match answer.lack {
-        Some(lack) if safety == Safety::Read => return lack.error(1).into(),
-        Some(lack) => (format!("the store answered {}, and {lack}", answer.status), UnknownCause::Unreported),
-        None => (format!("the answer broke off after its status, {}", answer.status), UnknownCause::ConnectionLost),
+/// Returns the error for a non-GET response whose body could not be read.
+fn unread(safety: Safety, reply: &Reply) -> CallError {
+    let (reason, cause) = match reply.exceeded_limit {
+        Some(exceeded_limit) if safety == Safety::Read => return exceeded_limit.error(1).into(),
+        Some(exceeded_limit) => {
+            (format!("the store returned {}, but {exceeded_limit}", reply.status), UnknownCause::Unreported)
+        }
+        None => {
+            (format!("the response was interrupted after its status, {}", reply.status), UnknownCause::ConnectionLost)
+        }
     };
-    Unanswered { error: Error::OutcomeUnknown { reason }, cause: Some(cause) }
+    CallError { error: Error::OutcomeUnknown { reason }, cause: Some(cause) }
 }
 
-fn is_whole(answer: &Answer) -> bool {
-    if answer.lack.is_some() {
+fn is_complete(reply: &Reply) -> bool {
+    if reply.exceeded_limit.is_some() {
         return false;
     }
-    let length = answer.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    length.is_none_or(|length: usize| length == answer.body.len())
+    let length = reply.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    length.is_none_or(|length: usize| length == reply.body.len())
 }
 
-/// Answers a read, whatever of. A long answer is passed on while it arrives.
+/// Handles any read. Large responses are streamed.
 pub(super) async fn read(edge: &Edge, route: Route, parts: Parts) -> Result<Response, Problem> {
-    let (place, _list) = edge.resources.admit(route)?;
+    let (slot, _list) = edge.resources.admit(route)?;
     let (path, query) = (parts.uri.path(), parts.uri.query());
     let named = query::decoded(query::named(route, path));
     let is_stale = query::parameter(query, "consistency") == Some("stale");
     let has_leader = !named.is_empty() && !is_stale;
     let member = match (named.is_empty(), is_stale) {
-        (true, _) => Place::AnyMember,
-        (false, true) => Place::Holder(&named),
-        (false, false) => Place::Leader(&named),
+        (true, _) => Target::AnyMember,
+        (false, true) => Target::Holder(&named),
+        (false, false) => Target::Leader(&named),
     };
     let (time, is_timed) = (time(edge, query), route == Route::Txn && query::is_timed(query));
-    // HTTP/1.0 has no chunks: without its length, an answer that broke off would look complete.
-    let room =
-        if parts.version < Version::HTTP_11 { edge.resources.room() } else { edge.resources.room().passing_on() };
+    // HTTP/1.0 has no chunked encoding, so a truncated response without a length would look complete.
+    let response_memory = if parts.version < Version::HTTP_11 {
+        edge.resources.response_memory()
+    } else {
+        edge.resources.response_memory().streaming()
+    };
     let message = message(parts, Bytes::new())?;
-    let sending = Sending { place: member, message, safety: Safety::Read, time, is_timed };
-    let mut answer = sending.answer_within(edge, &room).await?;
+    let forward = Forward { target: member, message, safety: Safety::Read, time, is_timed };
+    let mut reply = forward.send_with_memory(edge, &response_memory).await?;
     if has_leader {
-        note(edge, &answer);
+        record_contact(edge, &reply);
     }
     if route == Route::Ring && edge.client.uses_tls() {
-        answer.headers.insert(RELAY, HeaderValue::from_static("required"));
+        reply.headers.insert(RELAY, HeaderValue::from_static("required"));
     }
-    let long_body = answer.long_body.take();
-    let mut response = response(answer);
+    let long_body = reply.long_body.take();
+    let mut response = response(reply);
     if let Some(long_body) = long_body {
-        *response.body_mut() = Body::stream(long_body.keep(place).into_data_stream());
+        *response.body_mut() = Body::stream(long_body.keep(slot).into_data_stream());
     }
     Ok(response)
 }
 
-/// Answers a write of one key.
+/// Handles a write of one key.
 pub(super) async fn write(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
-    let _place = edge.resources.admit(Route::Key)?;
+    let _slot = edge.resources.admit(Route::Key)?;
     let read = edge.resources.read_body(body, MAX_KEY_BODY_BYTES).await;
-    let (body, _room) = read.map_err(|problem| with_limit_of_store(edge, problem))?;
+    let (body, _reservation) = read.map_err(|problem| with_limit_of_store(edge, problem))?;
     let key = parts.uri.path();
     let key = Route::Key.parameter(key);
-    let is_broken = query::is_broken(key);
+    let has_invalid_escape = query::has_invalid_escape(key);
     let key = query::decoded(key);
     let time = time(edge, parts.uri.query());
     let mut message = message(parts, body)?;
     let fence = fence(edge, &mut message.headers, time).await?;
-    if !message.headers.contains_key(IDEMPOTENCY_KEY) && can_be_named(&message.headers) {
-        message.headers.insert(IDEMPOTENCY_KEY, made_up_header());
+    if !message.headers.contains_key(IDEMPOTENCY_KEY) && allows_idempotency_key(&message.headers) {
+        message.headers.insert(IDEMPOTENCY_KEY, random_key_header());
     }
-    // One that no store takes is for the store to refuse.
-    let place = if key.is_empty() || is_broken { Place::AnyMember } else { Place::Leader(&key) };
+    // Any member can reject an invalid key.
+    let target = if key.is_empty() || has_invalid_escape { Target::AnyMember } else { Target::Leader(&key) };
     let name = message.headers.get(IDEMPOTENCY_KEY).and_then(|name| name.to_str().ok()).map(str::to_owned);
-    let safety = if name.is_some() { Safety::Named } else { Safety::Once };
-    let answer = Sending { place, message, safety, time, is_timed: false }.answer(edge).await;
+    let safety = if name.is_some() { Safety::Keyed } else { Safety::Once };
+    let reply = Forward { target, message, safety, time, is_timed: false }.send(edge).await;
     let remedy = "read the key, or repeat the write with the `Idempotency-Key` in `idempotency_key`";
-    let answer = answer.map_err(|error| match (unanswered(error, remedy), name) {
+    let reply = reply.map_err(|error| match (with_remedy(error, remedy), name) {
         (problem, Some(name)) => problem.with("idempotency_key", name),
         (problem, None) => problem,
     })?;
-    note(edge, &answer);
-    fenced(edge, fence, answer)
+    record_contact(edge, &reply);
+    fenced(edge, fence, reply)
 }
 
-/// The sidecar accepts the largest value that a store can be configured for. Its application is interested in the limit of this store.
+/// Reports the store's value size limit in a `body-too-large` problem if it is lower than the sidecar's limit.
 fn with_limit_of_store(edge: &Edge, problem: Problem) -> Problem {
     let own_limit = MAX_KEY_BODY_BYTES.min(edge.resources.memory.quota.limit());
     let limit = edge.client.directory().current().and_then(|table| table.ring.max_value_bytes());
@@ -222,24 +228,25 @@ fn with_limit_of_store(edge: &Edge, problem: Problem) -> Problem {
     }
 }
 
-/// Whether the store accepts a name for a write with these conditions: with a list in `If-None-Match`, it could not find the outcome again.
-fn can_be_named(headers: &HeaderMap) -> bool {
+/// Returns whether the store accepts an idempotency key with these conditions. With a list in `If-None-Match`, it could
+/// not reconstruct the outcome.
+fn allows_idempotency_key(headers: &HeaderMap) -> bool {
     let tags = |name| headers.get_all(name).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     let has_only_star = tags(header::IF_NONE_MATCH).all(|tag| tag.trim_ascii() == b"*");
     let is_single = !headers.contains_key(header::IF_MATCH) || !headers.contains_key(header::IF_NONE_MATCH);
     has_only_star && is_single && tags(header::IF_MATCH).count() <= MAX_NAMED_VERSIONS
 }
 
-/// Answers a transaction.
+/// Handles a transaction.
 pub(super) async fn txn(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
-    let _place = edge.resources.admit(Route::NewTxn)?;
-    let (body, _room) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
+    let _slot = edge.resources.admit(Route::NewTxn)?;
+    let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     let query = parts.uri.query();
     let time = time(edge, query);
-    // A timeout that no store takes is for the store to refuse, and so is a body that is no transaction.
+    // An invalid timeout or body is left for the store to reject.
     let is_timed = query::is_timed(query);
     let read = Txn::read(body.clone(), || format!("txn-{:032x}", rand::random::<u128>()));
-    // One with a new id is a copy, so the first body is dropped here.
+    // Adding an id copies the body, so drop the original here.
     let (body, id, key, safety, is_timed) = match read.ok_or(body) {
         Ok(Txn { body, id: Some(id), key }) => (body, Some(id), key, Safety::Transaction, is_timed),
         Ok(Txn { body, id: None, key }) => (body, None, key, Safety::Read, is_timed),
@@ -247,43 +254,43 @@ pub(super) async fn txn(edge: &Edge, parts: Parts, body: &mut Incoming) -> Resul
     };
     let mut message = message(parts, body)?;
     let fence = fence(edge, &mut message.headers, time).await?;
-    let place = key.as_ref().filter(|key| !key.is_empty()).map_or(Place::AnyMember, |key| Place::Leader(key));
-    let answer = Sending { place, message, safety, time, is_timed }.answer(edge).await;
-    let answer = answer.map_err(|error| match id {
+    let target = key.as_ref().filter(|key| !key.is_empty()).map_or(Target::AnyMember, |key| Target::Leader(key));
+    let reply = Forward { target, message, safety, time, is_timed }.send(edge).await;
+    let reply = reply.map_err(|error| match id {
         Some(id) => {
             let remedy = format!("`GET /v1/txn/{id}` returns the outcome, and so does the same request with this `id`");
-            unanswered(error, &remedy).with("id", id)
+            with_remedy(error, &remedy).with("id", id)
         }
         None => error.into(),
     })?;
-    note(edge, &answer);
-    fenced(edge, fence, answer)
+    record_contact(edge, &reply);
+    fenced(edge, fence, reply)
 }
 
-/// Answers a request that changes several keys. It can be repeated: each key is then changed in the same way.
+/// Handles a request that changes several keys. These requests are idempotent.
 pub(super) async fn change_several(
     edge: &Edge,
     route: Route,
     parts: Parts,
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
-    let _place = edge.resources.admit(route)?;
-    let (body, _room) = edge.resources.read_body(body, MAX_TOUCH_BODY_BYTES).await?;
+    let _slot = edge.resources.admit(route)?;
+    let (body, _reservation) = edge.resources.read_body(body, MAX_TOUCH_BODY_BYTES).await?;
     let time = time(edge, parts.uri.query());
     let mut message = message(parts, body)?;
     let fence = fence(edge, &mut message.headers, time).await?;
-    let (place, safety) = (Place::AnyMember, Safety::Idempotent);
-    let answer = Sending { place, message, safety, time, is_timed: false }.answer(edge).await?;
-    note(edge, &answer);
-    fenced(edge, fence, answer)
+    let (target, safety) = (Target::AnyMember, Safety::Idempotent);
+    let reply = Forward { target, message, safety, time, is_timed: false }.send(edge).await?;
+    record_contact(edge, &reply);
+    fenced(edge, fence, reply)
 }
 
-/// How long a request may take.
+/// Returns the timeout of a request.
 pub(super) fn time(edge: &Edge, query: Option<&str>) -> Duration {
     query::timeout(query).unwrap_or(edge.client.deadline())
 }
 
-/// What is sent on of a request.
+/// Builds the message that is forwarded to the store.
 pub(super) fn message(parts: Parts, body: Bytes) -> Result<Message, Problem> {
     let Parts { method, uri, mut headers, .. } = parts;
     let path = uri.into_parts().path_and_query.ok_or_else(|| {
@@ -297,32 +304,32 @@ pub(super) fn message(parts: Parts, body: Bytes) -> Result<Message, Problem> {
     Ok(Message { method, path, headers, body })
 }
 
-/// Takes out what is for one connection only.
+/// Removes hop-by-hop headers.
 fn strip(headers: &mut HeaderMap) {
     if headers.contains_key(header::CONNECTION) {
         let named = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
         let named = named.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
         for name in named.collect::<Vec<HeaderName>>() {
-            // Nobody gets a write to happen without what it depends on.
+            // `Connection` must not be able to remove the conditions of a write.
             if !name.as_str().starts_with("if-") && !name.as_str().starts_with("annulus-") && name != IDEMPOTENCY_KEY {
                 headers.remove(name);
             }
         }
     }
-    // Most messages have few headers, and of these hardly one: looking costs less than taking out ten that are not there.
-    for name in &OF_ONE_CONNECTION {
-        if headers.keys().any(|there| there == name) {
+    // Scanning the few headers of a message is faster than ten removals of absent names.
+    for name in &HOP_BY_HOP_HEADERS {
+        if headers.keys().any(|present| present == name) {
             headers.remove(name);
         }
     }
 }
 
-/// What comes back of an answer: all of it, but what is for one connection only.
-pub(super) fn response(answer: Answer) -> Response {
-    let Answer { status, mut headers, body, .. } = answer;
+/// Converts the store's response for the application, without hop-by-hop headers.
+pub(super) fn response(reply: Reply) -> Response {
+    let Reply { status, mut headers, body, .. } = reply;
     strip(&mut headers);
     if !body.is_empty() {
-        // As many bytes as there are; of HEAD, as many as there would be.
+        // The length is recomputed from the body. A HEAD response keeps the store's value.
         headers.remove(header::CONTENT_LENGTH);
     }
     let mut response = Response::new(Body::from(body));
@@ -331,30 +338,30 @@ pub(super) fn response(answer: Answer) -> Response {
     response
 }
 
-/// Takes note of a leader that has answered.
-pub(super) fn note(edge: &Edge, answer: &Answer) {
-    if !answer.status.is_server_error() && answer.status != StatusCode::TOO_MANY_REQUESTS && !answer.is_denied() {
+/// Records a leader's response for the readiness probe.
+pub(super) fn record_contact(edge: &Edge, reply: &Reply) {
+    if !reply.status.is_server_error() && reply.status != StatusCode::TOO_MANY_REQUESTS && !reply.is_denied() {
         edge.reached();
     }
 }
 
-/// A name for a request that has none: nobody else's.
-pub(super) fn made_up() -> String {
+/// Generates a random idempotency key.
+pub(super) fn random_key() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-fn made_up_header() -> HeaderValue {
-    HeaderValue::from_maybe_shared(Bytes::from(made_up())).expect("hexadecimal digits")
+fn random_key_header() -> HeaderValue {
+    HeaderValue::from_maybe_shared(Bytes::from(random_key())).expect("hexadecimal digits")
 }
 
-/// Puts the fence of the lock that a write names in the name's place.
+/// Replaces `Annulus-Lock` with the lock's `Annulus-Fence`.
 async fn fence(edge: &Edge, headers: &mut HeaderMap, time: Duration) -> Result<Option<(Name, u64)>, Problem> {
     if !headers.contains_key(LOCK_HEADER) {
         return Ok(None);
     }
     let refuse = |detail: String| Problem::new(Kind::InvalidHeader, detail).with("header", LOCK_HEADER.as_str());
     if headers.contains_key(FENCE_HEADER) {
-        return Err(refuse("`Annulus-Lock` and `Annulus-Fence` stand there together; give one of them".to_owned()));
+        return Err(refuse("`Annulus-Lock` and `Annulus-Fence` cannot be used together; send only one".to_owned()));
     }
     let mut values = headers.get_all(LOCK_HEADER).iter();
     let value = values.next().map(HeaderValue::to_str);
@@ -362,9 +369,9 @@ async fn fence(edge: &Edge, headers: &mut HeaderMap, time: Duration) -> Result<O
         return Err(refuse("`Annulus-Lock` must be a lock's name, percent-encoded".to_owned()));
     };
     if values.next().is_some() {
-        return Err(refuse("`annulus-lock` stands there twice".to_owned()));
+        return Err(refuse("`annulus-lock` appears twice".to_owned()));
     }
-    if query::is_broken(text) {
+    if query::has_invalid_escape(text) {
         return Err(refuse(format!("`Annulus-Lock` must be a lock's name, percent-encoded; `{text}` is not")));
     }
     let name = Name::new(query::decoded(text))
@@ -375,19 +382,19 @@ async fn fence(edge: &Edge, headers: &mut HeaderMap, time: Duration) -> Result<O
     Ok(Some((name, token)))
 }
 
-/// The answer to a write that may have been fenced. When the store says that the token is no longer good, the lock is lost.
-fn fenced(edge: &Edge, fence: Option<(Name, u64)>, answer: Answer) -> Result<Response, Problem> {
+/// Builds the response to a write. If the store rejected the fence as stale, marks the lock as lost.
+fn fenced(edge: &Edge, fence: Option<(Name, u64)>, reply: Reply) -> Result<Response, Problem> {
     match fence {
-        // Of those that share a lock the newest fences the others off, and they hold it still.
+        // With a shared lock, the newest token fences off the other holders, although they still hold the lock.
         Some((name, token))
-            if answer.status == StatusCode::CONFLICT
-                && answer.problem().kind() == "stale-token"
+            if reply.status == StatusCode::CONFLICT
+                && reply.problem().kind() == "stale-token"
                 && !edge.locks.is_shared(&name, token) =>
         {
-            edge.locks.refused(&name, token, &answer.problem().detail);
-            Err(edge.locks.lost_problem(&name, token, &answer.problem().detail))
+            edge.locks.refused(&name, token, &reply.problem().detail);
+            Err(edge.locks.lost_problem(&name, token, &reply.problem().detail))
         }
-        _ => Ok(response(answer)),
+        _ => Ok(response(reply)),
     }
 }
 
@@ -407,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_one_connection_is_not_sent_on_and_everything_else_is() {
+    fn only_hop_by_hop_headers_are_removed() {
         let headers = [
             ("host", "a"),
             ("connection", "keep-alive, x-hop"),
@@ -428,10 +435,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_write_whose_outcome_can_be_found_again_gets_a_name() {
-        let can_be_named = |conditions: &[(HeaderName, &str)]| {
+    fn idempotency_key_is_added_only_for_supported_conditions() {
+        let allows_idempotency_key = |conditions: &[(HeaderName, &str)]| {
             let pairs = conditions.iter().map(|(name, value)| (name.clone(), HeaderValue::from_str(value).unwrap()));
-            can_be_named(&pairs.collect())
+            allows_idempotency_key(&pairs.collect())
         };
         let (matches, matches_none) = (header::IF_MATCH, header::IF_NONE_MATCH);
         for (conditions, expected) in [
@@ -442,12 +449,12 @@ mod tests {
             (&[(matches.clone(), "\"1\""), (matches_none, "*")], false),
             (&[(matches, "\"1\",\"2\",\"3\",\"4\",\"5\",\"6\",\"7\",\"8\",\"9\"")], false),
         ] {
-            assert_eq!(can_be_named(conditions), expected, "{conditions:?}");
+            assert_eq!(allows_idempotency_key(conditions), expected, "{conditions:?}");
         }
     }
 
     #[test]
-    fn nobody_gets_a_condition_of_a_write_dropped_by_naming_it_a_header_of_the_connection() {
+    fn connection_header_cannot_remove_write_conditions() {
         let connection = "if-match, annulus-fence, annulus-lock, idempotency-key";
         let headers = [
             ("connection", connection),

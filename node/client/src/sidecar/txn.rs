@@ -1,4 +1,4 @@
-//! The body of `POST /v1/txn`: its id, its first key, and whether it only reads. What it does is for the store to read.
+//! Extracts the id, the first key and the read-only flag from the body of `POST /v1/txn`. The store parses the rest.
 
 use annulus_http::BoundedList;
 use annulus_types::txn::MAX_OPERATIONS;
@@ -12,7 +12,7 @@ use crate::text;
 struct Wire {
     id: Option<String>,
     #[serde(default, rename = "if")]
-    conditions: BoundedList<Named, ITEMS>,
+    conditions: BoundedList<KeyField, ITEMS>,
     #[serde(default)]
     then: BoundedList<Step, ITEMS>,
     #[serde(default, rename = "else")]
@@ -20,45 +20,44 @@ struct Wire {
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct KeyField {
     key: Option<String>,
     key_base64: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct Step {
-    put: Option<Named>,
-    increment: Option<Named>,
-    delete: Option<Named>,
-    get: Option<Named>,
+    put: Option<KeyField>,
+    increment: Option<KeyField>,
+    delete: Option<KeyField>,
+    get: Option<KeyField>,
 }
 
 /// One item more than a transaction may have, so that the store rejects a longer list.
 const ITEMS: usize = MAX_OPERATIONS + 1;
 
-/// A transaction, as far as it matters on its way.
+/// The parts of a transaction that are needed to forward it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Txn {
-    /// What is sent.
     pub(super) body: Bytes,
-    /// Under which the store does it once; `None`: it only reads, and nothing is remembered of it.
+    /// `None` for a read-only transaction, which the store does not record.
     pub(super) id: Option<String>,
-    /// One of its keys, whose leader is asked.
+    /// The key that is used for routing.
     pub(super) key: Option<Bytes>,
 }
 
 impl Txn {
-    /// Reads a transaction, and gives it the id `made_up` if it has none and does not only read. `None`: it is not one, and
-    /// the store will say why.
-    pub(super) fn read(body: Bytes, made_up: impl FnOnce() -> String) -> Option<Self> {
-        let body = body.slice_ref(text::without_mark(&body));
+    /// Parses a transaction. Adds an id from `new_id` if it has none and is not read-only. Returns `None` for an
+    /// invalid body, which the store will reject with the reason.
+    pub(super) fn read(body: Bytes, new_id: impl FnOnce() -> String) -> Option<Self> {
+        let body = body.slice_ref(text::without_bom(&body));
         let wire: Wire = serde_json::from_slice(&body).ok()?;
-        // A field that stands there without a value is for the store to judge.
+        // The store validates fields that have no value.
         let steps = || wire.then.items.iter().chain(&wire.otherwise.items);
         let named = |step: &Step| {
-            [&step.put, &step.increment, &step.delete, &step.get].into_iter().flatten().find_map(Named::bytes)
+            [&step.put, &step.increment, &step.delete, &step.get].into_iter().flatten().find_map(KeyField::bytes)
         };
-        let key = wire.conditions.items.iter().find_map(Named::bytes).or_else(|| steps().find_map(named));
+        let key = wire.conditions.items.iter().find_map(KeyField::bytes).or_else(|| steps().find_map(named));
         let only_reads = wire.conditions.items.is_empty()
             && wire.otherwise.items.is_empty()
             && wire.then.items.iter().all(|step| {
@@ -68,9 +67,9 @@ impl Txn {
         match wire.id {
             Some(id) => Some(Self { body, id: Some(id), key }),
             None if only_reads && !is_empty => Some(Self { body, id: None, key }),
-            None if is_empty || names_its_id(&body) => None,
+            None if is_empty || has_null_id(&body) => None,
             None => {
-                let id = made_up();
+                let id = new_id();
                 Some(Self { body: with_id(&body, &id)?, id: Some(id), key })
             }
         }
@@ -78,19 +77,19 @@ impl Txn {
 }
 
 /// Whether it has an `id` that is `null`.
-fn names_its_id(body: &[u8]) -> bool {
+fn has_null_id(body: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Id {
-        #[serde(default, deserialize_with = "there")]
+        #[serde(default, deserialize_with = "is_present")]
         id: bool,
     }
-    fn there<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    fn is_present<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
         IgnoredAny::deserialize(from).map(|_| true)
     }
     serde_json::from_slice::<Id>(body).is_ok_and(|id| id.id)
 }
 
-/// The same object with one field more, the first. There are others.
+/// Inserts `id` as the first field of a non-empty JSON object.
 fn with_id(body: &[u8], id: &str) -> Option<Bytes> {
     let brace = body.iter().position(|byte| *byte == b'{')?;
     let (before, after) = body.split_at(brace + 1);
@@ -101,7 +100,7 @@ fn with_id(body: &[u8], id: &str) -> Option<Bytes> {
     Some(written.freeze())
 }
 
-impl Named {
+impl KeyField {
     fn bytes(&self) -> Option<Bytes> {
         text::read(self.key.clone(), self.key_base64.clone()).map(Bytes::from)
     }
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_without_an_id_gets_one_and_is_otherwise_as_it_was() {
+    fn missing_id_is_added() {
         let body =
             r#" { "if": [{"lock": "l", "token": 1}], "then": [{"put": {"key_base64": "/w==", "value": "}{"}}]} "#;
         let txn = read(body).unwrap();
@@ -135,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn one_with_an_id_and_one_that_only_reads_stay_as_they_are() {
+    fn transaction_with_an_id_or_only_reads_is_unchanged() {
         for (body, id, key) in [
             (r#"{"id":"a","then":[{"get":{"key":"k"}}]}"#, Some("a"), "k"),
             (r#"{"then":[{"get":{"key":"k"}},{"get":{"key":"l"}}]}"#, None, "k"),
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_transaction_is_left_to_the_store() {
+    fn invalid_body_is_left_to_the_store() {
         for body in [
             "",
             "[]",

@@ -72,7 +72,8 @@ pub(crate) fn handshake_failure(error: &hyper_util::client::legacy::Error) -> Op
     }
 }
 
-/// Why the client's certificate was rejected. With TLS 1.3, this alert arrives instead of the first response.
+/// Returns the reason why the client's certificate was rejected. With TLS 1.3, this alert arrives instead of the first
+/// response.
 fn rejection(alert: AlertDescription) -> Option<&'static str> {
     match alert {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => Some("it does not trust its CA"),

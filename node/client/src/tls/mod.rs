@@ -1,6 +1,8 @@
 //! Requests over TLS, with the client's credentials.
 //!
-//! Only this module has the token, and it makes no plain connections. So a token is never sent in plain text.
+//! # Invariants
+//!
+//! A token is never sent without TLS. Only this module has the token, and it opens no plain connections.
 
 mod connector;
 mod token;
@@ -107,7 +109,7 @@ impl Https {
         self.token.is_some() || self.may_have_certificate
     }
 
-    /// Sends a request. If the token is rejected and its file has another one by now, sends the request once more.
+    /// Sends a request. Retries once if the token is rejected and its file now contains a different one.
     pub(crate) async fn send(
         &self,
         request: impl Fn() -> Request<Upload>,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::client::invalid;
-use crate::text::without_mark;
+use crate::text::without_bom;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_BYTES: usize = 16 * 1024;
@@ -89,7 +89,7 @@ fn resembles_token(path: &Path) -> bool {
 }
 
 fn bearer(text: &[u8]) -> Result<HeaderValue, &'static str> {
-    let token = without_mark(text).trim_ascii();
+    let token = without_bom(text).trim_ascii();
     if token.is_empty() {
         return Err("it is empty");
     }

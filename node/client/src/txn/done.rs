@@ -1,34 +1,33 @@
-//! What came of a transaction.
+//! Results of completed transactions.
 
 use serde::Deserialize;
 
 use crate::{Item, Version, text};
 
-/// What came of a transaction that is done.
+/// The result of a completed transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Done {
-    /// Its id.
     pub id: String,
-    /// Whether all conditions held: then its operations were done, else those of its `else`.
+    /// True if all conditions held and the `then` branch ran. False if the `else` branch ran.
     pub committed: bool,
-    /// What came of each operation of the branch, in order; `None`: it was done before under its id, and that was too long to
-    /// be kept (4 KiB).
+    /// The results of the branch's operations, in order. `None` if the transaction had already run with this id and its
+    /// results were too large to keep (4 KiB).
     pub results: Option<Vec<Outcome>>,
 }
 
-/// What came of one operation.
+/// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// A put: the key's new version.
     Put(Version),
-    /// A delete: whether the key was there.
+    /// A delete: whether the key existed.
     Deleted(bool),
-    /// A get: what was there.
+    /// A get: the item, if the key exists.
     Got(Option<Item>),
 }
 
 impl Outcome {
-    /// What a get has found; `None`: it is no get's.
+    /// Returns the result of a get, or `None` for a put or a delete.
     pub fn into_item(self) -> Option<Option<Item>> {
         match self {
             Self::Got(item) => Some(item),
@@ -55,7 +54,7 @@ pub(super) struct WireOutcome {
 impl Done {
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
         let wire: WireDone =
-            serde_json::from_slice(body).map_err(|error| format!("not what came of a transaction: {error}"))?;
+            serde_json::from_slice(body).map_err(|error| format!("invalid transaction result: {error}"))?;
         Ok(Self { id: wire.id, committed: wire.committed, results: wire.results.map(read_all).transpose()? })
     }
 }
@@ -75,10 +74,10 @@ impl TryFrom<WireOutcome> for Outcome {
             (None, None) if !has_value => Ok(Self::Got(None)),
             (None, Some(version)) if !has_value => Ok(Self::Put(version)),
             (None, Some(version)) => {
-                let value = text::read(value, value_base64).ok_or("a value is not what it says")?;
+                let value = text::read(value, value_base64).ok_or("a value is invalid")?;
                 Ok(Self::Got(Some(Item { value: value.into(), version, ttl: None })))
             }
-            _ => Err("a result that is none of a put, a delete or a get".to_owned()),
+            _ => Err("a result does not match a put, a delete or a get".to_owned()),
         }
     }
 }
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_are_told_apart_with_and_without_their_keys() {
+    fn results_are_parsed_with_and_without_keys() {
         let body = br#"{"id":"a","committed":true,"results":[{"version":9},{"deleted":false},
             {"key":"a","version":null,"value":null},{"key":"a","version":5,"value":""},{"version":6,"value_base64":"/w=="}]}"#;
         let done = Done::read(body).unwrap();
@@ -98,8 +97,8 @@ mod tests {
         let expected =
             [Outcome::Put(Version(9)), Outcome::Deleted(false), Outcome::Got(None), item(b"", 5), item(b"\xff", 6)];
         assert_eq!((done.committed, done.results.as_deref()), (true, Some(&expected[..])));
-        let kept_not = Done::read(br#"{"id":"a","committed":false,"results":null}"#).unwrap();
-        assert_eq!((kept_not.committed, kept_not.results), (false, None));
+        let without_results = Done::read(br#"{"id":"a","committed":false,"results":null}"#).unwrap();
+        assert_eq!((without_results.committed, without_results.results), (false, None));
         for wrong in ["", "{}", r#"{"id":"a","committed":true,"results":[{"deleted":true,"version":1}]}"#] {
             assert!(Done::read(wrong.as_bytes()).is_err(), "{wrong}");
         }

@@ -1,4 +1,4 @@
-//! What became of a transaction, and which are open.
+//! Looks up the outcome of a transaction, and lists open transactions.
 
 use annulus_types::txn::Name;
 use bytes::Bytes;
@@ -7,56 +7,55 @@ use serde::Deserialize;
 
 use super::Outcome;
 use super::done::{WireOutcome, read_all};
-use super::sending::{ATTEMPT_SHARE, timed};
-use crate::answer_memory::AnswerMemory;
+use super::sending::{ATTEMPT_DIVISOR, timed};
 use crate::call::Call;
-use crate::client::{invalid, path_of, read_refusal, strange_read};
-use crate::directory::Place as Asked;
-use crate::transport::{MAX_ANSWER_BYTES, Message};
+use crate::client::{invalid, path_of, read_refusal, unexpected_read};
+use crate::directory::Target;
+use crate::response_memory::ResponseMemory;
+use crate::transport::{MAX_RESPONSE_BYTES, Message};
 use crate::verdict::Safety;
 use crate::{Client, Result};
 
-/// What became of a transaction.
+/// The recorded outcome of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It is done, for good.
+    /// The transaction has completed. This is final.
     Committed {
-        /// Whether all conditions held: then its operations were done, else those of its `else`.
+        /// True if all conditions held and the `then` branch ran. False if the `else` branch ran.
         then: bool,
-        /// What came of each operation, if that was kept.
+        /// The results of the operations, if the store kept them.
         results: Option<Vec<Outcome>>,
     },
-    /// It has done nothing, and will not, unless somebody is still at it.
+    /// Nothing was changed. This is final unless another attempt is still in flight.
     Aborted,
-    /// It was not settled in time: ask again.
+    /// The outcome was not resolved in time. Retry the lookup.
     Pending,
 }
 
 /// A transaction that is open in a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Open {
-    /// Its id.
     pub id: String,
-    /// Which attempt of whoever makes it, from 0.
+    /// The coordinator's attempt number, starting at 0.
     pub attempt: u32,
-    /// Where it is open.
     pub partition: u32,
-    /// The partition that decides.
+    /// The partition that records the decision.
     pub anchor: u32,
-    /// `prepared`: it holds its keys until this partition is told what is decided. `committed`: others are still to hear of it.
+    /// `prepared`: the keys are held until this partition receives the decision. `committed`: other partitions have not
+    /// received it yet.
     pub state: String,
-    /// How long ago it was prepared, or decided.
+    /// Time since the transaction was prepared or decided.
     pub age_ms: u64,
-    /// How many keys and locks it holds there.
+    /// Number of keys and locks held in this partition.
     pub keys: u64,
-    /// All its partitions, as the anchor knows them; empty elsewhere.
+    /// All partitions of the transaction. Empty except on the anchor.
     pub participants: Vec<u32>,
 }
 
-/// Transactions that are open, the oldest first.
+/// A list of open transactions, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Opens {
-    /// One for each partition in which one is open.
+    /// One entry per transaction and partition.
     pub items: Vec<Open>,
     /// Whether there are more.
     #[serde(default)]
@@ -73,12 +72,12 @@ struct WireFate {
 impl Fate {
     fn read(body: &[u8]) -> std::result::Result<Self, String> {
         let wire: WireFate =
-            serde_json::from_slice(body).map_err(|error| format!("not what became of a transaction: {error}"))?;
+            serde_json::from_slice(body).map_err(|error| format!("invalid transaction status: {error}"))?;
         match (wire.state.as_str(), wire.committed) {
             ("committed", Some(then)) => Ok(Self::Committed { then, results: wire.results.map(read_all).transpose()? }),
             ("aborted", _) => Ok(Self::Aborted),
             ("pending", _) => Ok(Self::Pending),
-            (state, _) => Err(format!("a transaction's state `{state}` that we do not know")),
+            (state, _) => Err(format!("unknown transaction state `{state}`")),
         }
     }
 }
@@ -89,33 +88,33 @@ pub(crate) async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
     let path = path_of(format!("/v1/txn/{id}"))?;
     let time = client.deadline();
     let call = Call {
-        place: Asked::AnyMember,
+        target: Target::AnyMember,
         message: get(path.clone()),
-        // It has it settled, and that may take as long as a transaction.
+        // The lookup resolves an open transaction, which can take as long as running one.
         complete: Some(&|message, left| message.path = timed(path.path(), left)),
         safety: Safety::Read,
         time,
-        patience: Some(time / ATTEMPT_SHARE),
+        attempt_timeout: Some(time / ATTEMPT_DIVISOR),
         max_attempts: client.max_attempts(),
-        room: AnswerMemory::uncounted(MAX_ANSWER_BYTES),
+        response_memory: ResponseMemory::uncounted(MAX_RESPONSE_BYTES),
     };
-    let answer = client.make(call).await?;
-    match answer.status {
-        StatusCode::OK => Fate::read(&answer.body).map(Some).map_err(|reason| strange_read(&reason)),
-        StatusCode::NOT_FOUND if answer.problem().kind() == "txn-not-found" => Ok(None),
-        StatusCode::NOT_FOUND => Err(strange_read("404 of something else")),
-        _ => Err(read_refusal(&answer)),
+    let reply = client.call(call).await?;
+    match reply.status {
+        StatusCode::OK => Fate::read(&reply.body).map(Some).map_err(|reason| unexpected_read(&reason)),
+        StatusCode::NOT_FOUND if reply.problem().kind() == "txn-not-found" => Ok(None),
+        StatusCode::NOT_FOUND => Err(unexpected_read("status 404 with an unexpected problem type")),
+        _ => Err(read_refusal(&reply)),
     }
 }
 
 pub(crate) async fn open(client: &Client, limit: Option<u32>) -> Result<Opens> {
     let query = limit.map(|limit| format!("?limit={limit}")).unwrap_or_default();
     let message = get(path_of(format!("/v1/txns{query}"))?);
-    let answer = client.run(Asked::AnyMember, message, Safety::Read, None).await?;
-    match answer.status {
-        StatusCode::OK => serde_json::from_slice(&answer.body)
-            .map_err(|error| strange_read(&format!("not a list of transactions: {error}"))),
-        _ => Err(read_refusal(&answer)),
+    let reply = client.run(Target::AnyMember, message, Safety::Read, None).await?;
+    match reply.status {
+        StatusCode::OK => serde_json::from_slice(&reply.body)
+            .map_err(|error| unexpected_read(&format!("not a list of transactions: {error}"))),
+        _ => Err(read_refusal(&reply)),
     }
 }
 

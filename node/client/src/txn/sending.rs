@@ -1,4 +1,4 @@
-//! A transaction on its way, until it is known what came of it or its time is over.
+//! Sends a transaction, and retries until its outcome is known or it times out.
 
 use std::time::Duration;
 
@@ -8,38 +8,37 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use tokio::time::{Instant, sleep};
 
 use super::{Body, Done, MAX_OPERATIONS, Request};
-use crate::answer_memory::AnswerMemory;
 use crate::call::Call;
-use crate::client::{fence_header, invalid, strange_write, write_refusal};
-use crate::directory::Place as Asked;
+use crate::client::{fence_header, invalid, unexpected_write, write_refusal};
+use crate::directory::Target;
 use crate::options::ttl_text;
-use crate::transport::{Answer, MAX_ANSWER_BYTES, Message};
+use crate::response_memory::ResponseMemory;
+use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply};
 use crate::verdict::Safety;
 use crate::{Client, Error, Result};
 
-/// One attempt may take this part of the time: longer than that of other calls, because one that others are in the way of
-/// keeps its turn for as long as it is tried by the same member.
-pub(super) const ATTEMPT_SHARE: u32 = 2;
-/// For so long after its time a member may still be finding out what came of a transaction.
-const LAST_WORDS: Duration = Duration::from_secs(2);
-/// The longest time that a member takes for one.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause after an answer that said nothing.
-const PAUSE: Duration = Duration::from_millis(100);
+/// An attempt times out after the overall timeout divided by this number. That is longer than for other calls, because
+/// a conflicting transaction keeps its priority only while the same member retries it.
+pub(super) const ATTEMPT_DIVISOR: u32 = 2;
+/// Time that a member may need after its timeout to resolve the outcome.
+const RESOLVE_TIME: Duration = Duration::from_secs(2);
+/// The largest timeout that a member accepts.
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+/// Delay after an unparsable response.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A transaction that can be sent.
-pub(super) struct Sending {
+/// A validated and encoded transaction.
+pub(super) struct Submission {
     client: Client,
     id: String,
     key: Option<Bytes>,
     message: Message,
     safety: Safety,
-    /// Whether also that is remembered which is done when a condition does not hold.
     time: Duration,
     until: Instant,
 }
 
-impl Sending {
+impl Submission {
     pub(super) fn new(request: Request) -> Result<Self> {
         let is_snapshot = request.is_snapshot();
         let Request { client, body, id, fence, deadline, fault } = request;
@@ -65,51 +64,51 @@ impl Sending {
     }
 
     pub(super) async fn done(&self) -> Result<Done> {
-        let mut doubt = None;
+        let mut unknown_attempt = None;
         loop {
-            let answer = match self.ask().await {
-                Ok(answer) => answer,
-                Err(error) => return Err(self.end(doubt, error)),
+            let reply = match self.attempt().await {
+                Ok(reply) => reply,
+                Err(error) => return Err(self.end(unknown_attempt, error)),
             };
-            let reason = match self.read(&answer) {
+            let reason = match self.read(&reply) {
                 Ok(done) => return Ok(done),
-                Err(error) if answer.status == StatusCode::OK => error.to_string(),
-                Err(error) => return Err(self.end(doubt, error)),
+                Err(error) if reply.status == StatusCode::OK => error.to_string(),
+                Err(error) => return Err(self.end(unknown_attempt, error)),
             };
-            if Instant::now() + PAUSE >= self.until || self.client.max_attempts() == 1 {
-                return Err(self.unknown(doubt.as_deref().unwrap_or(&reason)));
+            if Instant::now() + RETRY_DELAY >= self.until || self.client.max_attempts() == 1 {
+                return Err(self.unknown(unknown_attempt.as_deref().unwrap_or(&reason)));
             }
-            doubt.get_or_insert(reason);
-            sleep(PAUSE).await;
+            unknown_attempt.get_or_insert(reason);
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn ask(&self) -> Result<Answer> {
+    async fn attempt(&self) -> Result<Reply> {
         let complete = |message: &mut Message, left| message.path = timed("/v1/txn", left);
         let max_attempts = self.client.max_attempts();
-        let share = if max_attempts > 1 { ATTEMPT_SHARE } else { 1 };
+        let share = if max_attempts > 1 { ATTEMPT_DIVISOR } else { 1 };
         let call = Call {
-            place: self.key.as_ref().map_or(Asked::AnyMember, |key| Asked::Leader(key)),
+            target: self.key.as_ref().map_or(Target::AnyMember, |key| Target::Leader(key)),
             message: self.message.clone(),
             complete: Some(&complete),
             safety: self.safety,
             time: self.until.saturating_duration_since(Instant::now()),
-            patience: Some(self.time / share),
+            attempt_timeout: Some(self.time / share),
             max_attempts,
-            room: AnswerMemory::uncounted(MAX_ANSWER_BYTES),
+            response_memory: ResponseMemory::uncounted(MAX_RESPONSE_BYTES),
         };
-        self.client.make(call).await
+        self.client.call(call).await
     }
 
-    fn read(&self, answer: &Answer) -> Result<Done> {
-        match answer.status {
-            StatusCode::OK => Done::read(&answer.body).map_err(|_| strange_write(answer)),
-            _ => Err(write_refusal(answer)),
+    fn read(&self, reply: &Reply) -> Result<Done> {
+        match reply.status {
+            StatusCode::OK => Done::read(&reply.body).map_err(|_| unexpected_write(reply)),
+            _ => Err(write_refusal(reply)),
         }
     }
 
-    fn end(&self, doubt: Option<String>, error: Error) -> Error {
-        match (doubt, error) {
+    fn end(&self, unknown_attempt: Option<String>, error: Error) -> Error {
+        match (unknown_attempt, error) {
             (Some(reason), _) | (None, Error::OutcomeUnknown { reason }) => self.unknown(&reason),
             (None, error) => error,
         }
@@ -117,20 +116,20 @@ impl Sending {
 
     fn unknown(&self, reason: &str) -> Error {
         if self.safety == Safety::Read {
-            return crate::client::strange_read(reason);
+            return crate::client::unexpected_read(reason);
         }
         Error::OutcomeUnknown { reason: format!("transaction {}: {reason}", self.id) }
     }
 }
 
-/// A path that says how long the store is to try, in an attempt that may take so long.
+/// Adds the store's `timeout` parameter for an attempt with this much time left.
 pub(super) fn timed(path: &str, left: Duration) -> PathAndQuery {
     let path = format!("{path}?timeout={}", ttl_text(timeout(left)));
     PathAndQuery::try_from(path).expect("a path and a duration")
 }
 
-/// How long the store is to try, of the time that an attempt has: so that its last words still come in time.
+/// Returns the store's timeout for an attempt. It leaves time to resolve and report the outcome.
 pub(crate) fn timeout(left: Duration) -> Duration {
-    let for_last_words = LAST_WORDS.min(left / 2);
-    (left - for_last_words).clamp(Duration::from_millis(1), LONGEST_TIMEOUT)
+    let reserve = RESOLVE_TIME.min(left / 2);
+    (left - reserve).clamp(Duration::from_millis(1), MAX_TIMEOUT)
 }

@@ -1,5 +1,5 @@
-//! A transaction as it stands in JSON. Which fields go together is for the store to say; here each stands once, under a name
-//! that we know.
+//! The JSON format of a transaction. Parsing rejects unknown and duplicate fields. The store validates their
+//! combinations.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub(super) struct Body {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) id: Option<String>,
     #[serde(default, rename = "if", skip_serializing_if = "Vec::is_empty")]
-    pub(super) conditions: Vec<Wanted>,
+    pub(super) conditions: Vec<WireCondition>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) then: Vec<Step>,
     #[serde(default, rename = "else", skip_serializing_if = "Vec::is_empty")]
@@ -21,7 +21,7 @@ pub(super) struct Body {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct WireCondition {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,9 +50,9 @@ pub(super) struct Step {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) increment: Option<Increment>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) delete: Option<Named>,
+    pub(super) delete: Option<WireKey>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) get: Option<Named>,
+    pub(super) get: Option<WireKey>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ pub(super) struct Increment {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct WireKey {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,24 +96,20 @@ pub(super) struct Named {
 /// An operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// What it does.
     pub verb: Verb,
-    /// To which key.
     pub key: Bytes,
 }
 
-/// What an operation does.
+/// The kind of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// It puts a value, or increments it.
+    /// A put or an increment.
     Put,
-    /// It deletes the key.
     Delete,
-    /// It reads the key.
     Get,
 }
 
-/// The two fields in which bytes may stand.
+/// Encodes bytes as a `(text, base64)` pair, of which exactly one is set.
 pub(super) fn pair(bytes: &[u8]) -> (Option<String>, Option<String>) {
     let BytesAsText { base64, text } = BytesAsText::new(bytes);
     if base64 { (None, Some(text)) } else { (Some(text), None) }
@@ -142,7 +138,7 @@ impl Increment {
     }
 }
 
-impl Named {
+impl WireKey {
     pub(super) fn new(key: &[u8]) -> Self {
         let (key, key_base64) = pair(key);
         Self { key, key_base64 }
@@ -150,7 +146,7 @@ impl Named {
 }
 
 impl Step {
-    /// What it does, if it is one that the store takes.
+    /// Returns the operation, or `None` if the step is invalid.
     pub(super) fn operation(&self) -> Option<Operation> {
         let (verb, key, key_base64) = match (&self.put, &self.increment, &self.delete, &self.get) {
             (Some(put), None, None, None) => (Verb::Put, &put.key, &put.key_base64),
@@ -163,8 +159,8 @@ impl Step {
     }
 }
 
-impl Wanted {
-    /// Where it lies: by its key, or its lock.
+impl WireCondition {
+    /// Returns the key or lock name, for routing.
     fn key(&self) -> Option<Bytes> {
         let key = bytes(self.key.as_ref(), self.key_base64.as_ref());
         key.or_else(|| bytes(self.lock.as_ref(), self.lock_base64.as_ref()))
@@ -172,13 +168,13 @@ impl Wanted {
 }
 
 impl Body {
-    /// The first key that it names, or the first lock if it names no key.
+    /// Returns the key or lock name that is used for routing.
     pub(super) fn first_key(&self) -> Option<Bytes> {
         let of = |steps: &[Step]| steps.first().and_then(Step::operation).map(|operation| operation.key);
         of(&self.then).or_else(|| self.conditions.first()?.key()).or_else(|| of(&self.otherwise))
     }
 
-    /// How many conditions and operations it has.
+    /// Returns the total number of conditions and operations.
     pub(super) fn count(&self) -> usize {
         self.conditions.len() + self.then.len() + self.otherwise.len()
     }

@@ -1,4 +1,4 @@
-//! What a client makes of the operator's calls when things go wrong, against nodes that do as they are told.
+//! Admin calls and their error handling, tested against scripted nodes.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ fn changed(epoch: u64) -> Turn {
     Turn::Json(200, json!({"epoch": epoch, "joined": [ID], "leaving": [], "updated": []}))
 }
 
-fn nobody() -> Members {
+fn no_members() -> Members {
     Members { epoch: Some(12), members: Vec::new() }
 }
 
-/// States the members against this script; tells how it ended and how many requests it took.
+/// Updates the member list against this script. Returns the result and the number of requests.
 async fn put(script: Vec<Turn>) -> (Result<u64, &'static str>, usize) {
     let fake = Fake::start(script).await;
-    let changed = admin(&[&fake]).with_deadline(Duration::from_secs(1)).put_members(&nobody()).await;
+    let changed = admin(&[&fake]).with_deadline(Duration::from_secs(1)).put_members(&no_members()).await;
     (changed.map(|changed| changed.epoch).map_err(|error| error.kind()), fake.seen().len())
 }
 
@@ -58,11 +58,11 @@ fn plan(addresses: &[&str]) -> Value {
 }
 
 #[tokio::test]
-async fn a_change_says_what_is_wanted_and_carries_the_fence_if_there_is_one() {
+async fn changes_send_their_body_and_the_optional_fence() {
     let epoch = || Turn::Json(200, json!({"epoch": 14}));
     let fake = Fake::start([changed(13), epoch(), epoch(), epoch()]).await;
     let admin = admin(&[&fake]);
-    let done = admin.put_members(&nobody()).await.unwrap();
+    let done = admin.put_members(&no_members()).await.unwrap();
     assert_eq!((done.epoch, done.joined[0].to_string().as_str()), (13, ID));
     assert_eq!(serde_json::from_slice::<Value>(&fake.seen()[0].body).unwrap(), json!({"epoch": 12, "members": []}));
     assert_eq!(header(&fake, "annulus-operator-fence"), None);
@@ -83,7 +83,7 @@ async fn a_change_says_what_is_wanted_and_carries_the_fence_if_there_is_one() {
 }
 
 #[tokio::test]
-async fn what_is_wanted_is_stated_again_until_the_answer_comes() {
+async fn member_update_is_retried_until_it_gets_a_response() {
     assert_eq!(put(vec![Turn::Break, changed(13)]).await, (Ok(13), 2));
     assert_eq!(put(vec![answer(504), answer(503), changed(13)]).await, (Ok(13), 3));
     assert_eq!(put(vec![Turn::Hang, changed(13)]).await, (Ok(13), 2));
@@ -105,14 +105,14 @@ async fn a_rejected_change_is_not_retried_just_before_its_deadline() {
 }
 
 #[tokio::test]
-async fn a_removal_whose_fate_is_unknown_is_not_repeated() {
+async fn removal_with_an_unknown_outcome_is_not_retried() {
     let fake = Fake::start([answer(503), Turn::Break, changed(13)]).await;
     assert_eq!(admin(&[&fake]).remove("node-1").await.unwrap_err().kind(), "outcome-unknown");
     assert_eq!(fake.seen().len(), 2);
 }
 
 #[tokio::test]
-async fn a_refusal_keeps_all_that_the_store_tells() {
+async fn rejection_keeps_all_problem_fields() {
     let holds = json!({
         "type": "https://annulus.dev/problems/member-holds-replicas", "status": 409, "detail": "node-1 holds 2 replicas",
         "member": ID, "partitions": [3, 5],
@@ -125,18 +125,18 @@ async fn a_refusal_keeps_all_that_the_store_tells() {
 }
 
 #[tokio::test]
-async fn another_member_is_asked_when_one_is_dead_and_the_plan_tells_where_they_are_now() {
+async fn failover_uses_the_addresses_from_the_plan() {
     let (one, two, new) = (Fake::start([]).await, Fake::start([changed(13)]).await, Fake::start([changed(14)]).await);
     one.set_plans([plan(&[&one.address, &new.address])]);
     let all = admin(&[&one, &two]);
-    let told = all.plan().await.unwrap();
-    assert_eq!((told.members[0].state, told.members[0].heard_ms), (MemberState::Draining, Some(30)));
-    assert_eq!((told.moves[0].step, told.moves[1].step), (Step::Copying, Step::Other));
-    assert_eq!(told.moves[0].gate.as_ref().unwrap().message, "node-1 is behind");
-    assert_eq!((told.seconds_left, told.moves[0].from), (None, None));
+    let fetched = all.plan().await.unwrap();
+    assert_eq!((fetched.members[0].state, fetched.members[0].heard_ms), (MemberState::Draining, Some(30)));
+    assert_eq!((fetched.moves[0].step, fetched.moves[1].step), (Step::Copying, Step::Other));
+    assert_eq!(fetched.moves[0].gate.as_ref().unwrap().message, "node-1 is behind");
+    assert_eq!((fetched.seconds_left, fetched.moves[0].from), (None, None));
     drop(one);
-    // `two` is no member any more.
-    assert_eq!(all.put_members(&nobody()).await.unwrap().epoch, 14);
+    // `two` is no longer a member.
+    assert_eq!(all.put_members(&no_members()).await.unwrap().epoch, 14);
     assert_eq!((two.seen().len(), new.seen().len()), (0, 1));
 }
 
@@ -163,7 +163,7 @@ async fn the_admin_addresses_are_those_of_the_ring() {
 }
 
 #[tokio::test]
-async fn a_member_is_evicted_for_as_long_as_asked_and_says_what_it_still_leads() {
+async fn eviction_sends_its_period_and_returns_the_remaining_leaders() {
     let fake =
         Fake::start([Turn::Json(200, json!({"leaders_left": 0, "seconds": 0.12})), answer(200), Turn::Break]).await;
     let nodes = Client::builder([fake.address.clone()]).build().unwrap().nodes();
@@ -174,7 +174,7 @@ async fn a_member_is_evicted_for_as_long_as_asked_and_says_what_it_still_leads()
 }
 
 #[tokio::test]
-async fn a_status_tells_where_the_node_is_and_an_older_one_tells_less() {
+async fn status_is_parsed_with_and_without_optional_fields() {
     let full = json!({
         "id": ID, "name": "node-1", "cluster": null, "zone": "a", "weight": 100, "client_address": "h:1",
         "peer_address": "h:2", "admin_address": "h:3", "epoch": 7, "moves_in": 2, "evicted": true, "ready": false,

@@ -1,4 +1,4 @@
-//! What a client does when things go wrong, against nodes that do as they are told.
+//! Routing, retries and error handling of key operations, tested against scripted nodes.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ fn guarded() -> PutOptions {
     PutOptions { condition: Condition::Version(Version(4)), ..PutOptions::default() }
 }
 
-/// Puts against this script; tells how it ended and how many requests it took.
+/// Runs a put against this script. Returns the result and the number of requests.
 async fn put(options: PutOptions, script: Vec<Turn>) -> (Result<u64, &'static str>, usize) {
     let fake = Fake::start(script).await;
     let written = client(&[&fake]).put_with("k", "v", &options).await;
@@ -29,7 +29,7 @@ async fn put(options: PutOptions, script: Vec<Turn>) -> (Result<u64, &'static st
 }
 
 #[tokio::test]
-async fn a_put_says_which_version_it_made_and_whether_the_key_is_new() {
+async fn put_returns_the_version_and_whether_the_key_is_new() {
     let fake = Fake::start([versioned(201, 7), versioned(204, 8)]).await;
     let client = client(&[&fake]);
     let options = PutOptions { ttl: Some(Duration::from_secs(30)), condition: Condition::Absent, ..named() };
@@ -40,33 +40,33 @@ async fn a_put_says_which_version_it_made_and_whether_the_key_is_new() {
     assert_eq!((seen.method.as_str(), seen.path.as_str(), &seen.body[..]), ("PUT", "/v1/kv/a%20b?ttl=30s", &b"v"[..]));
     let header = |name: &str| seen.headers.iter().find(|(header, _)| header == name).map(|(_, value)| value.as_str());
     assert_eq!((header("if-none-match"), header("idempotency-key")), (Some("*"), Some("name-1")));
-    assert_eq!(fake.rings_told(), 1);
+    assert_eq!(fake.ring_requests(), 1);
 }
 
 #[tokio::test]
-async fn a_plain_put_whose_fate_is_unknown_is_not_repeated() {
+async fn plain_put_with_an_unknown_outcome_is_not_retried() {
     for lost in [Turn::Break, answer(504), answer(500), answer(502)] {
         let script = vec![lost, versioned(201, 9)];
         assert_eq!(put(PutOptions::default(), script).await, (Err("outcome-unknown"), 1));
     }
-    // Nor is one that only wants the key to be absent: somebody may delete it in between.
+    // The same applies to `Absent`, because another client may delete the key between the attempts.
     let options = PutOptions { condition: Condition::Absent, ..PutOptions::default() };
     assert_eq!(put(options, vec![Turn::Break, versioned(201, 9)]).await, (Err("outcome-unknown"), 1));
 }
 
 #[tokio::test]
-async fn a_put_that_hangs_is_unknown_when_its_time_is_over() {
+async fn hanging_put_times_out_with_an_unknown_outcome() {
     let options = PutOptions { deadline: Some(Duration::from_millis(50)), ..PutOptions::default() };
     assert_eq!(put(options, vec![Turn::Hang]).await, (Err("outcome-unknown"), 1));
 }
 
 #[tokio::test]
-async fn a_named_put_is_repeated_until_it_is_known_what_became_of_it() {
+async fn put_with_an_idempotency_key_is_retried() {
     assert_eq!(put(named(), vec![Turn::Break, answer(504), versioned(201, 9)]).await, (Ok(9), 3));
-    // The store remembers the name, so its refusal is about the first attempt too.
+    // The store remembers the idempotency key, so its rejection also covers the first attempt.
     assert_eq!(put(named(), vec![Turn::Break, versioned(412, 5)]).await, (Err("condition-failed"), 2));
     assert_eq!(put(named(), vec![Turn::Break, answer(409)]).await, (Err("conflict"), 2));
-    // These refuse before the name is looked up.
+    // These rejections happen before the idempotency key is looked up.
     assert_eq!(put(named(), vec![Turn::Break, answer(413)]).await, (Err("outcome-unknown"), 2));
     assert_eq!(put(named(), vec![Turn::Break, answer(507)]).await, (Err("outcome-unknown"), 2));
 }
@@ -97,14 +97,14 @@ async fn the_age_of_a_write_includes_the_time_before_the_call() {
 }
 
 #[tokio::test]
-async fn a_put_on_a_version_is_repeated_but_a_failed_condition_may_then_be_its_own_work() {
+async fn failed_version_condition_after_a_retry_is_an_unknown_outcome() {
     assert_eq!(put(guarded(), vec![Turn::Break, versioned(204, 9)]).await, (Ok(9), 2));
     assert_eq!(put(guarded(), vec![Turn::Break, versioned(412, 9)]).await, (Err("outcome-unknown"), 2));
     assert_eq!(put(guarded(), vec![versioned(412, 9)]).await, (Err("condition-failed"), 1));
 }
 
 #[tokio::test]
-async fn any_put_is_repeated_when_nothing_was_changed() {
+async fn any_put_is_retried_if_nothing_was_changed() {
     for options in [PutOptions::default(), named(), guarded()] {
         assert_eq!(put(options, vec![answer(503), answer(429), versioned(201, 9)]).await, (Ok(9), 3));
     }
@@ -125,7 +125,7 @@ async fn a_refusal_after_an_unknown_attempt_does_not_hide_it() {
 }
 
 #[tokio::test]
-async fn what_the_store_will_never_do_is_asked_once() {
+async fn permanent_errors_are_not_retried() {
     for (status, kind) in [
         (400, "refused"),
         (403, "refused"),
@@ -142,13 +142,13 @@ async fn what_the_store_will_never_do_is_asked_once() {
 }
 
 #[tokio::test]
-async fn a_wait_that_would_outlast_the_deadline_is_not_begun() {
+async fn retry_after_beyond_the_deadline_fails_immediately() {
     let later = Turn::Answer(503, vec![("retry-after", "3600".into())], "");
     assert_eq!(put(PutOptions::default(), vec![later, versioned(201, 9)]).await, (Err("unavailable"), 1));
 }
 
 #[tokio::test]
-async fn a_get_is_repeated_whatever_went_wrong() {
+async fn get_is_retried_after_any_temporary_failure() {
     let absent = || Turn::Answer(404, vec![], r#"{"type":"https://annulus.dev/problems/not-found"}"#);
     for lost in [Turn::Break, answer(504), answer(500), answer(503), answer(429)] {
         let fake = Fake::start([lost, Turn::Answer(200, vec![("etag", "\"3\"".into())], "value"), absent()]).await;
@@ -160,7 +160,7 @@ async fn a_get_is_repeated_whatever_went_wrong() {
 }
 
 #[tokio::test]
-async fn a_get_goes_on_elsewhere_when_a_member_hangs() {
+async fn get_fails_over_when_a_member_hangs() {
     let (one, two) = (Fake::start([Turn::Hang]).await, Fake::start([versioned(200, 3)]).await);
     one.set_ring(ring(CLUSTER, 1, &[&one.address, &two.address], 0));
     two.set_ring(ring(CLUSTER, 1, &[&one.address, &two.address], 0));
@@ -171,14 +171,15 @@ async fn a_get_goes_on_elsewhere_when_a_member_hangs() {
 }
 
 #[tokio::test]
-async fn a_page_of_some_other_server_is_not_an_absent_key() {
+async fn a_404_from_another_server_is_not_a_missing_key() {
     let fake = Fake::start([Turn::Answer(404, vec![], "<h1>Not found</h1>")]).await;
     assert_eq!(client(&[&fake]).get("k").await.unwrap_err().kind(), "unexpected-answer");
 }
 
-/// A member tries for 5 s by default, and the client gave up before that: it reported only that no response had come in time.
+/// A member's default timeout is 5 s. If the client gave up earlier, it could report only a timeout instead of the
+/// cause.
 #[tokio::test]
-async fn a_member_reports_what_is_wrong_before_the_attempt_ends() {
+async fn member_timeout_is_shorter_than_the_attempt() {
     let value = || Turn::Answer(200, vec![("etag", "\"3\"".into())], "value");
     let fake = Fake::start([value(), versioned(201, 4), versioned(201, 5)]).await;
     let client = client(&[&fake]);
@@ -212,13 +213,13 @@ async fn a_call_without_a_leader_names_the_members_that_do_not_respond() {
 }
 
 #[tokio::test]
-async fn a_delete_tells_whether_the_key_was_there() {
+async fn delete_returns_whether_the_key_existed() {
     let fake = Fake::start([answer(204), answer(404), Turn::Break, Turn::Break, answer(404)]).await;
     let client = client(&[&fake]);
     assert!(client.delete("k").await.unwrap());
     assert!(!client.delete("k").await.unwrap());
     assert!(matches!(client.delete("k").await, Err(Error::OutcomeUnknown { .. })));
-    // Absent after an attempt of unknown fate: this delete's own work, or somebody else's?
+    // Either the first attempt or another client may have deleted the key.
     let guarded = DeleteOptions { condition: Condition::Version(Version(1)), ..DeleteOptions::default() };
     assert!(matches!(client.delete_with("k", &guarded).await, Err(Error::OutcomeUnknown { .. })));
 }
@@ -233,16 +234,17 @@ async fn requests_go_straight_to_the_leader_and_follow_it_when_it_changes() {
     for fake in [&one, &two] {
         fake.set_ring(ring(CLUSTER, 2, &addresses, 1));
     }
-    // The old leader refuses, the ring now names another, and that one is asked without a wait.
+    // The old leader rejects the request. The client finds the new leader in the ring and retries without a delay.
     assert_eq!(client.put("k", "v").await.unwrap().version, Version(1));
     assert_eq!(client.put("k", "v").await.unwrap().version, Version(2));
     assert_eq!((one.seen().len(), two.seen().len()), (1, 2));
 }
 
 #[tokio::test]
-async fn a_client_goes_straight_to_the_leader_that_an_answer_tells_of() {
-    let told = Turn::Answer(201, vec![("etag", "\"1\"".into()), ("annulus-leader", "0000000000000002".into())], "");
-    let one = Fake::start([told, versioned(201, 4)]).await;
+async fn client_follows_the_leader_hint_in_a_response() {
+    let with_hint =
+        Turn::Answer(201, vec![("etag", "\"1\"".into()), ("annulus-leader", "0000000000000002".into())], "");
+    let one = Fake::start([with_hint, versioned(201, 4)]).await;
     let two = Fake::start([versioned(201, 2), Turn::Break, versioned(201, 5)]).await;
     let addresses = [one.address.as_str(), two.address.as_str()];
     for fake in [&one, &two] {
@@ -252,36 +254,36 @@ async fn a_client_goes_straight_to_the_leader_that_an_answer_tells_of() {
     for version in [1, 2] {
         assert_eq!(client.put_with("k", "v", &named()).await.unwrap().version, Version(version));
     }
-    assert_eq!((one.seen().len(), two.seen().len(), one.rings_told()), (1, 1, 1));
-    // What the ring says later is newer than what was told before.
+    assert_eq!((one.seen().len(), two.seen().len(), one.ring_requests()), (1, 1, 1));
+    // A refreshed ring overrides an earlier hint.
     assert_eq!(client.put_with("k", "v", &named()).await.unwrap().version, Version(4));
     assert_eq!((one.seen().len(), two.seen().len()), (2, 2));
 }
 
 #[tokio::test]
-async fn a_leader_that_the_ring_does_not_name_is_not_heeded() {
-    let told = Turn::Answer(201, vec![("etag", "\"1\"".into()), ("annulus-leader", "0000000000000009".into())], "");
-    let fake = Fake::start([told, versioned(201, 2)]).await;
+async fn leader_hint_for_an_unknown_member_is_ignored() {
+    let with_hint =
+        Turn::Answer(201, vec![("etag", "\"1\"".into()), ("annulus-leader", "0000000000000009".into())], "");
+    let fake = Fake::start([with_hint, versioned(201, 2)]).await;
     let client = client(&[&fake]);
     for version in [1, 2] {
         assert_eq!(client.put("k", "v").await.unwrap().version, Version(version));
     }
 }
 
-/// A put's answer of a node that goes by this epoch.
+/// A response to a put from a node with this epoch.
 fn at_epoch(version: u64, epoch: u64) -> Turn {
     Turn::Answer(201, vec![("etag", format!("\"{version}\"")), ("annulus-epoch", epoch.to_string())], "")
 }
 
-/// Waits until the client goes by this epoch. Fetches of the ring keep a distance from each other, so that the call after
-/// the one that told of a newer epoch may come before it has passed.
-async fn goes_by(client: &Client, epoch: u64) {
-    let comes = async { while client.ring().await.unwrap().epoch < epoch {} };
-    timeout(Duration::from_secs(5), comes).await.unwrap();
+/// Waits until the client uses this epoch. Fetches of the ring are rate limited, so one call may not be enough.
+async fn wait_for_epoch(client: &Client, epoch: u64) {
+    let updated = async { while client.ring().await.unwrap().epoch < epoch {} };
+    timeout(Duration::from_secs(5), updated).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_newer_epoch_makes_the_client_fetch_the_ring_once_from_its_teller_and_go_straight_to_the_new_leader() {
+async fn newer_epoch_triggers_one_fetch_from_the_reporting_member() {
     let leader = Fake::start([at_epoch(1, 1), at_epoch(2, 2)]).await;
     let (next, behind) = (Fake::start((3..8).map(|version| at_epoch(version, 2))).await, Fake::start([]).await);
     let addresses = [leader.address.as_str(), next.address.as_str(), behind.address.as_str()];
@@ -290,18 +292,18 @@ async fn a_newer_epoch_makes_the_client_fetch_the_ring_once_from_its_teller_and_
     }
     let client = client(&[&leader]);
     client.put("k", "v").await.unwrap();
-    assert_eq!(leader.rings_told(), 1);
-    // The partition moves; one member has not heard of it yet, and asking that one would teach nothing.
+    assert_eq!(leader.ring_requests(), 1);
+    // The partition moves. One member still has the old ring, so fetching from it would not help.
     for fake in [&leader, &next] {
         fake.set_ring(ring(CLUSTER, 2, &addresses, 1));
     }
     client.put("k", "v").await.unwrap();
-    goes_by(&client, 2).await;
+    wait_for_epoch(&client, 2).await;
     for version in 3..8 {
         assert_eq!(client.put("k", "v").await.unwrap().version, Version(version));
     }
     assert_eq!((leader.seen().len(), next.seen().len(), behind.seen().len()), (2, 5, 0));
-    assert_eq!((leader.rings_told(), next.rings_told(), behind.rings_told()), (2, 0, 0));
+    assert_eq!((leader.ring_requests(), next.ring_requests(), behind.ring_requests()), (2, 0, 0));
 }
 
 #[tokio::test]
@@ -316,15 +318,15 @@ async fn many_calls_that_learn_of_a_newer_epoch_fetch_the_ring_once() {
         puts.spawn(async move { client.put(format!("k/{key}"), "v").await.map(drop) });
     }
     assert!(puts.join_all().await.iter().all(Result::is_ok));
-    goes_by(&client, 2).await;
-    assert_eq!(fake.rings_told(), 2);
+    wait_for_epoch(&client, 2).await;
+    assert_eq!(fake.ring_requests(), 2);
 }
 
 #[tokio::test]
 async fn a_member_is_found_at_its_new_address_when_the_old_one_is_dead() {
     let other = Fake::start([]).await;
     let moved = Fake::start([versioned(201, 1), versioned(201, 2)]).await;
-    // The leader listened at port 1 of this machine, and went away from there.
+    // The leader's old address was port 1, which is closed.
     other.set_ring(ring(CLUSTER, 1, &["127.0.0.1:1", &other.address], 0));
     let client = client(&[&other]);
     assert_eq!(client.ring().await.unwrap().epoch, 1);
@@ -332,11 +334,11 @@ async fn a_member_is_found_at_its_new_address_when_the_old_one_is_dead() {
     for version in [1, 2] {
         assert_eq!(client.put("k", "v").await.unwrap().version, Version(version));
     }
-    assert_eq!((moved.seen().len(), other.seen().len(), other.rings_told() + moved.rings_told()), (2, 0, 2));
+    assert_eq!((moved.seen().len(), other.seen().len(), other.ring_requests() + moved.ring_requests()), (2, 0, 2));
 }
 
 #[tokio::test]
-async fn a_member_that_vanished_is_asked_no_more_even_when_it_was_the_endpoint() {
+async fn removed_member_is_not_used_even_if_it_was_the_endpoint() {
     let gone = Fake::start([at_epoch(1, 2)]).await;
     let left = Fake::start([versioned(201, 2), versioned(201, 3)]).await;
     gone.set_ring(ring(CLUSTER, 1, &[&gone.address, &left.address], 0));
@@ -346,18 +348,18 @@ async fn a_member_that_vanished_is_asked_no_more_even_when_it_was_the_endpoint()
         fake.set_ring(ring(CLUSTER, 2, &[&left.address], 0));
     }
     assert_eq!(client.put("k", "v").await.unwrap().version, Version(1));
-    goes_by(&client, 2).await;
-    let asked = gone.seen().len();
+    wait_for_epoch(&client, 2).await;
+    let requests = gone.seen().len();
     drop(gone);
     for version in [2, 3] {
         assert_eq!(client.put("k", "v").await.unwrap().version, Version(version));
     }
-    assert_eq!((asked, left.seen().len()), (1, 2));
+    assert_eq!((requests, left.seen().len()), (1, 2));
     assert_eq!(client.fresh_ring().await.unwrap().members.len(), 1);
 }
 
 #[tokio::test]
-async fn a_client_of_a_store_all_of_whose_first_members_were_replaced_goes_on() {
+async fn client_survives_the_replacement_of_all_members() {
     let first = Fake::start([]).await;
     let second = Fake::start([versioned(201, 1)]).await;
     first.set_ring(ring(CLUSTER, 1, &[&second.address], 0));
@@ -370,9 +372,9 @@ async fn a_client_of_a_store_all_of_whose_first_members_were_replaced_goes_on() 
 }
 
 #[tokio::test]
-async fn a_dead_leader_is_passed_over() {
+async fn dead_leader_is_skipped() {
     let two = Fake::start([versioned(201, 1)]).await;
-    // Port 1 of this machine: nobody listens there.
+    // Port 1 is closed.
     two.set_ring(ring(CLUSTER, 1, &["127.0.0.1:1", &two.address], 0));
     assert_eq!(client(&[&two]).put("k", "v").await.unwrap().version, Version(1));
 }
@@ -458,7 +460,7 @@ async fn endpoints_of_two_clusters_are_refused_and_both_are_named() {
 }
 
 #[tokio::test]
-async fn without_any_endpoint_that_answers_the_store_is_not_available() {
+async fn store_is_unavailable_if_no_endpoint_responds() {
     let client = Client::builder(["127.0.0.1:1", "127.0.0.1:2"]).build().unwrap();
     let text = client.get("k").await.unwrap_err().to_string();
     assert!(text.contains("127.0.0.1:1: no connection (Connection refused"), "{text}");
@@ -466,7 +468,7 @@ async fn without_any_endpoint_that_answers_the_store_is_not_available() {
 }
 
 #[tokio::test]
-async fn a_proxy_whose_store_is_away_is_no_wrong_port() {
+async fn proxy_error_is_not_reported_as_a_wrong_port() {
     let fake = Fake::start([]).await;
     for (status, is_wrong_port) in [(404, true), (502, false), (503, false)] {
         fake.refuse_ring(answer(status));
@@ -476,7 +478,7 @@ async fn a_proxy_whose_store_is_away_is_no_wrong_port() {
 }
 
 #[tokio::test]
-async fn one_attempt_means_one() {
+async fn one_attempt_disables_retries() {
     let fake = Fake::start([answer(503), versioned(201, 1)]).await;
     let client = Client::builder([fake.address.clone()]).max_attempts(1).build().unwrap();
     assert_eq!(client.put("k", "v").await.unwrap_err().kind(), "unavailable");
@@ -501,7 +503,7 @@ async fn a_scan_follows_the_cursor_to_the_end() {
 }
 
 #[tokio::test]
-async fn nothing_is_sent_that_could_only_be_refused() {
+async fn invalid_requests_are_not_sent() {
     let fake = Fake::start([]).await;
     let client = client(&[&fake]);
     assert_eq!(client.put("", "v").await.unwrap_err().kind(), "invalid-key");
@@ -511,5 +513,5 @@ async fn nothing_is_sent_that_could_only_be_refused() {
         let options = PutOptions { idempotency_key: Some(name.into()), ..PutOptions::default() };
         assert_eq!(client.put_with("k", "v", &options).await.unwrap_err().kind(), "invalid-option");
     }
-    assert_eq!(fake.rings_told(), 0);
+    assert_eq!(fake.ring_requests(), 0);
 }

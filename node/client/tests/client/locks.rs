@@ -1,4 +1,4 @@
-//! What a client does with locks when things go wrong, against nodes that do as they are told.
+//! Locks and their error handling, tested against scripted nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// Nothing here should take longer, however slow the machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A generous timeout, for slow machines.
+const TIMEOUT: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(2);
 
 fn client(fakes: &[&Fake]) -> Client {
     Client::builder(fakes.iter().map(|fake| fake.address.clone())).deadline(DEADLINE).build().unwrap()
 }
 
-/// A grant, or what a renewal is answered.
+/// The response to an acquisition or a renewal.
 fn valid(token: u64, valid_ms: u64) -> Value {
     json!({"token": token, "owner": "me", "mode": "exclusive", "ttl_ms": valid_ms, "valid_ms": valid_ms})
 }
@@ -49,22 +49,22 @@ fn key(seen: &Seen) -> &str {
     &seen.headers.iter().find(|(name, _)| name == "idempotency-key").unwrap().1
 }
 
-/// Waits until a condition holds that no event tells of.
+/// Polls until the condition holds.
 async fn until(holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, wait).await.expect("waited too long");
+    timeout(TIMEOUT, wait).await.expect("waited too long");
 }
 
 async fn lost(lock: &Lock) -> Loss {
-    timeout(PATIENCE, lock.lost()).await.expect("it is never lost")
+    timeout(TIMEOUT, lock.lost()).await.expect("the lock was not lost in time")
 }
 
 #[tokio::test]
-async fn a_lock_says_what_it_wants_and_is_given_up_by_its_token() {
+async fn acquire_sends_all_options_and_release_sends_the_token() {
     let fake = Fake::start([granted(7, 10_000), answer(204)]).await;
     let request = client(&[&fake]).lock("a/b c").owner("me").description("nightly").shared();
     let lock = request.ttl(Duration::from_secs(10)).wait(Duration::from_secs(10)).acquire().await.unwrap();
@@ -72,25 +72,25 @@ async fn a_lock_says_what_it_wants_and_is_given_up_by_its_token() {
     assert_eq!(lock.fence().to_string(), "a%2Fb%20c=7");
     lock.release().await.unwrap();
     let seen = fake.seen();
-    let mut wish = body(&seen[0]);
-    let wait_ms = wish["wait_ms"].take().as_u64().unwrap();
+    let mut sent = body(&seen[0]);
+    let wait_ms = sent["wait_ms"].take().as_u64().unwrap();
     assert!((9_000..=10_000).contains(&wait_ms), "{wait_ms}");
     let expected =
         json!({"owner": "me", "description": "nightly", "mode": "shared", "ttl_ms": 10_000, "wait_ms": null});
-    assert_eq!((seen[0].method.as_str(), seen[0].path.as_str(), wish), ("POST", "/v1/locks/a%2Fb%20c", expected));
+    assert_eq!((seen[0].method.as_str(), seen[0].path.as_str(), sent), ("POST", "/v1/locks/a%2Fb%20c", expected));
     assert_eq!((seen[1].method.as_str(), seen[1].path.as_str()), ("DELETE", "/v1/locks/a%2Fb%20c?token=7"));
 }
 
 #[tokio::test]
-async fn a_lease_counts_from_when_its_request_was_sent_however_late_it_is_answered() {
-    let say = Arc::new(Notify::new());
-    let fake = Fake::start([Turn::Late(Arc::clone(&say), valid(7, 100_000))]).await;
+async fn lease_starts_at_send_time_even_if_the_response_is_late() {
+    let respond = Arc::new(Notify::new());
+    let fake = Fake::start([Turn::Late(Arc::clone(&respond), valid(7, 100_000))]).await;
     let acquiring = tokio::spawn(client(&[&fake]).lock("l").ttl(Duration::from_secs(100)).acquire());
     until(|| !fake.seen().is_empty()).await;
-    // It was sent before this, and is answered a while after.
+    // The request was sent before this point. Delay its response.
     let seen = Instant::now();
     until(|| seen.elapsed() > Duration::from_millis(50)).await;
-    say.notify_one();
+    respond.notify_one();
     let lock = acquiring.await.unwrap().unwrap();
     let (left, passed) = (lock.valid_for(), seen.elapsed());
     assert!(left + passed <= Duration::from_secs(99) + Duration::from_millis(5), "{left:?} {passed:?}");
@@ -98,7 +98,7 @@ async fn a_lease_counts_from_when_its_request_was_sent_however_late_it_is_answer
 }
 
 #[tokio::test]
-async fn a_lock_is_asked_for_again_under_the_same_name_when_its_answer_was_lost() {
+async fn acquire_retries_with_the_same_idempotency_key() {
     for lost in [Turn::Break, answer(504), answer(500), Turn::Answer(200, vec![], "")] {
         let fake = Fake::start([lost.clone(), answer(503), Turn::Break, granted(7, 10_000)]).await;
         let lock = client(&[&fake]).lock("l").acquire().await.unwrap_or_else(|error| panic!("{lost:?} {error}"));
@@ -109,7 +109,7 @@ async fn a_lock_is_asked_for_again_under_the_same_name_when_its_answer_was_lost(
 }
 
 #[tokio::test]
-async fn a_wait_outlasts_a_lost_leader_and_says_how_long_is_left() {
+async fn wait_survives_a_lost_leader_and_sends_the_remaining_time() {
     let (one, two) = (Fake::start([Turn::Break]).await, Fake::start([answer(503), granted(7, 10_000)]).await);
     for fake in [&one, &two] {
         fake.set_ring(ring(CLUSTER, 1, &[&one.address, &two.address], 0));
@@ -127,43 +127,43 @@ async fn a_wait_outlasts_a_lost_leader_and_says_how_long_is_left() {
 }
 
 #[tokio::test]
-async fn a_lock_that_others_hold_names_them_and_is_not_asked_for_again() {
+async fn held_lock_reports_its_holder_and_is_not_retried() {
     let fake = Fake::start([held(), held()]).await;
     let client = client(&[&fake]);
     let error = client.lock("l").acquire().await.unwrap_err();
-    let words = "the lock is held by `other` (nightly) with token 6; 2 wait for it";
-    assert_eq!((error.kind(), error.to_string().as_str()), ("lock-held", words));
+    let message = "the lock is held by `other` (nightly) with token 6; 2 clients are waiting";
+    assert_eq!((error.kind(), error.to_string().as_str()), ("lock-held", message));
     assert!(matches!(client.lock("l").wait(Duration::from_secs(5)).acquire().await, Err(Error::LockHeld(_))));
     assert_eq!((&body(&fake.seen()[0])["wait_ms"], fake.seen().len()), (&json!(0), 2));
 }
 
 #[tokio::test]
-async fn who_waits_for_ever_asks_again_when_a_wait_is_over() {
+async fn unlimited_wait_retries_when_a_request_expires() {
     let fake = Fake::start([held(), refused(429, "lock-queue-full"), granted(8, 10_000)]).await;
     let lock = client(&[&fake]).lock("l").wait_forever().acquire().await.unwrap();
     assert_eq!((lock.token(), &body(&fake.seen()[0])["wait_ms"]), (8, &json!(12_000)));
 }
 
 #[tokio::test]
-async fn who_waits_for_long_keeps_its_place_by_asking_again_while_the_older_request_still_waits() {
+async fn long_wait_uses_overlapping_requests() {
     for newest in [false, true] {
-        let say = Arc::new(Notify::new());
+        let respond = Arc::new(Notify::new());
         let mut script = [Turn::Hang, Turn::Hang];
-        script[usize::from(newest)] = Turn::Late(Arc::clone(&say), valid(7, 10_000));
+        script[usize::from(newest)] = Turn::Late(Arc::clone(&respond), valid(7, 10_000));
         let fake = Fake::start(script).await;
         let client = Client::builder([fake.address.clone()]).deadline(Duration::from_millis(500)).build().unwrap();
         let acquiring = tokio::spawn(client.lock("l").wait_forever().acquire());
         until(|| fake.seen().len() == 2).await;
-        say.notify_one();
-        let lock = timeout(PATIENCE, acquiring).await.unwrap().unwrap().unwrap();
+        respond.notify_one();
+        let lock = timeout(TIMEOUT, acquiring).await.unwrap().unwrap().unwrap();
         let seen = fake.seen();
         assert_eq!((lock.token(), key(&seen[0])), (7, key(&seen[1])));
-        assert_eq!(fake.rings_told(), 2, "a leader that hangs is found out by asking others");
+        assert_eq!(fake.ring_requests(), 2, "the ring is refreshed to detect a hanging leader");
     }
 }
 
 #[tokio::test]
-async fn what_became_of_a_wish_is_unknown_when_its_last_answer_was_lost_and_not_otherwise() {
+async fn outcome_is_unknown_only_after_a_lost_response() {
     // The last attempt starts when a twentieth of the deadline is left. If its response is late, the outcome is unknown.
     let (short, long) = (Duration::from_millis(300), Duration::from_secs(4));
     for (turn, kind, deadline) in
@@ -173,8 +173,8 @@ async fn what_became_of_a_wish_is_unknown_when_its_last_answer_was_lost_and_not_
         let client = Client::builder([fake.address.clone()]).deadline(deadline).build().unwrap();
         assert_eq!(client.lock("l").acquire().await.unwrap_err().kind(), kind, "{turn:?}");
     }
-    let nobody = Client::builder(["127.0.0.1:1"]).deadline(Duration::from_millis(300)).build().unwrap();
-    assert_eq!(nobody.lock("l").wait_forever().acquire().await.unwrap_err().kind(), "unavailable");
+    let unreachable = Client::builder(["127.0.0.1:1"]).deadline(Duration::from_millis(300)).build().unwrap();
+    assert_eq!(unreachable.lock("l").wait_forever().acquire().await.unwrap_err().kind(), "unavailable");
 }
 
 #[tokio::test]
@@ -191,7 +191,7 @@ async fn a_request_for_a_lock_ends_within_its_wait_and_one_deadline() {
 }
 
 #[tokio::test]
-async fn what_the_store_will_never_grant_is_asked_once_and_what_can_not_be_is_not_sent() {
+async fn permanent_errors_are_not_retried_and_invalid_requests_are_not_sent() {
     for (turn, kind) in [(refused(409, "idempotency-conflict"), "conflict"), (refused(422, "invalid-ttl"), "refused")] {
         let fake = Fake::start([turn]).await;
         assert_eq!(client(&[&fake]).lock("l").wait_forever().acquire().await.unwrap_err().kind(), kind);
@@ -212,11 +212,11 @@ async fn what_the_store_will_never_grant_is_asked_once_and_what_can_not_be_is_no
     ] {
         assert_eq!(request.acquire().await.unwrap_err().kind(), "invalid-option");
     }
-    assert_eq!(fake.rings_told(), 0);
+    assert_eq!(fake.ring_requests(), 0);
 }
 
 #[tokio::test]
-async fn a_lock_is_renewed_before_its_lease_is_over_through_lost_answers() {
+async fn renewal_survives_lost_responses() {
     let fake = Fake::start([granted(7, 900), Turn::Break, answer(503), granted(7, 60_000)]).await;
     let lock = client(&[&fake]).lock("l").ttl(Duration::from_millis(900)).acquire().await.unwrap();
     until(|| lock.valid_for() > Duration::from_secs(30)).await;
@@ -230,24 +230,24 @@ async fn a_lock_is_renewed_before_its_lease_is_over_through_lost_answers() {
 async fn a_lock_is_lost_at_once_when_its_renewal_is_refused() {
     let fake = Fake::start([granted(7, 1500), not_held()]).await;
     let lock = client(&[&fake]).lock("l").ttl(Duration::from_millis(1500)).acquire().await.unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     assert!(matches!(lost(&lock).await, Loss::Refused(_)));
-    assert!(begun.elapsed() < Duration::from_millis(1400) && !lock.is_held() && lock.valid_for().is_zero());
+    assert!(started.elapsed() < Duration::from_millis(1400) && !lock.is_held() && lock.valid_for().is_zero());
 }
 
 #[tokio::test]
-async fn a_lock_is_lost_when_its_lease_is_over_and_nobody_has_answered() {
+async fn lock_expires_if_renewals_get_no_response() {
     let fake = Fake::start([granted(7, 500)].into_iter().chain(vec![Turn::Hang; 100])).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let lock = client(&[&fake]).lock("l").ttl(Duration::from_millis(500)).acquire().await.unwrap();
     let loss = lost(&lock).await;
-    assert!(begun.elapsed() >= Duration::from_millis(495) && !lock.is_held());
-    let Loss::RanOut(Some(trouble)) = loss else { panic!("{loss}") };
-    assert!(trouble.contains("no response within"), "{trouble}");
+    assert!(started.elapsed() >= Duration::from_millis(495) && !lock.is_held());
+    let Loss::RanOut(Some(last_error)) = loss else { panic!("{loss}") };
+    assert!(last_error.contains("no response within"), "{last_error}");
 }
 
 #[tokio::test]
-async fn a_lock_that_is_not_held_when_it_is_given_up_again_was_given_up_the_first_time() {
+async fn retried_release_succeeds_if_the_lock_is_no_longer_held() {
     let release = async |script: Vec<Turn>| {
         let fake = Fake::start([granted(7, 60_000)].into_iter().chain(script)).await;
         let lock = client(&[&fake]).lock("l").ttl(Duration::from_secs(60)).acquire().await.unwrap();
@@ -262,7 +262,7 @@ async fn a_lock_that_is_not_held_when_it_is_given_up_again_was_given_up_the_firs
 }
 
 #[tokio::test]
-async fn a_lock_that_is_dropped_is_given_up_in_the_background() {
+async fn dropped_lock_is_released_in_the_background() {
     let fake = Fake::start([granted(7, 60_000), answer(204)]).await;
     let lock = client(&[&fake]).lock("l").ttl(Duration::from_secs(60)).acquire().await.unwrap();
     drop(lock);
@@ -271,7 +271,7 @@ async fn a_lock_that_is_dropped_is_given_up_in_the_background() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_dropped_leaves_the_queue_unless_the_caller_can_ask_again() {
+async fn dropped_request_leaves_the_queue_unless_it_has_an_idempotency_key() {
     let fake = Fake::start([Turn::Hang, granted(7, 60_000), answer(204)]).await;
     let client = client(&[&fake]);
     let acquiring = tokio::spawn(client.lock("l").wait_forever().acquire());
@@ -294,7 +294,7 @@ async fn a_request_that_is_dropped_leaves_the_queue_unless_the_caller_can_ask_ag
 }
 
 #[tokio::test]
-async fn a_write_carries_its_fence_and_a_stale_one_is_told_as_such() {
+async fn write_sends_its_fence_and_reports_a_stale_token() {
     let stale = || refused(409, "stale-token");
     let fake = Fake::start([versioned(201, 1), stale(), stale(), Turn::Break, stale()]).await;
     let client = client(&[&fake]);
@@ -306,13 +306,13 @@ async fn a_write_carries_its_fence_and_a_stale_one_is_told_as_such() {
     assert_eq!(client.put_with("k", "v", &options).await.unwrap_err().kind(), "stale-token");
     let delete = annulus_client::DeleteOptions { fence, ..Default::default() };
     assert!(matches!(client.delete_with("k", &delete).await, Err(Error::StaleToken(_))));
-    // Without a name the first attempt may have happened, and the write is not sent again.
+    // The first attempt may have been applied, so a write without an idempotency key is not retried.
     assert_eq!(client.put_with("k", "v", &options).await.unwrap_err().kind(), "outcome-unknown");
     assert_eq!(fake.seen().len(), 4);
 }
 
 #[tokio::test]
-async fn locks_are_looked_at_one_by_one_and_in_pages() {
+async fn locks_can_be_inspected_and_listed() {
     let place = json!({"token": 7, "owner": "me", "description": "", "mode": "shared", "ttl_ms": 10_000, "held_ms": 5,
                        "left_ms": 9000});
     let lock = |name: &str| json!({"name": name, "holders": [place], "waiting": [], "waiting_count": 0});

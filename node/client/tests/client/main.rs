@@ -1,4 +1,4 @@
-//! The client against nodes that do as they are told.
+//! Integration tests of the client against scripted nodes.
 
 mod admin;
 mod calls;

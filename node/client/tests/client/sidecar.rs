@@ -1,4 +1,4 @@
-//! What a sidecar does about memory, before a node that answers as it is told.
+//! Memory limits and timeouts of the sidecar, tested against a scripted node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use crate::fake::{CLUSTER, Fake, Turn, ring};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A sidecar of a node with this script; it serves until the test ends.
+/// Starts a sidecar for this node. It runs until the test ends.
 pub(crate) async fn sidecar(fake: &Fake) -> SocketAddr {
     let client = Client::builder([fake.address.clone()]).deadline(Duration::from_secs(5)).build().unwrap();
     let (listen, owner) = ("127.0.0.1:0".parse().unwrap(), "pod-1".to_owned());
@@ -26,12 +26,12 @@ pub(crate) async fn sidecar(fake: &Fake) -> SocketAddr {
     address
 }
 
-/// Sends bytes, and what comes back until the connection ends.
+/// Sends a raw request and reads until the connection closes.
 pub(crate) async fn send(at: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(at).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
-    timeout(PATIENCE, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
+    timeout(TIMEOUT, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
     answer
 }
 
@@ -39,15 +39,15 @@ async fn get(at: SocketAddr) -> String {
     send(at, "GET /v1/kv/a HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await
 }
 
-/// Waits until so many requests are in flight.
+/// Waits until `count` requests are in flight.
 pub(crate) async fn in_flight(at: SocketAddr, count: u64) {
     let line = format!("\nannulus_sidecar_in_flight {count}\n");
-    let is_so = async {
+    let reached = async {
         while !send(at, "GET /metrics HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await.contains(&line) {
             yield_now().await;
         }
     };
-    timeout(PATIENCE, is_so).await.unwrap();
+    timeout(TIMEOUT, reached).await.unwrap();
 }
 
 fn long(bytes: usize) -> Turn {
@@ -55,38 +55,38 @@ fn long(bytes: usize) -> Turn {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_longer_than_all_of_the_memory_is_told_as_such_and_asked_for_once() {
+async fn oversized_response_is_reported_and_not_retried() {
     let fake = Fake::start([long(MIN_MEMORY), long(7)]).await;
     let sidecar = sidecar(&fake).await;
-    // The answer to a transaction is read whole, because it may have to be asked for again.
+    // The response to a transaction is buffered, because the request may have to be retried.
     let body = r#"{"then":[{"get":{"key":"a"}}]}"#;
     let head = "POST /v1/txn HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length:";
     let answer = send(sidecar, &format!("{head} {}\r\n\r\n{body}", body.len())).await;
     assert!(answer.starts_with("HTTP/1.1 502") && answer.contains("problems/answer-too-long"), "{answer}");
     assert_eq!(fake.seen().len(), 1);
-    assert!(get(sidecar).await.ends_with("\"xxxxxxx\""), "the member is asked as before");
+    assert!(get(sidecar).await.ends_with("\"xxxxxxx\""), "the member is still used");
 }
 
 #[tokio::test]
-async fn requests_and_answers_share_one_memory_and_who_gets_none_is_told_to_come_back() {
+async fn exhausted_memory_rejects_requests_and_responses_with_429() {
     let most = MIN_MEMORY / 8 * 7;
     let fake = Fake::start([long(most), long(most)]).await;
     let sidecar = sidecar(&fake).await;
-    // A request that has begun takes all that it says it has.
-    let mut begun = TcpStream::connect(sidecar).await.unwrap();
+    // A request reserves its whole `Content-Length` when it starts.
+    let mut upload = TcpStream::connect(sidecar).await.unwrap();
     let head = format!("PUT /v1/kv/b HTTP/1.1\r\nhost: a\r\ncontent-length: {most}\r\n\r\n");
-    begun.write_all(head.as_bytes()).await.unwrap();
-    begun.write_all(&[b'x'; 100]).await.unwrap();
-    // Until the sidecar reads it, a request beside it would find room.
+    upload.write_all(head.as_bytes()).await.unwrap();
+    upload.write_all(&[b'x'; 100]).await.unwrap();
+    // The memory is reserved only once the sidecar reads the request.
     in_flight(sidecar, 1).await;
     let answer = get(sidecar).await;
     assert!(answer.starts_with("HTTP/1.1 429") && answer.contains("problems/overloaded"), "{answer}");
     assert!(answer.contains("retry-after: 1") && answer.contains("memory"), "{answer}");
     let put = format!("PUT /v1/kv/c HTTP/1.1\r\nhost: a\r\ncontent-length: {most}\r\nconnection: close\r\n\r\n");
-    assert!(send(sidecar, &put).await.starts_with("HTTP/1.1 429"), "a request finds none either");
-    drop(begun);
+    assert!(send(sidecar, &put).await.starts_with("HTTP/1.1 429"), "a request body is rejected too");
+    drop(upload);
     in_flight(sidecar, 0).await;
-    assert!(get(sidecar).await.starts_with("HTTP/1.1 200"), "all of it was given back");
+    assert!(get(sidecar).await.starts_with("HTTP/1.1 200"), "the memory was released");
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn a_sidecar_that_starts_before_its_store_waits_for_it() {
     fake.set_ring("{}".to_owned());
     let sidecar = sidecar(&fake).await;
     let answer = tokio::spawn(get(sidecar));
-    while fake.rings_told() < 3 {
+    while fake.ring_requests() < 3 {
         yield_now().await;
     }
     fake.set_ring(ring);
@@ -106,14 +106,14 @@ async fn a_sidecar_that_starts_before_its_store_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_store_that_never_comes_is_503_when_the_time_of_the_request_is_over() {
+async fn missing_store_returns_503_after_the_timeout() {
     let fake = Fake::start([]).await;
     fake.set_ring("{}".to_owned());
     let began = std::time::Instant::now();
     let request = "GET /v1/kv/a?timeout=700ms HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
     let answer = send(sidecar(&fake).await, request).await;
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("problems/no-leader"), "{answer}");
-    assert!(began.elapsed() >= Duration::from_millis(400) && fake.rings_told() > 1);
+    assert!(began.elapsed() >= Duration::from_millis(400) && fake.ring_requests() > 1);
 }
 
 #[tokio::test]
@@ -133,7 +133,7 @@ async fn a_member_has_less_time_than_the_attempt_of_a_sidecar() {
 }
 
 #[tokio::test]
-async fn a_value_that_is_too_large_for_a_sidecar_is_rejected_with_the_limit_of_its_store() {
+async fn oversized_value_is_rejected_with_the_limit_of_the_store() {
     let fake = Fake::start([]).await;
     let ring = ring(CLUSTER, 1, &[&fake.address], 0);
     let sidecar = sidecar(&fake).await;

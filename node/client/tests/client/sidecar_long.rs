@@ -1,4 +1,4 @@
-//! Long responses through a sidecar: passed on while they arrive, and never complete when they are not.
+//! Streaming of large responses through a sidecar. A truncated response must never look complete.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use crate::fake::{Fake, PART_BYTES, Turn, answer};
-use crate::sidecar::{PATIENCE, in_flight, sidecar};
+use crate::sidecar::{TIMEOUT, in_flight, sidecar};
 
-/// More than the buffers of two sockets take.
+/// Larger than the buffers of two sockets.
 const LONG: usize = 32 << 20;
-/// Memory that a long response takes, however long it is.
+/// Memory that a streamed response reserves, regardless of its size.
 const HELD: usize = 256 * 1024;
 
-/// Asks for a key, and reads nothing.
-async fn ask(at: SocketAddr) -> TcpStream {
+/// Sends a GET without reading the response.
+async fn start_get(at: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(64 * 1024).unwrap();
     let mut stream = socket.connect(at).await.unwrap();
@@ -36,7 +36,7 @@ async fn ask(at: SocketAddr) -> TcpStream {
 async fn read_head(stream: &mut TcpStream) -> (String, Vec<u8>) {
     let mut read = Vec::new();
     let end = loop {
-        assert!(timeout(PATIENCE, stream.read_buf(&mut read)).await.unwrap().unwrap() > 0, "no head");
+        assert!(timeout(TIMEOUT, stream.read_buf(&mut read)).await.unwrap().unwrap() > 0, "no head");
         if let Some(end) = read.windows(4).position(|end| end == b"\r\n\r\n") {
             break end + 4;
         }
@@ -45,9 +45,9 @@ async fn read_head(stream: &mut TcpStream) -> (String, Vec<u8>) {
     (String::from_utf8(read).unwrap(), body)
 }
 
-/// Reads until the connection ends, in whichever way.
+/// Reads until the connection is closed or reset.
 async fn read_rest(stream: &mut TcpStream, body: &mut Vec<u8>) {
-    while timeout(PATIENCE, stream.read_buf(body)).await.unwrap().is_ok_and(|read| read > 0) {}
+    while timeout(TIMEOUT, stream.read_buf(body)).await.unwrap().is_ok_and(|read| read > 0) {}
 }
 
 /// Writes a value of this length. Returns whether the sidecar has memory for it.
@@ -67,16 +67,16 @@ async fn has_memory(at: SocketAddr, bytes: usize) -> bool {
 }
 
 #[tokio::test]
-async fn a_slow_reader_gets_all_of_a_long_response_that_takes_little_memory() {
+async fn large_response_is_streamed_to_a_slow_reader_with_little_memory() {
     let long = Turn::Long { bytes: LONG, is_declared: true };
     let fake = Fake::start([Turn::Break, long, answer(201), answer(201)]).await;
     let sidecar = sidecar(&fake).await;
-    let mut reader = ask(sidecar).await;
+    let mut reader = start_get(sidecar).await;
     let (head, mut body) = read_head(&mut reader).await;
     assert!(head.starts_with("HTTP/1.1 200") && head.contains(&format!("content-length: {LONG}\r\n")), "{head}");
     assert_eq!(fake.seen().len(), 2, "the connection to the member broke before there was a response");
     assert!(!has_memory(sidecar, MIN_MEMORY - HELD + 1).await, "the response takes some memory");
-    assert!(has_memory(sidecar, MIN_MEMORY - HELD).await, "and no more than that");
+    assert!(has_memory(sidecar, MIN_MEMORY - HELD).await, "the rest is free");
     read_rest(&mut reader, &mut body).await;
     assert!(body.len() == LONG && body.iter().all(|byte| *byte == b'x'), "{} bytes", body.len());
     in_flight(sidecar, 0).await;
@@ -85,19 +85,19 @@ async fn a_slow_reader_gets_all_of_a_long_response_that_takes_little_memory() {
             yield_now().await;
         }
     };
-    timeout(PATIENCE, all_is_free).await.unwrap();
+    timeout(TIMEOUT, all_is_free).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_response_that_breaks_off_never_looks_complete() {
+async fn truncated_response_never_looks_complete() {
     for is_declared in [true, false] {
         let cut = Arc::new(Notify::new());
         let fake = Fake::start([Turn::Cut { bytes: LONG, is_declared, cut: Arc::clone(&cut) }]).await;
-        let mut reader = ask(sidecar(&fake).await).await;
+        let mut reader = start_get(sidecar(&fake).await).await;
         // The member has not sent more than the first part yet.
         let (head, mut body) = read_head(&mut reader).await;
         while body.len() < PART_BYTES {
-            assert!(timeout(PATIENCE, reader.read_buf(&mut body)).await.unwrap().unwrap() > 0);
+            assert!(timeout(TIMEOUT, reader.read_buf(&mut body)).await.unwrap().unwrap() > 0);
         }
         cut.notify_one();
         read_rest(&mut reader, &mut body).await;
@@ -110,7 +110,7 @@ async fn a_response_that_breaks_off_never_looks_complete() {
 }
 
 #[tokio::test]
-async fn a_response_that_breaks_off_resets_its_http_2_stream() {
+async fn truncated_response_resets_its_http_2_stream() {
     let cut = Arc::new(Notify::new());
     let fake = Fake::start([Turn::Cut { bytes: LONG, is_declared: false, cut: Arc::clone(&cut) }]).await;
     let address = sidecar(&fake).await;
@@ -118,8 +118,8 @@ async fn a_response_that_breaks_off_resets_its_http_2_stream() {
     let (mut client, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
     tokio::spawn(connection);
     let request = Request::get(format!("http://{address}/v1/kv/a")).body(Empty::<Bytes>::new()).unwrap();
-    let mut body = timeout(PATIENCE, client.send_request(request)).await.unwrap().unwrap().into_body();
-    assert!(timeout(PATIENCE, body.frame()).await.unwrap().unwrap().is_ok());
+    let mut body = timeout(TIMEOUT, client.send_request(request)).await.unwrap().unwrap().into_body();
+    assert!(timeout(TIMEOUT, body.frame()).await.unwrap().unwrap().is_ok());
     cut.notify_one();
-    assert!(timeout(PATIENCE, body.collect()).await.unwrap().is_err());
+    assert!(timeout(TIMEOUT, body.collect()).await.unwrap().is_err());
 }

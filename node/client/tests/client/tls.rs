@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::fake::{CLUSTER, Fake, Turn, ring, versioned};
-use crate::sidecar::{PATIENCE, send, sidecar};
+use crate::sidecar::{TIMEOUT, send, sidecar};
 
 fn validity() -> Validity {
     Validity::starting(unix_time(), 3600)
@@ -49,7 +49,7 @@ async fn with_tls(fake: &Fake, authority: &Authority) -> String {
 /// A client whose calls would outlast the test if they were retried until their deadline.
 fn trusting(authority: &Authority, identity: Option<(Pem, Pem)>, addresses: &[&str]) -> Builder {
     let connector = Connector::new(Options { ca: Some(authority.0.to_pem().0), identity, server_name: None }).unwrap();
-    Client::builder(addresses.iter().copied()).tls(connector).deadline(10 * PATIENCE).max_attempts(u32::MAX)
+    Client::builder(addresses.iter().copied()).tls(connector).deadline(10 * TIMEOUT).max_attempts(u32::MAX)
 }
 
 fn denial(status: u16, kind: &str) -> Turn {
@@ -69,11 +69,11 @@ async fn a_token_is_never_sent_without_tls_or_shown() {
     assert!(matches!(builder.build(), Err(Error::InvalidOption { .. })));
     let client = trusting(&ca, None, &[&fake.address]).token("secret").build().unwrap();
     assert!(!format!("{client:?}").contains("secret"));
-    let error = timeout(PATIENCE, client.get("k")).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, client.get("k")).await.unwrap().unwrap_err();
     assert!(error.is_tls_failure() && error.to_string().contains("does not use TLS"), "{error}");
     let plain = Client::builder([&fake.address]).build().unwrap();
     assert!(plain.nodes().ring(&format!("https://{}", fake.address)).await.is_err());
-    assert_eq!(fake.rings_told(), 0);
+    assert_eq!(fake.ring_requests(), 0);
 }
 
 #[tokio::test]
@@ -90,14 +90,14 @@ async fn a_rejected_certificate_ends_a_call_before_its_deadline() {
         let client = builder.build().unwrap();
         let admin = client.admin_at([address.as_str()]).unwrap();
         let errors = async { [client.put("k", "v").await.unwrap_err(), admin.remove("node-1").await.unwrap_err()] };
-        for error in timeout(PATIENCE, errors).await.unwrap() {
+        for error in timeout(TIMEOUT, errors).await.unwrap() {
             assert!(error.is_tls_failure() && error.to_string().contains(expected), "{error}");
         }
     }
 }
 
 #[tokio::test]
-async fn another_member_serves_for_one_with_a_bad_certificate() {
+async fn client_skips_a_member_with_a_bad_certificate() {
     let (fake, ca) = (Fake::start([versioned(201, 1)]).await, authority());
     let (bad, good) = (with_tls(&fake, &authority()).await, with_tls(&fake, &ca).await);
     fake.set_ring(ring(CLUSTER, 1, &[&bad, &good], 0));
@@ -111,13 +111,13 @@ async fn a_changed_ca_file_applies_to_new_connections() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, &ca.0.certificate).unwrap();
     let builder = Client::builder([format!("https://{}", with_tls(&fake, &ca).await)]).ca_file(file.path());
-    let client = builder.deadline(10 * PATIENCE).max_attempts(u32::MAX).build().unwrap();
+    let client = builder.deadline(10 * TIMEOUT).max_attempts(u32::MAX).build().unwrap();
     client.ring().await.unwrap();
     fs::write(&file, authority().0.certificate).unwrap();
-    timeout(PATIENCE, async { while client.get("k").await.is_ok() {} }).await.unwrap();
-    assert!(timeout(PATIENCE, client.lock("l").wait_forever().acquire()).await.unwrap().unwrap_err().is_tls_failure());
+    timeout(TIMEOUT, async { while client.get("k").await.is_ok() {} }).await.unwrap();
+    assert!(timeout(TIMEOUT, client.lock("l").wait_forever().acquire()).await.unwrap().unwrap_err().is_tls_failure());
     fs::write(&file, &ca.0.certificate).unwrap();
-    timeout(PATIENCE, async { while client.get("k").await.is_err() {} }).await.unwrap();
+    timeout(TIMEOUT, async { while client.get("k").await.is_err() {} }).await.unwrap();
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn a_denial_is_not_retried() {
         let builder = trusting(&ca, None, &[&with_tls(&fake, &ca).await]).token("secret");
         assert!(builder.clone().build().unwrap().put("k", "v").await.unwrap_err().is_denied());
         fake.refuse_ring(turn);
-        assert!(timeout(PATIENCE, builder.build().unwrap().get("k")).await.unwrap().unwrap_err().is_denied());
+        assert!(timeout(TIMEOUT, builder.build().unwrap().get("k")).await.unwrap().unwrap_err().is_denied());
         assert_eq!(authorizations(&fake), ["Bearer secret"; 2]);
     }
 }

@@ -1,4 +1,4 @@
-//! What a client does with transactions when things go wrong, against nodes that do as they are told.
+//! Transactions and their error handling, tested against scripted nodes.
 
 use std::time::Duration;
 
@@ -26,16 +26,16 @@ fn body(seen: &Seen) -> Value {
     serde_json::from_slice(&seen.body).unwrap()
 }
 
-/// A transfer against this script; how it ended, and what was sent.
+/// Runs a transfer against this script. Returns the result and the requests.
 async fn transfer(script: Vec<Turn>, more: impl FnOnce(Request) -> Request) -> (Result<Done, Error>, Vec<Seen>) {
     let fake = Fake::start(script).await;
     let request = client(&fake).txn().if_version("a", Version(5)).put("a", "70").put("b", "30");
-    let ended = more(request).send().await;
-    (ended, fake.seen())
+    let result = more(request).send().await;
+    (result, fake.seen())
 }
 
 #[tokio::test]
-async fn a_transaction_says_all_that_it_wants_and_reads_what_came_of_it() {
+async fn transaction_is_encoded_and_its_results_are_parsed() {
     let results = json!([{"version": 9}, {"version": 9}, {"deleted": true},
                          {"key": "d", "version": 4, "value": "x"}, {"key": "e", "version": null, "value": null}]);
     let fake = Fake::start([Turn::Json(200, json!({"id": "t-1", "committed": true, "results": results}))]).await;
@@ -57,7 +57,7 @@ async fn a_transaction_says_all_that_it_wants_and_reads_what_came_of_it() {
     });
     let seen = &fake.seen()[0];
     assert_eq!((seen.method.as_str(), body(seen)), ("POST", expected));
-    // Of 2 s an attempt gets one, of which half is for its last words.
+    // An attempt gets 1 s of the 2 s. Half of that is reserved for resolving the outcome.
     assert_eq!(seen.path, "/v1/txn");
     let ms = seen.timeout.as_ref().and_then(|timeout| timeout.strip_suffix("ms")).unwrap();
     assert!((300..=501).contains(&ms.parse::<u64>().unwrap()), "{ms}");
@@ -69,11 +69,11 @@ async fn a_transaction_says_all_that_it_wants_and_reads_what_came_of_it() {
 }
 
 #[tokio::test]
-async fn a_transaction_is_sent_again_under_its_id_when_its_answer_was_lost() {
+async fn transaction_is_retried_with_the_same_id() {
     for lost in [Turn::Break, answer(504), answer(500), Turn::Answer(200, vec![], ""), problem(409, "txn-conflict")] {
         let script = vec![lost.clone(), answer(503), Turn::Break, done(true)];
-        let (ended, seen) = transfer(script, |request| request).await;
-        assert!(ended.unwrap_or_else(|error| panic!("{lost:?} {error}")).committed);
+        let (result, seen) = transfer(script, |request| request).await;
+        assert!(result.unwrap_or_else(|error| panic!("{lost:?} {error}")).committed);
         let id = body(&seen[0])["id"].as_str().unwrap().to_owned();
         assert!(id.starts_with("txn-") && id.len() == 36, "{id}");
         assert!(seen.len() == 4 && seen.iter().all(|one| body(one)["id"] == id.as_str()), "{seen:?}");
@@ -81,47 +81,47 @@ async fn a_transaction_is_sent_again_under_its_id_when_its_answer_was_lost() {
 }
 
 #[tokio::test]
-async fn others_in_its_way_until_its_time_is_over_are_a_conflict_and_nothing_else() {
+async fn conflict_is_reported_unless_an_attempt_may_have_committed() {
     let conflicts = || std::iter::repeat_n(problem(409, "txn-conflict"), 1000);
     let short = |request: Request| request.deadline(Duration::from_millis(300));
-    let (ended, seen) = transfer(conflicts().collect(), short).await;
-    let error = ended.unwrap_err();
+    let (result, seen) = transfer(conflicts().collect(), short).await;
+    let error = result.unwrap_err();
     assert!(matches!(error, Error::TxnConflict { attempts, .. } if attempts as usize == seen.len()), "{error}");
     assert!(seen.len() > 2, "{seen:?}");
-    // Whoever was asked first may still do it.
-    let (ended, _) = transfer([Turn::Break].into_iter().chain(conflicts()).collect(), short).await;
-    assert_eq!(ended.unwrap_err().kind(), "outcome-unknown");
+    // The first attempt may still commit.
+    let (result, _) = transfer([Turn::Break].into_iter().chain(conflicts()).collect(), short).await;
+    assert_eq!(result.unwrap_err().kind(), "outcome-unknown");
     for (status, kind, expected) in [
         (409, "idempotency-conflict", "conflict"),
         (409, "stale-token", "stale-token"),
         (400, "txn-key-twice", "refused"),
         (422, "txn-reads-too-much", "refused"),
     ] {
-        let (ended, seen) = transfer(vec![problem(status, kind)], |request| request).await;
-        assert_eq!((ended.unwrap_err().kind(), seen.len()), (expected, 1));
-        let (ended, _) = transfer(vec![Turn::Break, problem(status, kind)], |request| request.id("mine")).await;
-        let error = ended.unwrap_err();
+        let (result, seen) = transfer(vec![problem(status, kind)], |request| request).await;
+        assert_eq!((result.unwrap_err().kind(), seen.len()), (expected, 1));
+        let (result, _) = transfer(vec![Turn::Break, problem(status, kind)], |request| request.id("mine")).await;
+        let error = result.unwrap_err();
         assert!(error.kind() == "outcome-unknown" && error.to_string().contains("transaction mine"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn that_a_condition_does_not_hold_is_final_also_after_a_lost_answer() {
-    // The store remembers it under the id, as it does what is done.
-    let (ended, seen) = transfer(vec![Turn::Break, done(false)], |request| request).await;
-    assert_eq!((ended.unwrap().committed, seen.len()), (false, 2));
+async fn failed_condition_is_final_even_after_a_lost_response() {
+    // The store records a failed condition under the id, like any other result.
+    let (result, seen) = transfer(vec![Turn::Break, done(false)], |request| request).await;
+    assert_eq!((result.unwrap().committed, seen.len()), (false, 2));
     assert_eq!(body(&seen[0])["id"], body(&seen[1])["id"]);
 }
 
 #[tokio::test]
-async fn many_keys_are_read_at_one_moment_in_the_order_in_which_they_were_asked_for() {
+async fn get_many_returns_values_in_request_order() {
     let results = json!([{"key": "a", "version": 1, "value": "1"}, {"key": "b", "version": null, "value": null}]);
-    let told = Turn::Json(200, json!({"id": "~1", "committed": true, "results": results}));
-    let fake = Fake::start([Turn::Break, Turn::Answer(200, vec![], ""), told]).await;
+    let response = Turn::Json(200, json!({"id": "~1", "committed": true, "results": results}));
+    let fake = Fake::start([Turn::Break, Turn::Answer(200, vec![], ""), response]).await;
     let items = client(&fake).get_many(["b", "a", "b"]).await.unwrap();
     let a = Some(Item { value: "1".into(), version: Version(1), ttl: None });
     assert_eq!(items, [None, a, None]);
-    // No id: nobody needs to remember it.
+    // A snapshot read has no id.
     assert_eq!(body(&fake.seen()[2]), json!({"then": [{"get": {"key": "a"}}, {"get": {"key": "b"}}]}));
     assert_eq!(client(&fake).get_many([""; 0]).await.unwrap(), []);
     let error = client(&fake).get_many((0..129).map(|number| number.to_string())).await.unwrap_err();
@@ -129,7 +129,7 @@ async fn many_keys_are_read_at_one_moment_in_the_order_in_which_they_were_asked_
 }
 
 #[tokio::test]
-async fn what_became_of_a_transaction_is_told_and_which_are_open() {
+async fn outcomes_and_open_transactions_are_parsed() {
     let committed = json!({"id": "t", "state": "committed", "committed": false, "results": [{"deleted": false}]});
     let item = json!({"id": "t", "attempt": 1, "partition": 3, "anchor": 2, "state": "prepared", "age_ms": 40, "keys": 2,
                       "participants": [2, 3]});
@@ -156,7 +156,7 @@ async fn what_became_of_a_transaction_is_told_and_which_are_open() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_a_transaction_is_not_sent() {
+async fn invalid_transaction_is_not_sent() {
     let fake = Fake::start([]).await;
     let client = client(&fake);
     let request = || client.txn().put("a", "1");

@@ -1,5 +1,5 @@
-//! A node that does as it is told: it answers each request with the next line of its script; its ring, and its plan if it
-//! has one, it tells whoever asks. Its clients and its operator find it at one address.
+//! A scripted node. It responds to each request with the next entry of its script. The ring, and the plan if one is
+//! set, are served outside the script. One address serves both the client API and the admin API.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,25 +19,25 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-/// The cluster that a fake node belongs to unless told otherwise.
+/// The default cluster id of a fake node.
 pub(crate) const CLUSTER: &str = "00010203-0405-0607-0809-0a0b0c0d0e0f";
 
-/// How the next request for a key ends.
+/// The scripted reaction to one request.
 #[derive(Debug, Clone)]
 pub(crate) enum Turn {
-    /// With this status, headers and body.
+    /// Responds with this status, headers and body.
     Answer(u16, Vec<(&'static str, String)>, &'static str),
-    /// With this status and this JSON.
+    /// Responds with this status and JSON body.
     Json(u16, serde_json::Value),
     /// The request is read, then the connection breaks.
     Break,
-    /// Nothing comes back, ever.
+    /// Never responds.
     Hang,
-    /// This JSON comes back with status 200, once the test says so.
+    /// Responds with status 200 and this JSON after a notification.
     Late(Arc<Notify>, serde_json::Value),
     /// This many bytes in parts, with status 200. `Content-Length` is only sent if it is declared.
     Long { bytes: usize, is_declared: bool },
-    /// The same, but the connection breaks after the first part, once the test says so.
+    /// Like `Long`, but sends only the first part, and breaks the connection when `cut` is notified.
     Cut { bytes: usize, is_declared: bool, cut: Arc<Notify> },
 }
 
@@ -51,7 +51,7 @@ fn long(bytes: usize, is_declared: bool, cut: Option<Arc<Notify>>) -> Response<F
     let parts = stream::unfold((bytes, cut), move |(left, cut)| async move {
         if let Some(cut) = cut.as_ref().filter(|_| left < bytes) {
             cut.notified().await;
-            return Some((Err(std::io::Error::other("the test breaks it off")), (0, None)));
+            return Some((Err(std::io::Error::other("scripted interruption")), (0, None)));
         }
         let part = left.min(PART_BYTES);
         (part > 0).then(|| (Ok(Frame::data(Bytes::from(vec![b'x'; part]))), (left - part, cut)))
@@ -64,23 +64,23 @@ fn long(bytes: usize, is_declared: bool, cut: Option<Arc<Notify>>) -> Response<F
     response
 }
 
-/// An answer without headers or body.
+/// A response without headers or a body.
 pub(crate) fn answer(status: u16) -> Turn {
     Turn::Answer(status, Vec::new(), "")
 }
 
-/// An answer with a version.
+/// A response with a version in its ETag.
 pub(crate) fn versioned(status: u16, version: u64) -> Turn {
     Turn::Answer(status, vec![("etag", format!("\"{version}\""))], "")
 }
 
-/// A request as it came in.
+/// A recorded request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) method: String,
     /// Without `timeout`.
     pub(crate) path: String,
-    /// How long the client lets the node try.
+    /// The `timeout` query parameter.
     pub(crate) timeout: Option<String>,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Bytes,
@@ -91,10 +91,10 @@ struct Shared {
     script: VecDeque<Turn>,
     seen: Vec<Seen>,
     ring: String,
-    /// What `/v1/ring` answers instead of the ring.
+    /// If set, `/v1/ring` returns this instead of the ring.
     refusal: Option<Turn>,
-    rings_told: usize,
-    /// What `/admin/v1/plan` answers, one after the other; the last one stays. None: the script answers.
+    ring_requests: usize,
+    /// Successive responses of `/admin/v1/plan`. The last one repeats. If empty, the script is used.
     plans: VecDeque<serde_json::Value>,
 }
 
@@ -116,36 +116,36 @@ impl Fake {
             seen: Vec::new(),
             ring: ring(CLUSTER, 1, &[&address], 0),
             refusal: None,
-            rings_told: 0,
+            ring_requests: 0,
             plans: VecDeque::new(),
         }));
         let serving = tokio::spawn(serve(listener, Arc::clone(&shared)));
         Self { address, shared, serving }
     }
 
-    /// Tells this ring from now on.
+    /// Replaces the ring.
     pub(crate) fn set_ring(&self, ring: String) {
         self.shared.lock().unwrap().ring = ring;
     }
 
-    /// Answers this to requests for the ring from now on.
+    /// Sets an error response for all further requests for the ring.
     pub(crate) fn refuse_ring(&self, refusal: Turn) {
         self.shared.lock().unwrap().refusal = Some(refusal);
     }
 
-    /// Tells these plans from now on, one after the other, then the last one for ever.
+    /// Sets the plans to return, in order. The last one repeats.
     pub(crate) fn set_plans(&self, plans: impl IntoIterator<Item = serde_json::Value>) {
         self.shared.lock().unwrap().plans = plans.into_iter().collect();
     }
 
-    /// The requests that the script has answered so far.
+    /// Returns the requests that the script has handled so far.
     pub(crate) fn seen(&self) -> Vec<Seen> {
         self.shared.lock().unwrap().seen.clone()
     }
 
-    /// How often the ring was asked for.
-    pub(crate) fn rings_told(&self) -> usize {
-        self.shared.lock().unwrap().rings_told
+    /// Returns the number of requests for the ring.
+    pub(crate) fn ring_requests(&self) -> usize {
+        self.shared.lock().unwrap().ring_requests
     }
 }
 
@@ -155,7 +155,7 @@ impl Drop for Fake {
     }
 }
 
-/// A member that clients, members and the operator find at one address.
+/// A member whose client, peer and admin addresses are the same.
 pub(crate) fn member(id: &str, name: &str, state: &str, address: &str) -> serde_json::Value {
     serde_json::json!({
         "id": id, "name": name, "zone": "", "state": state, "client_address": address, "weight": 100,
@@ -163,7 +163,7 @@ pub(crate) fn member(id: &str, name: &str, state: &str, address: &str) -> serde_
     })
 }
 
-/// A ring of one partition that every member holds, led by the member at the place `leader`.
+/// A ring with one partition on all members. `leader` is an index into `addresses`.
 pub(crate) fn ring(cluster: &str, epoch: u64, addresses: &[&str], leader: usize) -> String {
     let id = |place: usize| format!("{:016x}", place + 1);
     let members = addresses.iter().enumerate().map(|(place, address)| {
@@ -203,7 +203,7 @@ async fn serve(listener: TcpListener, shared: Arc<Mutex<Shared>>) {
         let shared = Arc::clone(&shared);
         let service = service_fn(move |request| respond(Arc::clone(&shared), request));
         connections.spawn(async move {
-            // A connection that breaks is what some scripts ask for.
+            // Some scripts break the connection on purpose.
             let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
         });
     }
@@ -219,7 +219,7 @@ async fn respond(shared: Arc<Mutex<Shared>>, request: Request<Incoming>) -> Resu
     let turn = {
         let mut shared = shared.lock().unwrap();
         let is_ring = parts.uri.path() == "/v1/ring";
-        shared.rings_told += usize::from(is_ring);
+        shared.ring_requests += usize::from(is_ring);
         if is_ring && shared.refusal.is_none() {
             return Ok(Response::new(whole(shared.ring.clone())));
         }
@@ -249,9 +249,9 @@ async fn respond(shared: Arc<Mutex<Shared>>, request: Request<Incoming>) -> Resu
             Ok(response.body(whole(body)).unwrap())
         }
         Turn::Json(status, body) => Ok(Response::builder().status(status).body(whole(body.to_string())).unwrap()),
-        Turn::Break => Err(std::io::Error::other("as told")),
-        Turn::Late(say, body) => {
-            say.notified().await;
+        Turn::Break => Err(std::io::Error::other("scripted failure")),
+        Turn::Late(notify, body) => {
+            notify.notified().await;
             Ok(Response::new(whole(body.to_string())))
         }
         Turn::Long { bytes, is_declared } => Ok(long(bytes, is_declared, None)),

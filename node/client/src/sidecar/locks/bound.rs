@@ -6,7 +6,7 @@
 //!                                                   └─ the lock is lost, the sidecar stops ─▶ a line with the reason, and the end
 //! ```
 //!
-//! They are not in the file of locks: a sidecar that starts again has no connection of the client.
+//! These locks are not saved in the state file, because connections do not survive a restart.
 
 use annulus_http::response::{Response, content};
 use annulus_http::{Body, Reservation};
@@ -18,20 +18,20 @@ use tokio::sync::watch;
 
 use crate::lock::Lock;
 
-/// A response that has the grant as its first line, and then stays open for as long as the lock is held. `place` counts its
+/// Builds a response that starts with the grant and stays open while the lock is held. `slot` accounts for the
 /// connection.
 pub(super) fn response(
     lock: Lock,
     granted: &Bytes,
     mut stopping: watch::Receiver<bool>,
-    place: Reservation,
+    slot: Reservation,
 ) -> Response {
     let first = Bytes::from([granted.trim_ascii_end(), b"\n"].concat());
     let end = async move {
-        let _place = place;
+        let _slot = slot;
         let reason = tokio::select! {
             loss = lock.lost() => loss.to_string(),
-            // The sender is in the edge, which serves this response.
+            // Cannot fail, because the `Edge` that serves this response owns the sender.
             _ = stopping.wait_for(|stop| *stop) => "the sidecar is stopping".to_owned(),
         };
         // If this fails, the lock is free when its lease ends.

@@ -1,4 +1,4 @@
-//! Renews what is due, all that one leader leads in one request.
+//! The renewal task. It sends one batch of due renewals to each leader.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,27 +14,27 @@ use tokio::task::JoinSet;
 
 use super::Locks;
 use super::keeper::Due;
-use crate::answer_memory::AnswerMemory;
 use crate::call::Call;
-use crate::directory::Place;
+use crate::directory::Target;
 use crate::lock::{ends, post};
 use crate::options::{millis, ttl_text};
+use crate::response_memory::ResponseMemory;
 use crate::text::BytesAsText;
-use crate::transport::{Answer, Message};
+use crate::transport::{Message, Reply};
 use crate::verdict::Safety;
 use crate::{Error, Problem};
 
-/// The longest answer that is read: as many names as were asked for, and a problem for each.
-const LONGEST_ANSWER: usize = 2 * MAX_RENEWALS_BODY_BYTES;
-/// How long nothing is looked at if nothing is due.
-const LONGEST_SLEEP: Duration = Duration::from_secs(60);
-/// A renewal may take this part of its lease, and the next attempt is another one's.
-const TIME_SHARE: u32 = 3;
-/// The shortest time that a renewal gets.
-const LEAST_TIME: Duration = Duration::from_millis(20);
+/// Leaves space for every name in the request, with a problem for each.
+const MAX_RESPONSE_BYTES: usize = 2 * MAX_RENEWALS_BODY_BYTES;
+/// Sleep time when there are no locks.
+const IDLE_SLEEP: Duration = Duration::from_secs(60);
+/// A renewal times out after the lease divided by this number, which leaves time for a retry.
+const TIMEOUT_DIVISOR: u32 = 3;
+/// Minimum timeout of a renewal.
+const MIN_TIMEOUT: Duration = Duration::from_millis(20);
 
 #[derive(Serialize)]
-struct Wanted<'a> {
+struct RenewalRequest<'a> {
     locks: Vec<Lock<'a>>,
 }
 
@@ -50,12 +50,12 @@ struct Lock<'a> {
 
 #[derive(Deserialize)]
 struct Renewed {
-    locks: Vec<One>,
+    locks: Vec<RenewalResult>,
 }
 
-/// What the store says of one lock.
+/// The store's result for one lock.
 #[derive(Deserialize)]
-pub(super) struct One {
+pub(super) struct RenewalResult {
     pub(super) name: Option<String>,
     pub(super) name_base64: Option<String>,
     pub(super) token: u64,
@@ -65,29 +65,29 @@ pub(super) struct One {
     leader: Option<String>,
 }
 
-/// Renews what is kept, until it is dropped.
+/// Renews locks until the future is dropped.
 pub(in super::super) async fn renew(locks: Arc<Locks>) {
-    locks.know_the_store().await;
-    let mut asking = JoinSet::new();
+    locks.check_restored_cluster().await;
+    let mut in_flight = JoinSet::new();
     loop {
         let (due, next) = locks.with(|keeper, now| {
             let due = keeper.due(now);
             (due, keeper.next(now))
         });
-        for together in grouped(&locks, due) {
+        for batch in grouped(&locks, due) {
             let locks = Arc::clone(&locks);
-            asking.spawn(async move { locks.renew_together(together).await });
+            in_flight.spawn(async move { locks.renew_batch(batch).await });
         }
-        let until = next.unwrap_or_else(|| BootInstant::now() + LONGEST_SLEEP);
+        let until = next.unwrap_or_else(|| BootInstant::now() + IDLE_SLEEP);
         tokio::select! {
             () = sleep_until(until) => {}
-            () = locks.poke.notified() => {}
-            Some(_) = asking.join_next() => {}
+            () = locks.reschedule.notified() => {}
+            Some(_) = in_flight.join_next() => {}
         }
     }
 }
 
-/// What is due, by who leads it, as far as is known.
+/// Groups due renewals by their leader, if known.
 fn grouped(locks: &Locks, due: Vec<Due>) -> Vec<Vec<Due>> {
     if due.is_empty() {
         return Vec::new();
@@ -102,10 +102,10 @@ fn grouped(locks: &Locks, due: Vec<Due>) -> Vec<Vec<Due>> {
     groups.flat_map(|group| group.chunks(MAX_RENEWALS).map(<[Due]>::to_vec).collect::<Vec<_>>()).collect()
 }
 
-/// How long one request for these may take: each must leave time for another one.
+/// Returns the timeout for a batch, which leaves time for a retry.
 fn time(due: &[Due]) -> Duration {
-    let times = due.iter().map(|due| due.left.min(due.ttl / TIME_SHARE));
-    times.min().unwrap_or_default().max(LEAST_TIME)
+    let times = due.iter().map(|due| due.left.min(due.ttl / TIMEOUT_DIVISOR));
+    times.min().unwrap_or_default().max(MIN_TIMEOUT)
 }
 
 fn body(due: &[Due]) -> Bytes {
@@ -114,61 +114,63 @@ fn body(due: &[Due]) -> Bytes {
         let name_base64 = name.is_none().then(|| BytesAsText::new(due.name.bytes()).text);
         Lock { name, name_base64, token: due.token, ttl_ms: millis(due.ttl) }
     });
-    Bytes::from(serde_json::to_vec(&Wanted { locks: locks.collect() }).expect("strings and numbers"))
+    Bytes::from(serde_json::to_vec(&RenewalRequest { locks: locks.collect() }).expect("strings and numbers"))
 }
 
-/// What the store says of as many locks as were asked for.
-pub(super) fn read(body: &[u8], count: usize) -> Option<Vec<One>> {
+/// Parses a response that must contain exactly `count` results.
+pub(super) fn read(body: &[u8], count: usize) -> Option<Vec<RenewalResult>> {
     read_all(body).filter(|locks| locks.len() == count)
 }
 
-/// What the store says of however many locks.
-pub(super) fn read_all(body: &[u8]) -> Option<Vec<One>> {
+/// Parses a response with any number of results.
+pub(super) fn read_all(body: &[u8]) -> Option<Vec<RenewalResult>> {
     serde_json::from_slice::<Renewed>(body).ok().map(|renewed| renewed.locks)
 }
 
 impl Locks {
-    /// Renews some locks, and tells the keeper what came of it.
-    async fn renew_together(&self, due: Vec<Due>) {
+    /// Renews a batch of locks and reports the results to the keeper.
+    async fn renew_batch(&self, due: Vec<Due>) {
         let message = post(PathAndQuery::from_static("/v1/renewals"), body(&due));
-        let answer = tokio::select! {
-            answer = self.ask(Place::Leader(due[0].name.bytes()), message, time(&due)) => answer,
+        let reply = tokio::select! {
+            reply = self.send_renewals(Target::Leader(due[0].name.bytes()), message, time(&due)) => reply,
             // The connection of that request is probably lost, and its timeout is late.
             () = resumed() => return self.all_failed(&due, "the machine was suspended"),
         };
-        match answer {
-            Ok(answer) if answer.status == StatusCode::OK => match read(&answer.body, due.len()) {
-                Some(said) => due.iter().zip(said).for_each(|(due, one)| self.said(due, one, answer.sent)),
-                None => self.all_failed(&due, "the answer is not what was asked for"),
+        match reply {
+            Ok(reply) if reply.status == StatusCode::OK => match read(&reply.body, due.len()) {
+                Some(results) => {
+                    due.iter().zip(results).for_each(|(due, one)| self.record_result(due, one, reply.sent))
+                }
+                None => self.all_failed(&due, "the response does not match the request"),
             },
-            Ok(answer) => self.all_failed(&due, &answer.problem().to_string()),
+            Ok(reply) => self.all_failed(&due, &reply.problem().to_string()),
             Err(error) => self.all_failed(&due, &error.to_string()),
         }
     }
 
-    /// Asks for renewals, each attempt with a timeout that leaves time for its answer.
-    async fn ask(&self, place: Place<'_>, message: Message, time: Duration) -> Result<Answer, Error> {
+    /// Sends a batch. The `timeout` parameter of each attempt leaves time for the response.
+    async fn send_renewals(&self, target: Target<'_>, message: Message, time: Duration) -> Result<Reply, Error> {
         let complete = |message: &mut Message, left: Duration| {
             let timed =
                 format!("{}?timeout={}", message.path.path(), ttl_text((left * 3 / 4).max(Duration::from_millis(1))));
             message.path = PathAndQuery::try_from(timed).unwrap_or_else(|_| message.path.clone());
         };
         let call = Call {
-            place,
+            target,
             message,
             complete: Some(&complete),
-            safety: Safety::Named,
+            safety: Safety::Keyed,
             time,
-            patience: Some(time / 2),
+            attempt_timeout: Some(time / 2),
             max_attempts: self.client.max_attempts(),
-            // Not counted: no lock is lost for want of memory that others take.
-            room: AnswerMemory::uncounted(LONGEST_ANSWER),
+            // Not charged to the quota, so that memory pressure from other requests cannot cause the loss of a lock.
+            response_memory: ResponseMemory::uncounted(MAX_RESPONSE_BYTES),
         };
-        self.client.make(call).await
+        self.client.call(call).await
     }
 
-    /// What the store says of one lock that was asked for.
-    fn said(&self, due: &Due, one: One, sent: BootInstant) {
+    /// Reports the result for one lock to the keeper.
+    fn record_result(&self, due: &Due, one: RenewalResult, sent: BootInstant) {
         if let Some(leader) = one.leader.and_then(|leader| leader.parse().ok())
             && let Some(table) = self.client.directory().current()
         {
@@ -183,7 +185,7 @@ impl Locks {
                 self.with(|keeper, now| keeper.refused(now, &due.name, due.token, &problem.detail));
             }
             (_, Some(problem)) => self.failed(due, problem.to_string()),
-            (_, None) => self.failed(due, "the answer is not what was asked for".to_owned()),
+            (_, None) => self.failed(due, "the response does not match the request".to_owned()),
         }
     }
 
@@ -193,7 +195,7 @@ impl Locks {
     }
 
     fn all_failed(&self, due: &[Due], why: &str) {
-        tracing::warn!(locks = due.len(), why, "locks could not be renewed; it is tried again");
+        tracing::warn!(locks = due.len(), why, "failed to renew locks; retrying");
         due.iter().for_each(|due| self.failed(due, why.to_owned()));
     }
 }
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_says_each_lock_as_the_store_reads_it() {
+    fn request_uses_the_format_of_the_store() {
         let body = body(&[due(b"a/\"", 10_000, 0), due(b"\xff", 500, 0)]);
         let expected = serde_json::json!({"locks": [
             {"name": "a/\"", "token": 7, "ttl_ms": 10000}, {"name_base64": "/w==", "token": 7, "ttl_ms": 500},
@@ -219,17 +221,17 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_takes_no_longer_than_leaves_time_for_another() {
+    fn timeout_leaves_time_for_a_retry() {
         assert_eq!(time(&[due(b"a", 9000, 6000), due(b"b", 30_000, 20_000)]), Duration::from_secs(3));
         assert_eq!(time(&[due(b"a", 9000, 1000)]), Duration::from_secs(1));
-        assert_eq!(time(&[due(b"a", 9000, 1)]), LEAST_TIME);
+        assert_eq!(time(&[due(b"a", 9000, 1)]), MIN_TIMEOUT);
     }
 
     #[test]
-    fn an_answer_that_is_not_for_as_many_locks_is_none() {
+    fn response_with_the_wrong_number_of_locks_is_rejected() {
         let body = br#"{"locks":[{"name":"a","token":7,"ttl_ms":1,"valid_ms":1},{"name":"b","token":8,"problem":{"type":"x/lock-not-held"}}]}"#;
         assert!(read(body, 3).is_none() && read(b"{}", 0).is_none());
-        let said = read(body, 2).unwrap();
-        assert_eq!((said[0].valid_ms, said[1].problem.as_ref().unwrap().kind()), (Some(1), "lock-not-held"));
+        let results = read(body, 2).unwrap();
+        assert_eq!((results[0].valid_ms, results[1].problem.as_ref().unwrap().kind()), (Some(1), "lock-not-held"));
     }
 }

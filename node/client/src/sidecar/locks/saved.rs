@@ -1,11 +1,12 @@
-//! The file that names the locks that are kept, for the next process if this one crashes. It outlives the process, not the
-//! machine: nothing is synced, since a lock does not outlive the machine's pod either.
+//! The state file, which lets a sidecar restore its locks after a crash. It is not synced, because a machine failure
+//! ends the pod and its locks anyway.
 //!
 //! ```json
 //! {"format": 1, "cluster": "0b7a…", "locks": [{"name": "jobs/nightly", "token": 7, "mode": "exclusive", "owner": "pod-1", "ttl_ms": 10000}]}
 //! ```
 //!
-//! The cluster is the store that they were taken of: tokens of another one mean nothing. Times do not stand in it: whether a lock is still held is for the store to say.
+//! `cluster` identifies the store, since tokens are meaningless in any other. The file has no timestamps: only the
+//! store can confirm that a lock is still held.
 
 use std::fs;
 use std::io::{self, Write};
@@ -20,7 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::keeper::{Grant, MAX_KEPT};
-use super::{Locks, SAVE_PATIENCE};
+use super::{Locks, SAVE_TIMEOUT};
 use crate::ClusterId;
 use crate::lock::{mode_of, mode_text};
 use crate::options::millis;
@@ -28,10 +29,10 @@ use crate::text::{self, BytesAsText};
 
 /// The format of the file.
 const FORMAT: u32 = 1;
-/// A file that is longer is none of ours: as many locks as there may be, each byte of their names escaped.
+/// Enough for the maximum number of locks, with every byte of their names escaped.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
-/// The pause after a write that failed.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Delay after a failed write.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -41,10 +42,10 @@ struct File {
     locks: Vec<Saved>,
 }
 
-/// What a file says.
+/// The contents of a state file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Left {
-    /// The store that the locks were taken of.
+pub(super) struct SavedLocks {
+    /// The store that granted the locks.
     pub(super) cluster: ClusterId,
     pub(super) grants: Vec<Grant>,
 }
@@ -62,10 +63,10 @@ struct Saved {
     ttl_ms: u64,
 }
 
-/// The locks that a file names; none if there is no file. One that can't be read is told, and moved aside.
-pub(super) fn read(path: &Path) -> Option<Left> {
+/// Reads the state file, if it exists. An unreadable file is logged and renamed.
+pub(super) fn read(path: &Path) -> Option<SavedLocks> {
     let reason = match contents(path) {
-        Ok(left) => return Some(left),
+        Ok(saved_locks) => return Some(saved_locks),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
         Err(error) => error,
     };
@@ -75,26 +76,26 @@ pub(super) fn read(path: &Path) -> Option<Left> {
     let moved = fs::rename(path, &aside);
     tracing::error!(
         %reason, path = %path.display(), aside = %aside.display(), moved = moved.is_ok(),
-        "the file of locks can't be read: the locks of the earlier process are not known, and end with their leases"
+        "cannot read the state file; the locks of the previous process will expire"
     );
     None
 }
 
-fn contents(path: &Path) -> io::Result<Left> {
+fn contents(path: &Path) -> io::Result<SavedLocks> {
     if fs::metadata(path)?.len() > MAX_FILE_BYTES {
-        return Err(invalid("it is too long"));
+        return Err(invalid("the file is too large"));
     }
     parse(&fs::read(path)?)
 }
 
-fn parse(bytes: &[u8]) -> io::Result<Left> {
+fn parse(bytes: &[u8]) -> io::Result<SavedLocks> {
     let File { format, cluster, locks } = serde_json::from_slice(bytes).map_err(|error| invalid(&error.to_string()))?;
     if format != FORMAT || locks.len() > MAX_KEPT {
-        return Err(invalid("it is of another format, or has too many locks"));
+        return Err(invalid("unknown format, or too many locks"));
     }
-    let cluster = cluster.parse().map_err(|_| invalid("its cluster is none"))?;
-    let grants = locks.into_iter().map(|saved| grant(saved).ok_or_else(|| invalid("a lock in it is none")));
-    Ok(Left { cluster, grants: grants.collect::<io::Result<_>>()? })
+    let cluster = cluster.parse().map_err(|_| invalid("invalid cluster id"))?;
+    let grants = locks.into_iter().map(|saved| grant(saved).ok_or_else(|| invalid("invalid lock entry")));
+    Ok(SavedLocks { cluster, grants: grants.collect::<io::Result<_>>()? })
 }
 
 fn grant(saved: Saved) -> Option<Grant> {
@@ -120,7 +121,7 @@ fn encode(cluster: ClusterId, grants: &[Grant]) -> Vec<u8> {
     serde_json::to_vec(&file).expect("strings and numbers")
 }
 
-/// Puts a file in the older one's place as a whole.
+/// Replaces the file atomically.
 fn write(path: &Path, cluster: ClusterId, grants: &[Grant]) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let mut new = path.as_os_str().to_owned();
@@ -131,7 +132,8 @@ fn write(path: &Path, cluster: ClusterId, grants: &[Grant]) -> io::Result<()> {
     fs::rename(new, path)
 }
 
-/// Writes a version, unless a newer one is written. One write runs at a time: the last one of a task goes on after the task is dropped.
+/// Writes a version unless a newer one was written. Writes are serialized, because a blocking write continues after its
+/// task is dropped.
 fn write_newest(written: &Mutex<u64>, version: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let mut written = written.lock().unwrap_or_else(PoisonError::into_inner);
     if version >= *written {
@@ -141,7 +143,7 @@ fn write_newest(written: &Mutex<u64>, version: u64, write: impl FnOnce() -> io::
     Ok(())
 }
 
-/// Writes the file whenever it is to say something else, until it is dropped.
+/// Rewrites the file after every change, until the future is dropped.
 pub(in super::super) async fn save(locks: Arc<Locks>) {
     if locks.file.is_none() {
         return;
@@ -149,8 +151,8 @@ pub(in super::super) async fn save(locks: Arc<Locks>) {
     loop {
         locks.unsaved.notified().await;
         while let Err(error) = locks.save_once().await {
-            tracing::error!(%error, "the file of locks can't be written: a crash would lose the newest of them");
-            sleep(PAUSE).await;
+            tracing::error!(%error, "cannot write the state file; a crash would lose the newest locks");
+            sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -158,14 +160,14 @@ pub(in super::super) async fn save(locks: Arc<Locks>) {
 impl Locks {
     async fn save_once(&self) -> io::Result<()> {
         let Some(path) = self.file.clone() else { return Ok(()) };
-        // Whoever has a lock knows of a store.
+        // If no store is known, there are no locks.
         let known = self.client.directory().current().map(|table| table.ring.cluster);
-        let Some(cluster) = known.or(self.restored_of) else { return Ok(()) };
-        let (version, shown) = self.with(|keeper, now| {
-            let shown = keeper.shown(now);
-            (keeper.version(), shown)
+        let Some(cluster) = known.or(self.restored_cluster) else { return Ok(()) };
+        let (version, snapshot) = self.with(|keeper, now| {
+            let snapshot = keeper.snapshot(now);
+            (keeper.version(), snapshot)
         });
-        let grants: Vec<_> = shown.into_iter().map(|shown| shown.grant).collect();
+        let grants: Vec<_> = snapshot.into_iter().map(|snapshot| snapshot.grant).collect();
         let written = Arc::clone(&self.written);
         let writing = spawn_blocking(move || write_newest(&written, version, || write(&path, cluster, &grants)));
         writing.await.map_err(io::Error::other)??;
@@ -177,22 +179,22 @@ impl Locks {
         Ok(())
     }
 
-    /// Writes it once more, as the last thing.
+    /// Writes the file a final time at shutdown.
     pub(in super::super) async fn save_now(&self) {
         if let Err(error) = self.save_once().await {
-            tracing::error!(%error, "the file of locks can't be written");
+            tracing::error!(%error, "cannot write the state file");
         }
     }
 
-    /// Waits until the file says what is known now, but not for long: a disk that hangs takes nobody's lock away.
+    /// Waits until the file is up to date. The wait is limited, so that a hanging disk does not cost a client its lock.
     pub(super) async fn wait_saved(&self) {
         if self.file.is_none() {
             return;
         }
         let version = self.with(|keeper, _| keeper.version());
         let mut saved = self.saved.subscribe();
-        if timeout(SAVE_PATIENCE, saved.wait_for(|saved| *saved >= version)).await.is_err() {
-            tracing::error!("the file of locks was not written in time: a crash would lose the newest of them");
+        if timeout(SAVE_TIMEOUT, saved.wait_for(|saved| *saved >= version)).await.is_err() {
+            tracing::error!("writing the state file timed out; a crash would lose the newest locks");
         }
     }
 }
@@ -205,8 +207,8 @@ mod tests {
 
     const CLUSTER: &str = "00010203-0405-0607-0809-0a0b0c0d0e0f";
 
-    fn left(grants: &[Grant]) -> Option<Left> {
-        Some(Left { cluster: CLUSTER.parse().unwrap(), grants: grants.to_vec() })
+    fn saved_locks(grants: &[Grant]) -> Option<SavedLocks> {
+        Some(SavedLocks { cluster: CLUSTER.parse().unwrap(), grants: grants.to_vec() })
     }
 
     fn grants() -> Vec<Grant> {
@@ -221,15 +223,15 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_again_and_nothing_is_left_beside_it() {
+    fn file_round_trips_and_leaves_no_temporary_files() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("locks.json");
         assert_eq!(read(&path), None);
         let cluster = CLUSTER.parse().unwrap();
         write(&path, cluster, &grants()).unwrap();
-        assert_eq!(read(&path), left(&grants()));
+        assert_eq!(read(&path), saved_locks(&grants()));
         write(&path, cluster, &grants()[..1]).unwrap();
-        assert_eq!(read(&path), left(&grants()[..1]));
+        assert_eq!(read(&path), saved_locks(&grants()[..1]));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
         assert!(write(&folder.path().join("none/locks.json"), cluster, &[]).is_err());
     }
@@ -254,7 +256,7 @@ mod tests {
     fn a_file_of_the_first_format_is_read() {
         let text = r#"{"format":1,"cluster":"00010203-0405-0607-0809-0a0b0c0d0e0f","locks":[{"name":"a","token":7,"mode":"exclusive","owner":"pod\n1","ttl_ms":10000},
             {"name_base64":"/wA=","token":18446744073709551615,"mode":"shared","owner":"pod\n1","ttl_ms":10000}]}"#;
-        assert_eq!(parse(text.as_bytes()).ok(), left(&grants()));
+        assert_eq!(parse(text.as_bytes()).ok(), saved_locks(&grants()));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The keeper by hand, and under whatever comes in whatever order.
+//! Example-based and property tests of the keeper.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -21,12 +21,12 @@ fn tokens(due: &[Due]) -> Vec<u64> {
 }
 
 #[test]
-fn a_lock_is_renewed_at_a_third_of_its_lease_and_one_that_was_shortened_at_once() {
+fn lock_is_renewed_after_a_third_of_its_lease() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     keeper.granted(now, grant("a", 7), now + TTL);
     keeper.granted(now, grant("b", 8), now + TTL / 2);
     assert_eq!(tokens(&keeper.due(now)), [8]);
-    assert_eq!(keeper.due(now), [], "it is on its way");
+    assert_eq!(keeper.due(now), [], "the renewal is in flight");
     keeper.renewed(now, &name("b"), 8, None, now + TTL);
     assert_eq!(keeper.next(now), Some(now + 4 * SECOND));
     assert_eq!(keeper.due(now + (4 * SECOND - Duration::from_millis(1))), []);
@@ -35,7 +35,7 @@ fn a_lock_is_renewed_at_a_third_of_its_lease_and_one_that_was_shortened_at_once(
 }
 
 #[test]
-fn what_is_due_soon_goes_along_with_what_is_due_now() {
+fn renewals_that_are_due_soon_join_the_batch() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     keeper.granted(now, grant("a", 7), now + TTL);
     keeper.granted(now + SECOND, grant("b", 8), now + SECOND + TTL);
@@ -44,32 +44,32 @@ fn what_is_due_soon_goes_along_with_what_is_due_now() {
 }
 
 #[test]
-fn a_lock_is_lost_when_its_time_is_over_or_the_store_says_so_and_it_is_said_why() {
+fn expired_or_rejected_lock_is_lost_with_a_reason() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     keeper.granted(now, grant("a", 7), now + TTL);
     keeper.granted(now, grant("b", 8), now + TTL);
     keeper.due(now + 4 * SECOND);
     keeper.failed(now + 5 * SECOND, &name("a"), 7, "no leader".to_owned());
-    keeper.refused(now + 5 * SECOND, &name("b"), 8, "somebody else holds it");
-    assert_eq!(keeper.standing(now + (TTL - Duration::from_nanos(1)), &name("a")), Standing::Held(7));
-    let Standing::Lost(loss) = keeper.standing(now + TTL, &name("a")) else { panic!("its time is over") };
+    keeper.refused(now + 5 * SECOND, &name("b"), 8, "another client holds it");
+    assert_eq!(keeper.state(now + (TTL - Duration::from_nanos(1)), &name("a")), LockState::Held(7));
+    let LockState::Lost(loss) = keeper.state(now + TTL, &name("a")) else { panic!("the lease has expired") };
     assert_eq!((loss.token, loss.since), (7, now + TTL));
-    assert_eq!(loss.why, "its lease ran out: the last renewal failed: no leader");
-    let Standing::Lost(loss) = keeper.standing(now + TTL, &name("b")) else { panic!("it was refused") };
+    assert_eq!(loss.why, "its lease expired: the last renewal failed: no leader");
+    let LockState::Lost(loss) = keeper.state(now + TTL, &name("b")) else { panic!("it was refused") };
     assert_eq!(loss.since, now + 5 * SECOND);
-    assert!(loss.why.contains("somebody else holds it"));
+    assert!(loss.why.contains("another client holds it"));
     assert_eq!((keeper.count(), keeper.losses()), (0, 2));
     let newest = |most| keeper.newest_losses(most).iter().map(|(_, loss)| loss.token).collect::<Vec<_>>();
     assert_eq!((newest(0), newest(1), newest(10)), (vec![], vec![7], vec![8, 7]));
-    // A renewal that is answered when it is over brings nothing back.
+    // A renewal that arrives after the expiry does not restore the lock.
     keeper.renewed(now + TTL, &name("a"), 7, None, now + 2 * TTL);
-    assert!(matches!(keeper.standing(now + TTL, &name("a")), Standing::Lost(_)));
+    assert!(matches!(keeper.state(now + TTL, &name("a")), LockState::Lost(_)));
     keeper.granted(now + TTL, grant("a", 9), now + 2 * TTL);
-    assert_eq!(keeper.standing(now + TTL, &name("a")), Standing::Held(9));
+    assert_eq!(keeper.state(now + TTL, &name("a")), LockState::Held(9));
 }
 
 #[test]
-fn a_renewal_that_failed_is_tried_again_after_a_pause_that_fits_its_lease() {
+fn retry_delay_depends_on_the_lease() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     keeper.granted(now, grant("a", 7), now + TTL);
     keeper.granted(now, Grant { ttl: SECOND, ..grant("b", 8) }, now + SECOND);
@@ -80,80 +80,80 @@ fn a_renewal_that_failed_is_tried_again_after_a_pause_that_fits_its_lease() {
     let later = now + 4 * SECOND;
     assert_eq!(tokens(&keeper.due(later)), [7]);
     keeper.failed(later, &name("a"), 7, String::new());
-    assert_eq!(keeper.next(later), Some(later + LONGEST_PAUSE));
+    assert_eq!(keeper.next(later), Some(later + MAX_RETRY_DELAY));
 }
 
 #[test]
-fn a_lock_of_an_earlier_life_is_held_only_when_the_store_has_said_so() {
+fn restored_lock_is_held_only_after_confirmation() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     for (text, token) in [("a", 7), ("b", 8), ("c", 9)] {
         keeper.restore(now, grant(text, token));
-        assert_eq!(keeper.standing(now, &name(text)), Standing::Unsure);
+        assert_eq!(keeper.state(now, &name(text)), LockState::Unsure);
     }
     assert_eq!(tokens(&keeper.due(now)), [7, 8, 9]);
     keeper.renewed(now, &name("a"), 7, None, now + SECOND);
     keeper.refused(now, &name("b"), 8, "no");
     keeper.failed(now, &name("c"), 9, "no leader".to_owned());
-    assert_eq!(keeper.standing(now, &name("a")), Standing::Held(7));
-    assert!(matches!(keeper.standing(now, &name("b")), Standing::Lost(_)));
-    assert_eq!(keeper.standing(now, &name("c")), Standing::Unsure);
-    assert!(matches!(keeper.standing(now + SECOND, &name("a")), Standing::Lost(_)), "the store's time is the true one");
-    assert!(matches!(keeper.standing(now + TTL, &name("c")), Standing::Lost(_)));
+    assert_eq!(keeper.state(now, &name("a")), LockState::Held(7));
+    assert!(matches!(keeper.state(now, &name("b")), LockState::Lost(_)));
+    assert_eq!(keeper.state(now, &name("c")), LockState::Unsure);
+    assert!(matches!(keeper.state(now + SECOND, &name("a")), LockState::Lost(_)), "the store's expiry applies");
+    assert!(matches!(keeper.state(now + TTL, &name("c")), LockState::Lost(_)));
 }
 
 #[test]
-fn a_lock_that_is_given_up_is_not_renewed_meanwhile_and_not_known_afterwards() {
+fn release_stops_renewals_and_forgets_the_lock() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     keeper.granted(now, grant("a", 7), now + TTL);
-    keeper.leave(&name("a"), 7, true);
+    keeper.set_releasing(&name("a"), 7, true);
     assert_eq!(keeper.due(now + 5 * SECOND), []);
     assert_eq!(keeper.next(now), Some(now + TTL));
-    keeper.leave(&name("a"), 7, false);
+    keeper.set_releasing(&name("a"), 7, false);
     assert_eq!(tokens(&keeper.due(now + 5 * SECOND)), [7]);
     keeper.released(&name("a"), 7);
-    assert_eq!((keeper.standing(now, &name("a")), keeper.count()), (Standing::NotHeld, 0));
+    assert_eq!((keeper.state(now, &name("a")), keeper.count()), (LockState::NotHeld, 0));
     keeper.granted(now, grant("a", 9), now + TTL);
-    keeper.leave(&name("a"), 9, true);
-    let Standing::Lost(loss) = keeper.standing(now + TTL, &name("a")) else { panic!("its time is over") };
-    assert!(loss.why.contains("given up"), "{}", loss.why);
+    keeper.set_releasing(&name("a"), 9, true);
+    let LockState::Lost(loss) = keeper.state(now + TTL, &name("a")) else { panic!("the lease has expired") };
+    assert!(loss.why.contains("being released"), "{}", loss.why);
 }
 
 #[test]
-fn of_several_tokens_of_a_lock_that_is_shared_the_newest_counts_and_one_may_go_alone() {
+fn shared_lock_uses_its_newest_remaining_token() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     for token in [7, 9, 8] {
         keeper.granted(now, Grant { mode: Mode::Shared, ..grant("a", token) }, now + TTL);
     }
-    assert_eq!((keeper.standing(now, &name("a")), keeper.count()), (Standing::Held(9), 3));
+    assert_eq!((keeper.state(now, &name("a")), keeper.count()), (LockState::Held(9), 3));
     keeper.refused(now, &name("a"), 9, "");
-    assert_eq!(keeper.standing(now, &name("a")), Standing::Held(8));
+    assert_eq!(keeper.state(now, &name("a")), LockState::Held(8));
     keeper.released(&name("a"), 8);
-    assert_eq!((keeper.standing(now, &name("a")), keeper.count()), (Standing::Held(7), 1));
+    assert_eq!((keeper.state(now, &name("a")), keeper.count()), (LockState::Held(7), 1));
 }
 
 #[test]
-fn no_more_locks_are_kept_than_there_is_room_for_and_no_more_losses_remembered() {
+fn locks_and_losses_are_bounded() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     for token in 0..MAX_KEPT as u64 {
-        assert!(keeper.begin_asking());
-        keeper.end_asking();
+        assert!(keeper.begin_acquire());
+        keeper.end_acquire();
         keeper.granted(now, grant(&format!("l{token}"), token), now + TTL);
     }
-    assert!(!keeper.begin_asking());
+    assert!(!keeper.begin_acquire());
     keeper.released(&name("l0"), 0);
-    assert!(keeper.begin_asking() && !keeper.begin_asking());
-    keeper.end_asking();
+    assert!(keeper.begin_acquire() && !keeper.begin_acquire());
+    keeper.end_acquire();
     for token in 0..3 * MAX_KEPT as u64 {
         keeper.granted(now, grant(&format!("m{token}"), token), now + TTL);
         keeper.refused(now, &name(&format!("m{token}")), token, "");
     }
     keeper.check(now);
-    assert_eq!(keeper.standing(now, &name("m0")), Standing::NotHeld);
-    assert!(matches!(keeper.standing(now, &name("m3071")), Standing::Lost(_)));
+    assert_eq!(keeper.state(now, &name("m0")), LockState::NotHeld);
+    assert!(matches!(keeper.state(now, &name("m3071")), LockState::Lost(_)));
 }
 
 #[test]
-fn what_outlives_the_process_has_a_new_version_when_it_changes_and_only_then() {
+fn version_changes_only_with_the_saved_state() {
     let (mut keeper, now) = (Keeper::default(), BootInstant::now());
     keeper.granted(now, grant("a", 7), now + TTL);
     let version = keeper.version();
@@ -163,7 +163,7 @@ fn what_outlives_the_process_has_a_new_version_when_it_changes_and_only_then() {
     keeper.renewed(now, &name("a"), 7, Some(2 * TTL), now + 2 * TTL);
     assert!(keeper.version() > version);
     let version = keeper.version();
-    keeper.standing(now + 2 * TTL, &name("a"));
+    keeper.state(now + 2 * TTL, &name("a"));
     assert!(keeper.version() > version);
 }
 
@@ -196,13 +196,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..60)
 }
 
-/// What the store has said last of each token, in the words of the simplest model: until when it is held.
+/// A reference model: the expiry time that the store last confirmed for each token.
 #[derive(Default)]
 struct Model(BTreeMap<(u8, u64), BootInstant>);
 
 proptest! {
     #[test]
-    fn nothing_is_held_that_the_store_has_not_said_to_be_and_everything_held_is_renewed_in_time(steps in steps()) {
+    fn only_confirmed_locks_are_held_and_all_are_renewed_in_time(steps in steps()) {
         let (mut keeper, mut now, mut model) = (Keeper::default(), BootInstant::now(), Model::default());
         let named = |lock: u8| name(&lock.to_string());
         for step in steps {
@@ -238,14 +238,14 @@ proptest! {
                     model.0.remove(&(lock, token));
                 }
                 Step::Fail(lock, token) => keeper.failed(now, &named(lock), token, "no".to_owned()),
-                Step::Leave(lock, token, leaves) => keeper.leave(&named(lock), token, leaves),
+                Step::Leave(lock, token, leaves) => keeper.set_releasing(&named(lock), token, leaves),
                 Step::Release(lock, token) => {
                     keeper.released(&named(lock), token);
                     model.0.remove(&(lock, token));
                 }
             }
             for lock in 0..3 {
-                if let Standing::Held(token) = keeper.standing(now, &named(lock)) {
+                if let LockState::Held(token) = keeper.state(now, &named(lock)) {
                     prop_assert!(model.0.get(&(lock, token)).is_some_and(|ends| now < *ends), "{lock} {token}");
                 }
             }

@@ -1,4 +1,4 @@
-//! Changes of several keys that are not atomic: new remaining times, and deleting by prefix.
+//! Non-atomic bulk operations: setting TTLs and deleting by prefix.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use percent_encoding::percent_encode;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{PLAIN, fence_header, path_of, strange_write, write_refusal};
-use crate::directory::Place;
+use crate::client::{PLAIN, fence_header, path_of, unexpected_write, write_refusal};
+use crate::directory::Target;
 use crate::lock::{Fence, post};
 use crate::options::millis;
 use crate::text::BytesAsText;
@@ -28,12 +28,12 @@ pub struct Touched {
 }
 
 #[derive(Serialize)]
-struct Body {
-    keys: Vec<Wanted>,
+struct TouchRequest {
+    keys: Vec<KeyTtl>,
 }
 
 #[derive(Serialize)]
-struct Wanted {
+struct KeyTtl {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,12 +42,12 @@ struct Wanted {
 }
 
 #[derive(Deserialize)]
-struct Answered {
-    keys: Vec<One>,
+struct TouchResponse {
+    keys: Vec<KeyResult>,
 }
 
 #[derive(Deserialize)]
-struct One {
+struct KeyResult {
     version: Option<u64>,
     ttl_ms: Option<u64>,
     problem: Option<Problem>,
@@ -59,32 +59,32 @@ struct Deleted {
     more: bool,
 }
 
-/// Sets the remaining time of keys. Sends as many requests as it takes.
+/// Sets the TTL of keys, in batches.
 pub(crate) async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result<Vec<Option<Touched>>> {
     for key in keys {
         Key::new(key.clone())?;
     }
     let mut touched = Vec::with_capacity(keys.len());
     for keys in keys.chunks(MAX_TOUCHED) {
-        let wanted = keys.iter().map(|key| {
+        let entries = keys.iter().map(|key| {
             let BytesAsText { base64, text } = BytesAsText::new(key);
             let (key, key_base64) = if base64 { (None, Some(text)) } else { (Some(text), None) };
-            Wanted { key, key_base64, ttl_ms: ttl.map(millis) }
+            KeyTtl { key, key_base64, ttl_ms: ttl.map(millis) }
         });
-        let body = serde_json::to_vec(&Body { keys: wanted.collect() }).expect("strings and numbers");
+        let body = serde_json::to_vec(&TouchRequest { keys: entries.collect() }).expect("strings and numbers");
         let message = post(PathAndQuery::from_static("/v1/touch"), Bytes::from(body));
-        let answer = client.run(Place::AnyMember, message, Safety::Idempotent, None).await?;
-        if answer.status != StatusCode::OK {
-            return Err(write_refusal(&answer));
+        let reply = client.run(Target::AnyMember, message, Safety::Idempotent, None).await?;
+        if reply.status != StatusCode::OK {
+            return Err(write_refusal(&reply));
         }
-        let answered: Answered = serde_json::from_slice(&answer.body).map_err(|_| strange_write(&answer))?;
-        if answered.keys.len() != keys.len() {
-            return Err(strange_write(&answer));
+        let parsed: TouchResponse = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
+        if parsed.keys.len() != keys.len() {
+            return Err(unexpected_write(&reply));
         }
-        for one in answered.keys {
-            touched.push(match (one.version, one.problem) {
+        for result in parsed.keys {
+            touched.push(match (result.version, result.problem) {
                 (Some(version), None) => {
-                    Some(Touched { version: Version(version), ttl: one.ttl_ms.map(Duration::from_millis) })
+                    Some(Touched { version: Version(version), ttl: result.ttl_ms.map(Duration::from_millis) })
                 }
                 (_, Some(problem)) if problem.kind() == "key-not-found" => None,
                 (_, Some(problem)) => {
@@ -94,7 +94,7 @@ pub(crate) async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>
                         attempts: 1,
                     });
                 }
-                (None, None) => return Err(strange_write(&answer)),
+                (None, None) => return Err(unexpected_write(&reply)),
             });
         }
     }
@@ -107,10 +107,10 @@ pub(crate) async fn delete_some(client: &Client, prefix: &[u8], fence: Option<&F
     let fence = fence.map(|fence| (HeaderName::from_static("annulus-fence"), fence_header(fence)));
     let headers = HeaderMap::from_iter(fence);
     let message = Message { method: Method::DELETE, path, headers, body: Bytes::new() };
-    let answer = client.run(Place::AnyMember, message, Safety::Idempotent, None).await?;
-    if answer.status != StatusCode::OK {
-        return Err(write_refusal(&answer));
+    let reply = client.run(Target::AnyMember, message, Safety::Idempotent, None).await?;
+    if reply.status != StatusCode::OK {
+        return Err(write_refusal(&reply));
     }
-    let Deleted { deleted, more } = serde_json::from_slice(&answer.body).map_err(|_| strange_write(&answer))?;
+    let Deleted { deleted, more } = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
     Ok((deleted, more))
 }
