@@ -1,66 +1,84 @@
-//! What is to be done about the webhook's certificates. Pure: what there is and the time in, one step out.
+//! Plans the rotation of the webhook's certificates: a pure function from the current state and time to the next step.
 //!
 //! ```text
-//!  no Secret ──Begin──▶ an authority ──Trust──▶ the API server trusts it ──Issue──▶ it serves ──┐
-//!                           ▲                                                     ▲             │ after 2/3
-//!                           └────────────── Begin: one more authority ──── Issue ─┴─────────────┘
+//!  no Secret ──Begin──▶ new CA ──Trust──▶ CA in caBundle ──Issue──▶ serving ──┐
+//!                         ▲                                          ▲        │ after 2/3 of
+//!                         └───────── Begin: add a CA ──────── Issue ─┴────────┘ the lifetime
 //! ```
 //!
-//! No certificate is issued by an authority that the API server does not trust yet, and none is forgotten while what it has signed may
-//! still be served: at every step, what each replica serves is trusted.
+//! # Invariants
+//!
+//! The API server trusts the certificate of every replica at every step:
+//!
+//! - No CA issues a certificate before the API server trusts it.
+//! - No CA is removed while a certificate that it signed may still be served.
+//!
+//! # Why the operator manages its certificates
+//!
+//! A Secret from the chart would be emptied by an upgrade, unless the upgrading user is allowed to use `lookup`.
+//! Requiring cert-manager would add a dependency to install before the first pod.
+//!
+//! The leader writes one Secret, and all replicas watch it. Each step depends only on the Secret and the webhook
+//! configuration, so another replica can take over at any point. A new CA is stored next to the old ones and added to
+//! `caBundle`. It issues a certificate ten seconds later, when all API servers have the change. The old CAs are removed
+//! after an hour.
+//!
+//! A deleted Secret is not restored, because deleting it is the way to request a new key. Replicas keep serving their
+//! certificate until there is a new one, and its CA stays trusted. The webhook configuration owns the Secret, so that
+//! uninstalling the chart deletes it. The chart does not set `caBundle`, so that upgrades leave it unchanged.
 
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
-/// For how long an authority is valid.
+/// Lifetime of a CA, in seconds.
 pub const AUTHORITY_S: i64 = 10 * 365 * 24 * 3600;
-/// For how long a certificate is.
+/// Lifetime of a serving certificate, in seconds.
 pub const SERVING_S: i64 = 90 * 24 * 3600;
-/// Both are valid from so long ago: clocks differ.
+/// Certificates are backdated by this many seconds, to allow for clock skew.
 pub const BACKDATED_S: i64 = 3600;
-/// API servers hear of a changed configuration within a second or two; until then nothing is served that they can't know.
-pub const HEARD_S: i64 = 10;
-/// Every replica has heard of a new certificate by then.
-const SERVED_S: i64 = 3600;
-/// However settled it is, it is looked at again: clocks are set, and machines sleep.
-const LOOK_S: i64 = 3600;
-/// Authorities that are trusted beside the newest. More are somebody else's, or of replacements that were broken off.
+/// Seconds between trusting a new CA and using it. API servers need a second or two to load a changed configuration.
+pub const TRUST_DELAY_S: i64 = 10;
+/// Time after which all replicas have loaded a new certificate.
+const OLD_CA_RETENTION_S: i64 = 3600;
+/// Maximum interval between checks, because clocks can jump and machines can be suspended.
+const CHECK_INTERVAL_S: i64 = 3600;
+/// Maximum number of CAs besides the newest. Further ones were added by others or left by interrupted rotations.
 const OLD_AUTHORITIES: usize = 3;
 
 /// A certificate, in DER.
 pub type Der = Vec<u8>;
 
-/// What is kept in the Secret.
+/// The certificates in the Secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// Authorities, the newest first.
+    /// CA certificates, newest first.
     pub authorities: Vec<Der>,
-    /// Whether the newest one's key is there and belongs to it.
+    /// Whether the Secret has the matching key for the newest CA.
     pub has_key: bool,
-    /// What is served; `None`: nothing, or nothing that could be.
+    /// The serving certificate, or `None` if it is missing or unusable.
     pub serving: Option<Der>,
 }
 
-/// What is to be done next.
+/// The next step of the certificate rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Make an authority, and keep these beside it.
+    /// Create a CA.
     Begin {
-        /// Authorities whose certificates may still be served.
+        /// Older CAs to keep, because their certificates may still be served.
         beside: Vec<Der>,
     },
-    /// Have the API server trust all authorities that are kept, and no other.
+    /// Set `caBundle` to exactly the stored CAs.
     Trust,
-    /// Have the newest authority issue what is served.
+    /// Issue a serving certificate from the newest CA.
     Issue,
-    /// Keep only the newest authority.
+    /// Remove all CAs except the newest.
     Forget,
-    /// Nothing, for so many seconds.
+    /// Wait for this number of seconds.
     Wait(i64),
 }
 
-/// What is to be done. `trusted` is what each webhook's configuration has as its `caBundle`; `trusted_for_s` for how long it has been
-/// seen to be all that is kept; `names` those that the certificate has to be for.
+/// Returns the next step. `trusted` has the `caBundle` of each webhook, and `trusted_for_s` is how long those have
+/// matched the stored CAs. `names` are the DNS names that the certificate must cover.
 pub fn decide(kept: Option<&Kept>, trusted: &[Vec<Der>], trusted_for_s: i64, now_s: i64, names: &[String]) -> Step {
     let of_configuration = || trusted.iter().flatten();
     let Some(kept) = kept else { return begin(of_configuration(), now_s) };
@@ -71,10 +89,11 @@ pub fn decide(kept: Option<&Kept>, trusted: &[Vec<Der>], trusted_for_s: i64, now
     if trusted.iter().any(|bundle| *bundle != kept.authorities) {
         return Step::Trust;
     }
-    let serving = kept.serving.as_ref().filter(|serving| is_served_well(serving, newest, now_s, names));
+    let serving = kept.serving.as_ref().filter(|serving| is_usable(serving, newest, now_s, names));
     let Some(serving) = serving else {
-        // Where there is another authority, something of it may be served, and something that only some API servers trust would be worse.
-        let wait = HEARD_S - trusted_for_s;
+        // A certificate from an older CA may still be in use. That is better than a new one that only some API servers
+        // trust.
+        let wait = TRUST_DELAY_S - trusted_for_s;
         return if kept.authorities.len() > 1 && wait > 0 { Step::Wait(wait) } else { Step::Issue };
     };
     let Some((serving_due_s, issued_s)) = due(serving).zip(valid(serving).map(|(from, _)| from + BACKDATED_S)) else {
@@ -87,13 +106,13 @@ pub fn decide(kept: Option<&Kept>, trusted: &[Vec<Der>], trusted_for_s: i64, now
     if now_s >= serving_due_s {
         return Step::Issue;
     }
-    let forget_s = issued_s + SERVED_S;
+    let forget_s = issued_s + OLD_CA_RETENTION_S;
     match kept.authorities.len() {
         1 => {}
         _ if now_s >= forget_s => return Step::Forget,
-        _ => return Step::Wait((forget_s - now_s).clamp(1, LOOK_S)),
+        _ => return Step::Wait((forget_s - now_s).clamp(1, CHECK_INTERVAL_S)),
     }
-    Step::Wait((serving_due_s.min(authority_due_s) - now_s).clamp(1, LOOK_S))
+    Step::Wait((serving_due_s.min(authority_due_s) - now_s).clamp(1, CHECK_INTERVAL_S))
 }
 
 fn begin<'a>(known: impl Iterator<Item = &'a Der>, now_s: i64) -> Step {
@@ -106,33 +125,33 @@ fn begin<'a>(known: impl Iterator<Item = &'a Der>, now_s: i64) -> Step {
     Step::Begin { beside }
 }
 
-/// From when and until when a certificate is valid, in seconds since 1970.
+/// Returns the validity period of a certificate, in Unix seconds.
 fn valid(certificate: &Der) -> Option<(i64, i64)> {
-    let (_, read) = X509Certificate::from_der(certificate).ok()?;
-    Some((read.validity().not_before.timestamp(), read.validity().not_after.timestamp()))
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    Some((parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp()))
 }
 
-/// When another one is to be made: after two thirds of its time.
+/// Returns the renewal time, which is after two thirds of the lifetime.
 fn due(certificate: &Der) -> Option<i64> {
     valid(certificate).map(|(from, until)| from + (until - from) / 3 * 2)
 }
 
-fn is_valid(read: &X509Certificate<'_>, now_s: i64) -> bool {
-    (read.validity().not_before.timestamp()..read.validity().not_after.timestamp()).contains(&now_s)
+fn is_valid(parsed: &X509Certificate<'_>, now_s: i64) -> bool {
+    (parsed.validity().not_before.timestamp()..parsed.validity().not_after.timestamp()).contains(&now_s)
 }
 
 fn is_authority(certificate: &Der, now_s: i64) -> bool {
-    let Ok((_, read)) = X509Certificate::from_der(certificate) else { return false };
-    is_valid(&read, now_s) && read.is_ca()
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
+    is_valid(&parsed, now_s) && parsed.is_ca()
 }
 
-/// Whether what is served is valid, by the newest authority, and for all these names.
-fn is_served_well(serving: &Der, newest: &Der, now_s: i64, names: &[String]) -> bool {
-    let (Ok((_, read)), Ok((_, authority))) = (X509Certificate::from_der(serving), X509Certificate::from_der(newest))
+/// Returns whether the serving certificate is valid, signed by the newest CA, and covers all names.
+fn is_usable(serving: &Der, newest: &Der, now_s: i64, names: &[String]) -> bool {
+    let (Ok((_, parsed)), Ok((_, authority))) = (X509Certificate::from_der(serving), X509Certificate::from_der(newest))
     else {
         return false;
     };
-    let extensions = read.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
+    let extensions = parsed.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectAlternativeName(alternative) => Some(&alternative.general_names),
         _ => None,
     });
@@ -143,13 +162,17 @@ fn is_served_well(serving: &Der, newest: &Der, now_s: i64, names: &[String]) -> 
             _ => None,
         })
         .collect();
-    is_valid(&read, now_s)
+    is_valid(&parsed, now_s)
         && names.iter().all(|name| found.contains(&name.as_str()))
-        && read.verify_signature(Some(authority.public_key())).is_ok()
+        && parsed.verify_signature(Some(authority.public_key())).is_ok()
 }
 
-/// The certificates of a text in PEM; what is none is passed over.
+/// Parses the certificates in PEM text, and skips other blocks.
 pub fn read_pem(text: &[u8]) -> Vec<Der> {
     let blocks = Pem::iter_from_buffer(text).map_while(Result::ok);
     blocks.filter(|block| block.label == "CERTIFICATE").map(|block| block.contents).collect()
 }
+
+// The former name, kept for compatibility.
+#[doc(hidden)]
+pub use TRUST_DELAY_S as HEARD_S;

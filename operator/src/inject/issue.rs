@@ -7,17 +7,17 @@ use super::certificates::{AUTHORITY_S, BACKDATED_S, SERVING_S};
 
 const NAME: &str = "annulus-operator webhook";
 
-/// A new certificate authority.
+/// Creates a certificate authority.
 pub fn authority(now_s: i64) -> Result<Pair, Error> {
     Ok(Authority::new(NAME, validity(now_s, AUTHORITY_S))?.0)
 }
 
-/// A certificate for a server of these names.
+/// Issues a serving certificate for these DNS names.
 pub fn serving(authority: &Pair, names: &[String], now_s: i64) -> Result<Pair, Error> {
     Authority(authority.clone()).server(NAME, names, validity(now_s, SERVING_S))
 }
 
-/// Whether a key is this certificate's. Both are in PEM; the certificate may be followed by others.
+/// Returns whether the key matches the first certificate. Both are in PEM format.
 pub fn belongs(certificate: &[u8], key: &str) -> bool {
     Pair { certificate: String::from_utf8_lossy(certificate).into_owned(), key: key.to_owned() }.is_matching()
 }

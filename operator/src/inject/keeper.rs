@@ -1,7 +1,7 @@
-//! Keeps the webhook's certificates: one step of `certificates` after the other, by whoever leads.
+//! Executes the rotation steps that `certificates` plans. Runs only on the leader.
 //!
-//! It reads and writes one Secret and one field of one configuration, each only in the version that it was read in: somebody else's change in
-//! between makes it look again.
+//! It writes one Secret and the `caBundle` fields of one webhook configuration. Each write is conditional on the
+//! resource version that was read, so a concurrent change causes a retry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,28 +23,26 @@ use super::issue::{self, Pair, belongs};
 use crate::reconcile::chain;
 use crate::watches::Troubles;
 
-/// The Secret's kind; it has a certificate under `tls.crt`, and its key under `tls.key`.
-const KIND: &str = "kubernetes.io/tls";
+const SECRET_TYPE: &str = "kubernetes.io/tls";
 const AUTHORITIES: &str = "ca.crt";
 const AUTHORITY_KEY: &str = "ca.key";
-/// What is served.
+/// The Secret field with the serving certificate.
 pub const SERVING: &str = "tls.crt";
-/// Its key.
+/// The Secret field with the private key of the serving certificate.
 pub const SERVING_KEY: &str = "tls.key";
-/// By which name changes are told apart from those of others.
+/// The field manager for writes.
 const MANAGER: &str = "annulus-operator";
-/// What hinders it is told under this name.
-const TROUBLE: &str = "certificates";
-const CALL_LIMIT: Duration = Duration::from_secs(10);
-/// After a step that failed.
-const AGAIN: Duration = Duration::from_secs(5);
+/// The key under which errors appear in the operator's health status.
+const HEALTH_KEY: &str = "certificates";
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after a failed step.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Where the certificates are, and whom they are for.
+/// The names of the webhook's Kubernetes objects.
 #[derive(Debug, Clone)]
-pub struct Places {
+pub struct WebhookObjects {
     /// The operator's own namespace.
     pub namespace: String,
-    /// The Secret.
     pub secret: String,
     /// The `MutatingWebhookConfiguration`.
     pub configuration: String,
@@ -52,74 +50,73 @@ pub struct Places {
     pub service: String,
 }
 
-impl Places {
-    /// The names that a certificate has to be for. The API server uses the last.
+impl WebhookObjects {
+    /// Returns the DNS names that the certificate must cover. The API server uses the last one.
     pub fn names(&self) -> Vec<String> {
         let Self { namespace, service, .. } = self;
         vec![service.clone(), format!("{service}.{namespace}"), format!("{service}.{namespace}.svc")]
     }
 }
 
-/// Keeps certificates.
+/// Creates and rotates the webhook's certificates.
 pub struct Keeper {
     client: Client,
-    places: Places,
+    places: WebhookObjects,
     clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
-    /// Since when the configuration is seen to trust what is kept, and that.
+    /// The stored CAs, and the time since which the configuration has been seen to trust them.
     trusted_since: Option<(Instant, Vec<Der>)>,
 }
 
-/// Why a step was not taken.
+/// The error of a rotation step.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There is no configuration, as when the chart is not installed as a whole.
+    /// The webhook configuration is missing, for example after an incomplete installation of the chart.
     #[error(
         "there is no MutatingWebhookConfiguration {0}: no pod gets a sidecar; install the chart annulus-operator of this version"
     )]
     NoConfiguration(String),
-    /// The API server did not do it.
+    /// A request to the API server failed.
     #[error("the operator could not {what}")]
     Api {
-        /// What was to be done.
+        /// The failed action.
         what: String,
-        /// Why not.
         source: Box<kube::Error>,
     },
-    /// The API server does not answer.
-    #[error("the API server does not answer")]
+    /// The step timed out.
+    #[error("the API server did not respond in time")]
     Silent,
-    /// No certificate could be made.
+    /// Creating a certificate failed.
     #[error(transparent)]
     Issue(#[from] issue::Error),
 }
 
 impl Keeper {
-    /// A keeper of certificates at these places.
-    pub fn new(client: Client, places: Places, clock: Arc<dyn Fn() -> Timestamp + Send + Sync>) -> Self {
+    /// Creates a keeper for these objects.
+    pub fn new(client: Client, places: WebhookObjects, clock: Arc<dyn Fn() -> Timestamp + Send + Sync>) -> Self {
         Self { client, places, clock, trusted_since: None }
     }
 
-    /// Keeps them until the process ends. Looks again when it is woken.
+    /// Runs until the process exits. `wake` triggers an immediate check.
     pub async fn run(mut self, wake: &Notify, troubles: &Troubles) -> std::convert::Infallible {
         loop {
-            let wait = match timeout(CALL_LIMIT, self.step()).await.unwrap_or(Err(Error::Silent)) {
+            let wait = match timeout(STEP_TIMEOUT, self.step()).await.unwrap_or(Err(Error::Silent)) {
                 Ok(wait) => {
-                    troubles.set(TROUBLE, None);
+                    troubles.set(HEALTH_KEY, None);
                     wait
                 }
                 Err(error) => {
-                    troubles.set(TROUBLE, Some(format!("webhook: {}", chain(&error))));
-                    AGAIN
+                    troubles.set(HEALTH_KEY, Some(format!("webhook: {}", chain(&error))));
+                    RETRY_DELAY
                 }
             };
-            // Whatever was missed is found within the hour.
+            // The wait is at most an hour, which covers missed events.
             let _ = timeout(wait, wake.notified()).await;
-            // Of a storm of changes it sees some.
+            // Limit the rate of checks during a burst of changes.
             sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// One step. Returns for how long there is nothing to do.
+    /// Runs one step. Returns the time until the next step is due.
     pub async fn step(&mut self) -> Result<Duration, Error> {
         let secrets: Api<Secret> = Api::namespaced(self.client.clone(), &self.places.namespace);
         let failed = |what: String| move |source| Error::Api { what, source: Box::new(source) };
@@ -170,11 +167,11 @@ impl Keeper {
                 self.write(&secrets, secret, &configuration, data).await?;
             }
         }
-        tracing::info!(secret = self.places.secret, "{}", said(&step));
+        tracing::info!(secret = self.places.secret, "{}", log_message(&step));
         Ok(Duration::ZERO)
     }
 
-    /// For how long the configuration has been seen to trust all that is kept.
+    /// Returns how long the configuration has been seen to trust exactly the stored CAs.
     fn trusted_for_s(&mut self, kept: Option<&Kept>, trusted: &[Vec<Der>]) -> i64 {
         let wanted = kept.map(|kept| kept.authorities.clone()).unwrap_or_default();
         if trusted.iter().any(|bundle| *bundle != wanted) {
@@ -197,7 +194,7 @@ impl Keeper {
         configuration: &MutatingWebhookConfiguration,
         mut data: std::collections::BTreeMap<String, ByteString>,
     ) -> Result<(), Error> {
-        // The kind asks for both, and is content with empty ones.
+        // The Secret type requires both fields, but accepts empty values.
         for key in [SERVING, SERVING_KEY] {
             data.entry(key.to_owned()).or_default();
         }
@@ -217,14 +214,15 @@ impl Keeper {
                     owner_references: Some(vec![owner(configuration)]),
                     ..ObjectMeta::default()
                 };
-                let secret = Secret { metadata, type_: Some(KIND.to_owned()), data: Some(data), ..Secret::default() };
+                let secret =
+                    Secret { metadata, type_: Some(SECRET_TYPE.to_owned()), data: Some(data), ..Secret::default() };
                 secrets.create(&parameters, &secret).await.map_err(failed)?;
             }
         }
         Ok(())
     }
 
-    /// Sets `caBundle` of each webhook and nothing else, if they are still the ones that were read.
+    /// Builds a patch that sets each `caBundle` if the resource version is unchanged.
     fn patch(&self, configuration: &MutatingWebhookConfiguration, bundle: &ByteString) -> Patch<()> {
         let mut steps = vec![json!({
             "op": "test", "path": "/metadata/resourceVersion", "value": configuration.resource_version(),
@@ -237,16 +235,16 @@ impl Keeper {
     }
 }
 
-/// What is kept in a Secret, as far as it makes sense.
+/// Extracts the usable certificates from the Secret.
 fn kept(secret: &Secret) -> Kept {
     let empty = ByteString::default();
     let field = |key: &str| &secret.data.as_ref().and_then(|data| data.get(key)).unwrap_or(&empty).0;
     let text = |key: &str| std::str::from_utf8(field(key)).unwrap_or_default();
-    let is_whole = belongs(field(SERVING), text(SERVING_KEY));
+    let key_matches = belongs(field(SERVING), text(SERVING_KEY));
     Kept {
         authorities: read_pem(field(AUTHORITIES)),
         has_key: belongs(field(AUTHORITIES), text(AUTHORITY_KEY)),
-        serving: read_pem(field(SERVING)).into_iter().next().filter(|_| is_whole),
+        serving: read_pem(field(SERVING)).into_iter().next().filter(|_| key_matches),
     }
 }
 
@@ -255,7 +253,7 @@ fn trusted(configuration: &MutatingWebhookConfiguration) -> Vec<Vec<Der>> {
     webhooks.map(|webhook| read_pem(&webhook.client_config.ca_bundle.clone().unwrap_or_default().0)).collect()
 }
 
-/// With the configuration the Secret goes, too.
+/// Returns an owner reference, so that the Secret is deleted with the configuration.
 fn owner(configuration: &MutatingWebhookConfiguration) -> OwnerReference {
     OwnerReference {
         api_version: MutatingWebhookConfiguration::api_version(&()).into_owned(),
@@ -274,12 +272,16 @@ fn pem(der: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
 }
 
-fn said(step: &Step) -> &'static str {
+fn log_message(step: &Step) -> &'static str {
     match step {
-        Step::Begin { .. } => "the webhook has a new authority",
-        Step::Trust => "the API server is told whom to trust as the webhook",
-        Step::Issue => "the webhook has a new certificate",
-        Step::Forget => "authorities of before are trusted no longer",
+        Step::Begin { .. } => "created a new CA for the webhook",
+        Step::Trust => "updated the webhook's caBundle",
+        Step::Issue => "issued a new certificate for the webhook",
+        Step::Forget => "removed the webhook's old CAs",
         Step::Wait(_) => "there is nothing to do",
     }
 }
+
+// The former name, kept for compatibility.
+#[doc(hidden)]
+pub use WebhookObjects as Places;

@@ -1,5 +1,7 @@
-//! What has to be looked up about a pod: what its namespace says, and whether its cluster exists. Asked of the API server when it is needed, since a
-//! pod often comes a moment after its cluster, when no watch has told of that yet.
+//! Looks up the label of a pod's namespace, and its StorageCluster.
+//!
+//! These are direct requests to the API server. A watch would be too slow, because a pod is often created right after
+//! its cluster.
 
 use std::time::Duration;
 
@@ -9,55 +11,53 @@ use kube::api::{Api, ApiResource, DynamicObject};
 use kube::{Client, ResourceExt};
 use tokio::time::timeout;
 
-use super::patch::{Found, Outcome, judged};
+use super::patch::{Found, Outcome, decide};
 use super::pod::Pod;
-use super::request::{Asked, Rules, Store, asked, by_default};
+use super::request::{Requested, Rules, Store, by_default, requested};
 
-/// How long the API server may take: it waits for the answer itself meanwhile.
+/// Timeout of one lookup. It is short, because the API server is waiting for the webhook.
 const LIMIT: Duration = Duration::from_millis(1500);
 
-/// Looks things up, and judges by them.
+/// Makes admission decisions with data from the API server.
 #[derive(Clone)]
 pub struct Lookups {
     client: Client,
     rules: Rules,
 }
 
-/// Why nothing can be said about a pod.
+/// A failed lookup, which prevents a decision.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server would not tell.
-    #[error("the API server does not tell about {what}")]
+    #[error("cannot read {what} from the API server")]
     Api {
-        /// What was asked.
+        /// The requested object.
         what: String,
-        /// Why not.
         source: Box<kube::Error>,
     },
-    /// It did not answer in time.
-    #[error("the API server does not tell about {0} within 1.5 s")]
+    /// The request timed out.
+    #[error("reading {0} from the API server timed out after 1.5 s")]
     Silent(String),
 }
 
 impl Lookups {
-    /// Through this client, by these rules.
+    /// Creates lookups that use this client and apply these rules.
     pub fn new(client: Client, rules: Rules) -> Self {
         Self { client, rules }
     }
 
-    /// What becomes of a new pod.
+    /// Decides whether to patch, reject or ignore a new pod.
     pub async fn outcome(&self, namespace: &str, pod: &Pod) -> Result<Outcome, Error> {
-        let asked = match asked(&self.rules, namespace, pod) {
-            Ok(Asked::NamespacesDefault) => by_default(namespace, self.label(namespace).await?.as_deref()),
-            asked => asked,
+        let requested = match requested(&self.rules, namespace, pod) {
+            Ok(Requested::NamespacesDefault) => by_default(namespace, self.label(namespace).await?.as_deref()),
+            requested => requested,
         };
-        Ok(match asked {
-            Ok(Asked::Cluster(store)) => {
+        Ok(match requested {
+            Ok(Requested::Cluster(store)) => {
                 let found = self.found(namespace, &store).await?;
-                judged(&self.rules, namespace, pod, &store, found)
+                decide(&self.rules, namespace, pod, &store, found)
             }
-            Ok(Asked::Nothing(warning)) => Outcome::Untouched(warning),
-            Ok(Asked::NamespacesDefault) => Outcome::Untouched(None),
+            Ok(Requested::Nothing(warning)) => Outcome::Untouched(warning),
+            Ok(Requested::NamespacesDefault) => Outcome::Untouched(None),
             Err(refusal) => Outcome::Refused(refusal),
         })
     }
@@ -91,9 +91,9 @@ impl Lookups {
     }
 }
 
-async fn within<T>(what: String, asking: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
-    match timeout(LIMIT, asking).await {
-        Ok(answer) => answer.map_err(|source| Error::Api { what, source: Box::new(source) }),
+async fn within<T>(what: String, lookup: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
+    match timeout(LIMIT, lookup).await {
+        Ok(result) => result.map_err(|source| Error::Api { what, source: Box::new(source) }),
         Err(_) => Err(Error::Silent(what)),
     }
 }

@@ -1,5 +1,7 @@
-//! Pods that ask for a sidecar and run without one: they were created while no operator answered, or before their namespace had the
-//! label. The API server can't select pods by annotation, so the operator that leads lists their metadata once per minute, in
+//! Counts pods that request a sidecar but run without one. They were created while the webhook was unavailable, or
+//! before their namespace had the label.
+//!
+//! The API server cannot select pods by annotation, so the leader lists pod metadata once per minute. It checks
 //! namespaces that have a StorageCluster or are listed in the `spec.access.namespaces` of one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +17,7 @@ use tokio::time::sleep;
 
 use super::Injection;
 use super::pod::Pod;
-use super::request::{Asked, Rules, asked, by_default};
+use super::request::{Requested, Rules, by_default, requested};
 use super::sidecars::RUNNING;
 use crate::caches::Caches;
 use crate::queue::Key;
@@ -26,15 +28,15 @@ const FIRST_AFTER: Duration = Duration::from_secs(5);
 /// Pods in one response.
 const PAGE: u32 = 500;
 
-/// Numbers of pods, by the cluster that they ask for.
+/// Pod counts by requested cluster.
 type Counts = BTreeMap<Key, u32>;
 
-/// The numbers of such pods in each namespace, as of the last check.
+/// The number of pods without a sidecar in each namespace, as of the last check.
 #[derive(Debug, Clone, Default)]
 pub struct MissingSidecars(Arc<Mutex<BTreeMap<String, Counts>>>);
 
 impl MissingSidecars {
-    /// Those of one cluster, in all namespaces that it admits.
+    /// Returns the count for one cluster, across all namespaces that it admits.
     pub fn of(&self, namespace: &str, cluster: &str) -> u32 {
         let key = (namespace.to_owned(), cluster.to_owned());
         self.lock().values().filter_map(|counts| counts.get(&key)).sum()
@@ -45,7 +47,7 @@ impl MissingSidecars {
     }
 }
 
-/// Counts them until the process ends.
+/// Updates the counts periodically until the process exits.
 pub async fn count(client: &Client, injection: Option<&Injection>, caches: &Caches) {
     let Some(injection) = injection else { return std::future::pending().await };
     sleep(FIRST_AFTER).await;
@@ -65,7 +67,7 @@ pub async fn count(client: &Client, injection: Option<&Injection>, caches: &Cach
     }
 }
 
-/// The clusters that the pods of each namespace may ask for.
+/// Returns the clusters that the pods of each namespace may use.
 fn usable_clusters(rules: &Rules, clusters: &[Arc<StorageCluster>]) -> BTreeMap<String, BTreeSet<Key>> {
     let mut usable = BTreeMap::<String, BTreeSet<Key>>::new();
     for cluster in clusters {
@@ -95,18 +97,18 @@ async fn in_namespace(client: &Client, rules: &Rules, namespace: &str) -> kube::
     }
 }
 
-/// The cluster whose sidecar a pod should have and does not have.
+/// Returns the requested cluster if the pod is missing its sidecar.
 fn lacks(rules: &Rules, namespace: &str, label: Option<&str>, pod: &PartialObjectMeta<KubePod>) -> Option<Key> {
     if pod.labels().contains_key(inject::SIDECAR) || pod.metadata.deletion_timestamp.is_some() {
         return None;
     }
     let pod: Pod = serde_json::from_value(json!({"metadata": pod.metadata})).ok()?;
-    let wanted = match asked(rules, namespace, &pod) {
-        Ok(Asked::NamespacesDefault) => by_default(namespace, label),
-        asked => asked,
+    let wanted = match requested(rules, namespace, &pod) {
+        Ok(Requested::NamespacesDefault) => by_default(namespace, label),
+        requested => requested,
     };
     match wanted {
-        Ok(Asked::Cluster(store)) => Some((store.namespace, store.name)),
+        Ok(Requested::Cluster(store)) => Some((store.namespace, store.name)),
         _ => None,
     }
 }
@@ -131,12 +133,12 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_asks_for_a_sidecar_and_has_none_is_counted() {
+    fn pod_without_its_requested_sidecar_is_counted() {
         let missing = |metadata: serde_json::Value, label: Option<&str>| {
             lacks(&rules(), NAMESPACE, label, &serde_json::from_value(json!({"metadata": metadata})).unwrap())
         };
-        let asks = json!({"annotations": {"annulus.dev/inject": "demo"}});
-        assert_eq!(missing(asks.clone(), None), demo_of(NAMESPACE));
+        let annotated = json!({"annotations": {"annulus.dev/inject": "demo"}});
+        assert_eq!(missing(annotated.clone(), None), demo_of(NAMESPACE));
         assert_eq!(missing(json!({}), Some("demo")), demo_of(NAMESPACE));
         assert_eq!(missing(json!({}), Some("demo.stores")), demo_of("stores"));
         for (metadata, label) in [

@@ -1,13 +1,39 @@
-//! Sidecars for applications: a pod that asks for the store of a StorageCluster gets a sidecar that serves it at 127.0.0.1.
+//! The admission webhook that injects a sidecar into application pods. The sidecar serves the store at 127.0.0.1.
 //!
 //! ```text
-//!  API server ── AdmissionReview ──▶ server ─▶ review ─▶ lookups ─▶ request, patch ──▶ additions, or why not
+//!  API server ── AdmissionReview ──▶ server ─▶ review ─▶ lookups ─▶ request, patch ──▶ additions or rejection
 //!                                      ▲
-//!                 Secret ── follow ────┘ ◀── keeper ◀── certificates: what is to be done next
+//!                 Secret ─── watch ────┘ ◀── keeper ◀── certificates: plans the next step
 //! ```
 //!
-//! `pod`, `request`, `patch`, `credentials`, `certificates` and `sidecars` are pure. Every replica answers; only the one that leads keeps certificates.
-//! Nothing here changes a pod: the API server does, by what it is answered, when the pod is made. A pod that runs is never touched.
+//! `pod`, `request`, `patch`, `credentials`, `certificates` and `sidecars` are pure. Every replica serves the webhook.
+//! Only the leader rotates certificates.
+//!
+//! # Invariants
+//!
+//! - The webhook only adds to pods, and only when they are created.
+//! - It sends at most two requests to the API server for each new pod.
+//! - It serves no new certificate before the API server trusts it.
+//! - While nothing changes, its certificates are checked once an hour.
+//!
+//! # Why injection works this way
+//!
+//! - **Two webhooks share one server.** One receives all new pods in namespaces with the label `annulus.dev/inject`.
+//!   The other has a `matchCondition` on the annotation, so that unrelated pods never wait for the operator.
+//! - **A pod is rejected if its store does not exist.** Controllers drop admission warnings, but a rejection appears in
+//!   the events of the ReplicaSet or Job and is retried. Manifests can therefore be applied in any order.
+//!   `missingCluster: allow` is for namespaces with a default store whose pods also work without it.
+//! - **`failurePolicy` defaults to `Ignore`**, because an operator outage must not prevent pods from starting. Such
+//!   pods have no `ANNULUS_ENDPOINT`. With `Fail`, pods wait for the operator instead. The policy also applies when a
+//!   lookup fails.
+//! - **The sidecar has no readiness probe.** Otherwise an outage of the store would remove every application from its
+//!   Services.
+//! - **The operator chooses the image**, unless `allowImage` is set. With an arbitrary image, the reported version
+//!   would be wrong, and policies that allow sidecars would allow that image too. For the same reason, an existing
+//!   container counts as the sidecar only if its repository, its command and the pod's label match.
+//! - **A pod is rejected if the sidecar could not work in it**, because a container declares the same port or the pod
+//!   cannot resolve Service names. A conflict with an undeclared port appears only in the sidecar's log.
+//! - **`MutatingAdmissionPolicy` is not used.** It is beta in Kubernetes 1.34, and the chart supports 1.30.
 
 pub mod certificates;
 mod credentials;
@@ -40,27 +66,26 @@ use tokio::sync::Notify;
 
 use crate::health::Health;
 use crate::watches::explained;
-use keeper::{Keeper, Places, SERVING, SERVING_KEY};
+use keeper::{Keeper, SERVING, SERVING_KEY, WebhookObjects};
 use request::Rules;
 use server::Certificate;
 
-/// How an operator injects.
+/// The settings for sidecar injection.
 #[derive(Debug, Clone)]
 pub struct Injection {
-    /// Where it answers the API server.
+    /// The address of the webhook server.
     pub listen: SocketAddr,
-    /// Where its certificates are.
-    pub places: Places,
-    /// Whether it makes them; else somebody else does, such as cert-manager.
+    pub places: WebhookObjects,
+    /// Whether the operator manages the certificates. If false, another tool such as cert-manager does.
     pub keeps_certificates: bool,
-    /// By what it judges pods.
     pub rules: Rules,
 }
 
-/// What is told while there is no certificate, so that the replica is not ready.
-const TROUBLE: &str = "webhook";
+/// The health entry that keeps the replica unready while it has no certificate.
+const HEALTH_KEY: &str = "webhook";
 
-/// Answers the API server until the process ends; without injection there is nothing to answer. `wake` hears of changes of the Secret.
+/// Serves the webhook until the process exits. Never completes if injection is disabled. Notifies `wake` when the
+/// Secret changes.
 pub async fn serve(
     client: &Client,
     injection: Option<&Injection>,
@@ -75,17 +100,23 @@ pub async fn serve(
     let served = server::serve(listener, certificate.clone(), webhook);
     tokio::select! {
         served = served => served.map_err(std::io::Error::other),
-        () = follow(client, injection, &certificate, health, wake) => Ok(()),
+        () = watch_certificate(client, injection, &certificate, health, wake) => Ok(()),
     }
 }
 
-/// Serves what is in the Secret, for as long as it can be seen. One that is gone is served on: nobody is refused for want of it.
-async fn follow(client: &Client, injection: &Injection, certificate: &Certificate, health: &Health, wake: &Notify) {
-    let Places { namespace, secret, .. } = &injection.places;
+/// Watches the Secret and loads its certificate. If the Secret is deleted, the current certificate stays in use.
+async fn watch_certificate(
+    client: &Client,
+    injection: &Injection,
+    certificate: &Certificate,
+    health: &Health,
+    wake: &Notify,
+) {
+    let WebhookObjects { namespace, secret, .. } = &injection.places;
     let none = format!("webhook: there is no certificate yet in the Secret {namespace}/{secret}");
-    health.troubles.set(TROUBLE, Some(none));
+    health.troubles.set(HEALTH_KEY, Some(none));
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
-    each(api, secret, "the webhook's Secret", health, |secret| {
+    watch_object(api, secret, "the webhook's Secret", health, |secret| {
         wake.notify_one();
         let Some(data) = secret.and_then(|secret| secret.data) else { return };
         let field = |key: &str| data.get(key).map(|bytes| bytes.0.clone()).unwrap_or_default();
@@ -93,16 +124,16 @@ async fn follow(client: &Client, injection: &Injection, certificate: &Certificat
             return;
         }
         match certificate.set(&field(SERVING), &field(SERVING_KEY)) {
-            Ok(()) => health.troubles.set(TROUBLE, None),
-            // What was served before is served on.
-            Err(why) if certificate.is_set() => tracing::warn!("the webhook's new certificate is left aside: {why}"),
-            Err(why) => health.troubles.set(TROUBLE, Some(format!("webhook: {why}"))),
+            Ok(()) => health.troubles.set(HEALTH_KEY, None),
+            // The previous certificate stays in use.
+            Err(why) if certificate.is_set() => tracing::warn!("ignoring the webhook's new certificate: {why}"),
+            Err(why) => health.troubles.set(HEALTH_KEY, Some(format!("webhook: {why}"))),
         }
     })
     .await;
 }
 
-/// Keeps certificates, as the operator that leads. Without injection, or where somebody else makes them, there is nothing to keep.
+/// Rotates certificates on the leader. Stays idle if injection is disabled or another tool manages them.
 pub async fn keep(client: &Client, injection: Option<&Injection>, health: &Health, wake: &Notify) {
     let Some(injection) = injection.filter(|injection| injection.keeps_certificates) else {
         return std::future::pending().await;
@@ -112,21 +143,26 @@ pub async fn keep(client: &Client, injection: Option<&Injection>, health: &Healt
     let name = &injection.places.configuration;
     tokio::select! {
         _ = keeper.run(wake, &health.troubles) => {}
-        () = each(api, name, "mutatingwebhookconfigurations", health, |_| wake.notify_one()) => {}
+        () = watch_object(api, name, "mutatingwebhookconfigurations", health, |_| wake.notify_one()) => {}
     }
 }
 
-/// Hears of every change of one object, `None`: it is gone. Asks for no other.
-async fn each<K>(api: Api<K>, name: &str, kind: &'static str, health: &Health, mut heard: impl FnMut(Option<K>))
-where
+/// Watches a single object by name. Calls `on_change` with each new version, or with `None` after a deletion.
+async fn watch_object<K>(
+    api: Api<K>,
+    name: &str,
+    kind: &'static str,
+    health: &Health,
+    mut on_change: impl FnMut(Option<K>),
+) where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
 {
     let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let mut events = watcher(api, config).default_backoff().boxed();
     while let Some(event) = events.next().await {
         match event {
-            Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => heard(Some(object)),
-            Ok(watcher::Event::Delete(_)) => heard(None),
+            Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => on_change(Some(object)),
+            Ok(watcher::Event::Delete(_)) => on_change(None),
             Ok(watcher::Event::Init | watcher::Event::InitDone) => {}
             Err(error) => {
                 health.troubles.set(kind, Some(explained(kind, &error)));

@@ -1,13 +1,13 @@
-//! The sidecar, and the steps by which it gets into a pod. Pure: a pod and what is known of its cluster in, steps out.
+//! Builds the JSON patch that adds the sidecar to a pod. A pure function of the pod and the state of its cluster.
 //!
 //! ```text
-//!  pod ─ asked ─▶ cluster ─ found? ─▶ judged ─┬─▶ untouched: not asked for, or all there
-//!                                             ├─▶ refused, with the reason
-//!                                             └─▶ steps: variables, volumes, sidecar, marks
+//!  pod ─▶ requested cluster ─▶ lookup ─▶ decide ─┬─▶ untouched: not requested, or already injected
+//!                                                ├─▶ refused, with the reason
+//!                                                └─▶ patched: variables, volumes, sidecar, labels
 //! ```
 //!
-//! It never changes or takes away what a pod has: each step adds. A pod that has its sidecar gets no second one, but containers that
-//! came in since get the variable.
+//! The patch only adds. A pod that already has its sidecar does not get a second one, but containers that were added
+//! since then get the endpoint variable.
 
 use annulus_crds::inject::{
     CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, METRICS_TLS, METRICS_TLS_SECRET, SIDECAR, VERSION,
@@ -20,15 +20,14 @@ use super::pod::{Container, ENDPOINT, Pod, Spec};
 use super::request::{Missing, Options, Refusal, Rules, Store, options, own_port, quoted};
 use crate::resources::{CLIENT_PORT, pod::USER};
 
-/// Where the sidecar keeps its locks, on a volume of its own in memory.
+/// The mount path of the in-memory volume for the sidecar's state file.
 const STATE: &str = "/run/annulus";
-/// Room for twice the longest file that it keeps there, as one is written beside the other. It takes what it has, which is a few hundred
-/// bytes for each lock.
+/// Twice the maximum size of the state file, because two versions exist during a write. Actual use is a few hundred
+/// bytes per lock.
 const STATE_SIZE: &str = "16Mi";
-/// What a sidecar runs.
 const COMMAND: [&str; 2] = ["/annulus", "sidecar"];
 
-/// What is known of the cluster that a pod names.
+/// The state of the cluster that a pod requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
     /// Its sidecars use plain HTTP.
@@ -41,24 +40,22 @@ pub enum Found {
     Missing,
 }
 
-/// What becomes of a pod.
+/// The admission decision for a pod.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
-    /// It stays as it is.
+    /// Admit the pod unchanged, with an optional warning.
     Untouched(Option<String>),
-    /// It may not be made.
     Refused(Refusal),
-    /// It is made with these additions.
+    /// Admit the pod with these additions.
     Patched(Vec<Addition>),
 }
 
-/// One step of a JSON patch (RFC 6902): an addition, since nothing else is ever done to a pod.
+/// An `add` operation of a JSON patch (RFC 6902). The webhook uses no other operation.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Addition {
     op: &'static str,
-    /// Where, as a JSON pointer.
+    /// A JSON pointer.
     pub path: String,
-    /// What.
     pub value: Value,
 }
 
@@ -68,28 +65,28 @@ impl Addition {
     }
 }
 
-/// What becomes of a pod that asks for the sidecar of this cluster.
-pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: Found) -> Outcome {
+/// Returns the admission decision for a pod that requests a sidecar for this cluster.
+pub fn decide(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: Found) -> Outcome {
     let (Some(metadata), Some(spec)) = (&pod.metadata, &pod.spec) else {
         return Outcome::Refused(Refusal("the pod has no metadata or no spec".to_owned()));
     };
-    match injected(rules, namespace, pod, spec, store) {
-        Ok(true) => return completed(pod, spec, found),
+    match has_sidecar(rules, namespace, pod, spec, store) {
+        Ok(true) => return add_missing_variables(pod, spec, found),
         Ok(false) => {}
         Err(refusal) => return Outcome::Refused(refusal),
     }
-    if let Some(why) = absence(namespace, store, found) {
+    if let Some(why) = missing_cluster_reason(namespace, store, found) {
         return match rules.missing {
             Missing::Refuse => Outcome::Refused(Refusal(why)),
             Missing::Allow => Outcome::Untouched(Some(format!("{why}; the pod starts without its sidecar"))),
         };
     }
-    let options = match checked(rules, pod, spec) {
+    let options = match checked_options(rules, pod, spec) {
         Ok(options) => options,
         Err(refusal) => return Outcome::Refused(refusal),
     };
     let mut steps = variables(spec, options.port);
-    steps.push(listed("/spec/volumes", spec.volumes.is_some().then_some("-"), volume()));
+    steps.push(add_to_list("/spec/volumes", spec.volumes.is_some().then_some("-"), volume()));
     let scheme = if found == Found::WithTls { "https://" } else { "" };
     let mut sidecar =
         sidecar(rules, &format!("{scheme}{}.{}.svc:{CLIENT_PORT}", store.name, store.namespace), &options);
@@ -107,13 +104,13 @@ pub fn judged(rules: &Rules, namespace: &str, pod: &Pod, store: &Store, found: F
         steps.push(Addition::new("/spec/volumes/-", credentials::metrics_volume(secret)));
         credentials::mount_metrics(&mut sidecar);
     }
-    steps.push(listed("/spec/initContainers", spec.init_containers.is_some().then_some("0"), sidecar));
-    steps.push(mark("/metadata/labels", metadata.labels.is_some(), SIDECAR, &store.name));
-    // A label that was copied from another pod must not stay wrong.
+    steps.push(add_to_list("/spec/initContainers", spec.init_containers.is_some().then_some("0"), sidecar));
+    steps.push(add_to_map("/metadata/labels", metadata.labels.is_some(), SIDECAR, &store.name));
+    // This also corrects a label that was copied from another pod.
     if pod.label(CLUSTER_NAMESPACE).unwrap_or(namespace) != store.namespace {
-        steps.push(mark("/metadata/labels", true, CLUSTER_NAMESPACE, &store.namespace));
+        steps.push(add_to_map("/metadata/labels", true, CLUSTER_NAMESPACE, &store.namespace));
     }
-    steps.push(mark("/metadata/annotations", metadata.annotations.is_some(), VERSION, &rules.version));
+    steps.push(add_to_map("/metadata/annotations", metadata.annotations.is_some(), VERSION, &rules.version));
     Outcome::Patched(steps)
 }
 
@@ -131,7 +128,11 @@ fn has_metrics_tls(spec: &Spec) -> bool {
     spec.volumes.as_ref().is_some_and(|volumes| volumes.has_metrics_tls)
 }
 
-fn absence(pod_namespace: &str, Store { name: cluster, namespace }: &Store, found: Found) -> Option<String> {
+fn missing_cluster_reason(
+    pod_namespace: &str,
+    Store { name: cluster, namespace }: &Store,
+    found: Found,
+) -> Option<String> {
     match found {
         Found::Plain | Found::WithTls => None,
         Found::Missing if namespace != pod_namespace => Some(format!(
@@ -142,49 +143,50 @@ fn absence(pod_namespace: &str, Store { name: cluster, namespace }: &Store, foun
             "{INJECT} names the StorageCluster {cluster}, which is being deleted in namespace {namespace}"
         )),
         Found::Missing => Some(format!(
-            "{INJECT} names the StorageCluster {cluster}, and there is none of that name in namespace {namespace} (kubectl get \
-             storageclusters --namespace {namespace})"
+            "{INJECT} names the StorageCluster {cluster}, which does not exist in namespace {namespace} \
+             (kubectl get storageclusters --namespace {namespace})"
         )),
     }
 }
 
-/// Whether a pod has its sidecar, as when it is looked at once more, or applied as it was exported. One that has something in its
-/// place is refused.
-fn injected(rules: &Rules, namespace: &str, pod: &Pod, spec: &Spec, store: &Store) -> Result<bool, Refusal> {
+/// Returns whether the pod already has its sidecar, as in a reinvocation or an exported manifest. Rejects a pod that
+/// uses the sidecar's name for something else.
+fn has_sidecar(rules: &Rules, namespace: &str, pod: &Pod, spec: &Spec, store: &Store) -> Result<bool, Refusal> {
     let is_named = |container: &&Container| container.name == CONTAINER;
     if spec.containers.0.iter().any(|container| is_named(&container)) {
         return Err(Refusal(format!(
-            "the pod has a container of its own that is called {CONTAINER}: that is the sidecar's name; give yours another"
+            "the pod has a container named {CONTAINER}, and the sidecar needs that name: rename the container"
         )));
     }
-    let mut there = spec.init_containers().iter().filter(is_named);
+    let mut existing = spec.init_containers().iter().filter(is_named);
     let volumes = spec.volumes.clone().unwrap_or_default();
-    let Some(sidecar) = there.next() else {
+    let Some(sidecar) = existing.next() else {
         if volumes.named > 0 {
             return Err(Refusal(format!(
-                "the pod has a volume of its own that is called {CONTAINER}: that is the name of the sidecar's; give yours another"
+                "the pod has a volume named {CONTAINER}, and the sidecar needs that name: rename the volume"
             )));
         }
         return Ok(false);
     };
     let foreign = |why: &str| {
         Err(Refusal(format!(
-            "the pod has an init container {CONTAINER} that is not as the operator puts it in: {why}. Take out the container, the \
-             label {SIDECAR} and the volumes {CONTAINER}, {CREDENTIALS} and {METRICS_TLS}, and the operator adds them again"
+            "the pod's init container {CONTAINER} does not match the operator's sidecar: {why}. Remove the \
+             container, the label {SIDECAR} and the volumes {CONTAINER}, {CREDENTIALS} and {METRICS_TLS}. The \
+             operator will add them again"
         )))
     };
     let command = sidecar.command.first.iter().map(String::as_str);
-    if there.next().is_some() {
-        return foreign("there are several");
+    if existing.next().is_some() {
+        return foreign("it appears more than once");
     }
     if sidecar.restart_policy != "Always" || !command.eq(COMMAND) {
-        return foreign("it runs something else");
+        return foreign("it has a different command or restart policy");
     }
     if !rules.allows_image && repository(&sidecar.image) != repository(&rules.image) {
-        return foreign(&format!("its image is {}, and sidecars are {}", quoted(&sidecar.image), rules.image));
+        return foreign(&format!("its image is {}, but sidecars use {}", quoted(&sidecar.image), rules.image));
     }
     if volumes.named != 1 || !volumes.is_empty_dir {
-        return foreign("its volume is missing, or another");
+        return foreign("its volume is missing or different");
     }
     let (cluster, served) = (&store.name, pod.label(CLUSTER_NAMESPACE).unwrap_or(namespace));
     match pod.label(SIDECAR) {
@@ -192,23 +194,23 @@ fn injected(rules: &Rules, namespace: &str, pod: &Pod, spec: &Spec, store: &Stor
             foreign(&format!("it is for a cluster of namespace {}", quoted(served)))
         }
         Some(label) if label == cluster => Ok(true),
-        Some(label) => foreign(&format!("it is for the cluster {}, and the pod asks for {cluster}", quoted(label))),
+        Some(label) => foreign(&format!("it is for the cluster {}, but the pod requests {cluster}", quoted(label))),
         None => foreign("the label is missing"),
     }
 }
 
-/// An image without its tag and digest.
+/// Strips the tag and digest from an image reference.
 fn repository(image: &str) -> &str {
     let named = image.split('@').next().unwrap_or_default();
     match named.rsplit_once(':') {
-        // What follows a registry's port has a slash in it.
+        // A colon that is followed by a slash belongs to the registry's port.
         Some((repository, tag)) if !tag.contains('/') => repository,
         _ => named,
     }
 }
 
-/// A pod that has its sidecar: containers that others have put in since get the variable.
-fn completed(pod: &Pod, spec: &Spec, found: Found) -> Outcome {
+/// Handles a pod that already has its sidecar, by adding the variable to containers that lack it.
+fn add_missing_variables(pod: &Pod, spec: &Spec, found: Found) -> Outcome {
     let lacks_certificate = pod.annotation(METRICS_TLS_SECRET).is_some() && !has_metrics_tls(spec);
     let missing = (found == Found::WithTls && !has_credentials(spec)).then_some("credentials for its store");
     let warning = missing.or(lacks_certificate.then_some("certificate for its metrics")).map(|missing| {
@@ -226,8 +228,8 @@ fn completed(pod: &Pod, spec: &Spec, found: Found) -> Outcome {
     }
 }
 
-/// How the sidecar is to be, where the pod leaves room for it.
-fn checked(rules: &Rules, pod: &Pod, spec: &Spec) -> Result<Options, Refusal> {
+/// Returns the sidecar options, after checking the pod for port conflicts and unusable DNS settings.
+fn checked_options(rules: &Rules, pod: &Pod, spec: &Spec) -> Result<Options, Refusal> {
     let options = options(rules, pod)?;
     for container in spec.containers.0.iter().chain(spec.init_containers()) {
         for port in container.ports.0.iter().filter(|port| port.protocol.is_empty() || port.protocol == "TCP") {
@@ -238,39 +240,41 @@ fn checked(rules: &Rules, pod: &Pod, spec: &Spec) -> Result<Options, Refusal> {
             ] {
                 if taken.contains(&i64::from(ours)) {
                     return Err(Refusal(format!(
-                        "container {} listens at port {ours}, which the sidecar needs {what}: give the sidecar another by the pod's \
-                         annotation {key}",
+                        "container {} listens on port {ours}, which the sidecar needs {what}: choose another \
+                         port for the sidecar with the pod annotation {key}",
                         quoted(&container.name)
                     )));
                 }
             }
         }
     }
-    // Names of Services are not found otherwise, and the sidecar would never find the store.
-    let finds_names = match spec.dns_policy.as_str() {
+    // The sidecar needs cluster DNS to resolve the store's Service.
+    let has_cluster_dns = match spec.dns_policy.as_str() {
         "Default" => false,
         "" | "ClusterFirst" => !spec.host_network,
         _ => true,
     };
-    if !finds_names {
+    if !has_cluster_dns {
         return Err(Refusal(format!(
-            "the pod asks its node for names ({}), where no Service has one, so that a sidecar would not find the store: set \
-             dnsPolicy to {}",
+            "the pod uses its node's DNS (because of {}), so the sidecar cannot resolve the store's Service: \
+             set dnsPolicy to {}",
             if spec.host_network { "hostNetwork" } else { "dnsPolicy" },
             if spec.host_network { "ClusterFirstWithHostNet" } else { "ClusterFirst" }
         )));
     }
     if spec.dns_policy == "None" && spec.dns.searches.0.is_empty() {
         return Err(Refusal(
-            "the pod asks for names by itself (dnsPolicy: None) and has no dnsConfig.searches, so that a sidecar would not find the \
-             store, whose name ends in .svc: add the cluster's domain there (mostly cluster.local), or set dnsPolicy to ClusterFirst"
+            "the pod has dnsPolicy: None and no dnsConfig.searches, so the sidecar cannot resolve the store's \
+             name, which ends in .svc: add the cluster domain (usually cluster.local) to dnsConfig.searches, or \
+             set dnsPolicy to ClusterFirst"
                 .to_owned(),
         ));
     }
     Ok(options)
 }
 
-/// The variable for every container that does not set it itself. It stands first, so that others may refer to it.
+/// Adds the endpoint variable to each container that does not set it. It is inserted first, so that other variables can
+/// refer to it.
 fn variables(spec: &Spec, port: u16) -> Vec<Addition> {
     let all = [("containers", spec.containers.0.as_slice()), ("initContainers", spec.init_containers())];
     let mut steps = Vec::new();
@@ -280,23 +284,23 @@ fn variables(spec: &Spec, port: u16) -> Vec<Addition> {
             let variable = json!({"name": ENDPOINT, "value": format!("http://127.0.0.1:{port}")});
             match &container.env {
                 Some(environment) if environment.has_endpoint => {}
-                there => steps.push(listed(&path, there.is_some().then_some("0"), variable)),
+                existing => steps.push(add_to_list(&path, existing.is_some().then_some("0"), variable)),
             }
         }
     }
     steps
 }
 
-/// An element of a list: at a place of one that is there, else in a new one.
-fn listed(path: &str, place: Option<&str>, element: Value) -> Addition {
-    match place {
-        Some(place) => Addition::new(format!("{path}/{place}"), element),
+/// Inserts an element at `position`, or creates the list if that is `None`.
+fn add_to_list(path: &str, position: Option<&str>, element: Value) -> Addition {
+    match position {
+        Some(position) => Addition::new(format!("{path}/{position}"), element),
         None => Addition::new(path, json!([element])),
     }
 }
 
-fn mark(path: &str, is_there: bool, key: &str, value: &str) -> Addition {
-    if is_there {
+fn add_to_map(path: &str, map_exists: bool, key: &str, value: &str) -> Addition {
+    if map_exists {
         Addition::new(format!("{path}/{}", key.replace('~', "~0").replace('/', "~1")), json!(value))
     } else {
         Addition::new(path, json!({key: value}))
@@ -307,8 +311,8 @@ fn volume() -> Value {
     json!({"name": CONTAINER, "emptyDir": {"medium": "Memory", "sizeLimit": STATE_SIZE}})
 }
 
-/// The sidecar. It is ready when it runs, whether the store can be reached or not: else an outage of the store would take every
-/// application out of its Services.
+/// Builds the sidecar container. It has no readiness probe, so that an outage of the store does not remove applications
+/// from their Services.
 fn sidecar(rules: &Rules, endpoint: &str, options: &Options) -> Value {
     let listen = format!("127.0.0.1:{}", options.port);
     let mut limits = json!({"memory": options.memory_limit});
@@ -340,9 +344,9 @@ fn sidecar(rules: &Rules, endpoint: &str, options: &Options) -> Value {
             "limits": limits,
         },
         "volumeMounts": [{"name": CONTAINER, "mountPath": STATE}],
-        // The next container starts when this has ended: an application finds the port open.
+        // The next container starts only after this hook, so the port is open when the application starts.
         "lifecycle": {"postStart": {"exec": {"command": [COMMAND[0], COMMAND[1], "--check", "--listen", listen]}}},
-        // On the pod's own loopback: the status port can be kept busy by whoever reaches the pod.
+        // Uses loopback, because any client that reaches the pod can exhaust the status port's connections.
         "livenessProbe": {
             "exec": {"command": [COMMAND[0], COMMAND[1], "--check", "--listen", listen]},
             "periodSeconds": 20, "timeoutSeconds": 15, "failureThreshold": 3,
@@ -360,3 +364,7 @@ fn sidecar(rules: &Rules, endpoint: &str, options: &Options) -> Value {
     }
     container
 }
+
+// The former name, kept for compatibility.
+#[doc(hidden)]
+pub use decide as judged;

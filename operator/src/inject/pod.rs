@@ -1,8 +1,8 @@
-//! As much of a pod as injection goes by, read straight from JSON.
+//! Parses the parts of a pod that injection needs, directly from JSON.
 //!
-//! Whoever reaches the webhook's port may send what he likes, so that nothing is kept that is not asked for: lists are folded while
-//! they are read, and what has to be kept has a bound. What is read has to have the type that it has in a Pod; what is not read is
-//! neither kept nor touched.
+//! Any client that reaches the webhook's port can send arbitrary input, so memory use is bounded. Lists are folded
+//! while parsing or have a length limit. Known fields must have the same type as in a Pod, and other fields are
+//! skipped.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,24 +11,24 @@ use std::marker::PhantomData;
 use annulus_crds::{inject, labels};
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-/// More containers than any pod has; each costs memory here.
+/// Maximum number of containers in a list. It bounds memory use and exceeds any real pod.
 pub const MOST_CONTAINERS: usize = 1000;
-/// More ports than any container has.
-const MOST_PORTS: usize = 10_000;
-/// More search domains than any pod may have.
-const MOST_SEARCHES: usize = 100;
-/// The variable that tells an application where the store is.
+/// Maximum number of ports per container.
+const MAX_PORTS: usize = 10_000;
+/// Maximum number of search domains. Kubernetes allows fewer.
+const MAX_SEARCHES: usize = 100;
+/// The environment variable with the store's address for the application.
 pub const ENDPOINT: &str = "ANNULUS_ENDPOINT";
-/// Annotation of a pod that a kubelet made of a file: nothing that the API server says changes it.
+/// The annotation of a mirror pod. The kubelet runs such a pod from a file, so a patch would have no effect.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
-/// The label of nodes, and so in node selectors, that tells their system.
+/// The node label for the operating system.
 const SYSTEM: &str = "kubernetes.io/os";
 
-/// Labels and annotations that matter here, with [`inject::OPTIONS`]; all others are passed over.
+/// The labels and annotations to keep, in addition to [`inject::OPTIONS`].
 const KNOWN: [&str; 7] =
     [inject::INJECT, inject::SIDECAR, inject::CLUSTER_NAMESPACE, inject::VERSION, MIRROR, SYSTEM, labels::MANAGED_BY];
 
-/// A struct that is read from a JSON object and from nothing else. What is absent or `null` is the default.
+/// Defines a struct that deserializes only from a JSON object. Absent and `null` fields get their default.
 macro_rules! read_object {
     ($(#[$about:meta])* pub struct $name:ident { $($(#[$field_about:meta])* $field:ident: $kind:ty = $key:literal,)* }) => {
         $(#[$about])*
@@ -69,99 +69,86 @@ macro_rules! read_object {
 }
 
 read_object! {
-    /// A pod.
+    /// The fields of a pod that injection uses.
     pub struct Pod {
-        /// Its metadata; `None`: it has none, and is no pod that the API server would send.
+        /// `None` only in a malformed request.
         metadata: Option<Metadata> = "metadata",
-        /// What it is to be; `None`: it has no spec, and is no pod that could run.
+        /// `None` only in a malformed request.
         spec: Option<Spec> = "spec",
     }
 }
 
 read_object! {
-    /// Its metadata.
+    /// The relevant labels and annotations of a pod.
     pub struct Metadata {
-        /// Those of its labels that matter here; `None`: it has none at all.
-        labels: Option<Words> = "labels",
-        /// Those of its annotations that matter here; `None`: it has none at all.
-        annotations: Option<Words> = "annotations",
+        /// `None` if the field is absent.
+        labels: Option<KnownKeys> = "labels",
+        /// `None` if the field is absent.
+        annotations: Option<KnownKeys> = "annotations",
     }
 }
 
 read_object! {
-    /// What a pod is to be.
+    /// The relevant fields of a pod spec.
     pub struct Spec {
-        /// The containers that are its purpose.
         containers: Bounded<Container, MOST_CONTAINERS> = "containers",
-        /// Those that run before them; `None`: the field is absent.
+        /// `None` if the field is absent.
         init_containers: Option<Bounded<Container, MOST_CONTAINERS>> = "initContainers",
-        /// Its volumes; `None`: the field is absent.
+        /// `None` if the field is absent.
         volumes: Option<Volumes> = "volumes",
-        /// Whether it has its node's network.
         host_network: bool = "hostNetwork",
-        /// How it finds names.
         dns_policy: String = "dnsPolicy",
-        /// What else it asks for names.
         dns: Dns = "dnsConfig",
-        /// The system that it is made for.
         os: System = "os",
-        /// Labels of nodes that it may run on.
-        node_selector: Words = "nodeSelector",
+        node_selector: KnownKeys = "nodeSelector",
     }
 }
 
 read_object! {
-    /// How a pod finds names, beside its policy.
+    /// The `dnsConfig` of a pod.
     pub struct Dns {
-        /// Domains in which it looks for a name that is not whole.
-        searches: Bounded<String, MOST_SEARCHES> = "searches",
+        /// DNS search domains.
+        searches: Bounded<String, MAX_SEARCHES> = "searches",
     }
 }
 
 read_object! {
-    /// A system, such as `linux`.
+    /// The operating system of a pod, such as `linux`.
     pub struct System {
-        /// Its name; empty: not said.
+        /// Empty if not set.
         name: String = "name",
     }
 }
 
 read_object! {
-    /// A container.
+    /// The relevant fields of a container.
     pub struct Container {
-        /// Its name.
         name: String = "name",
-        /// Its image.
         image: String = "image",
-        /// The first words of what it runs.
         command: Command = "command",
-        /// When it is started again; of an init container, `Always` makes it a sidecar.
+        /// `Always` makes an init container a sidecar.
         restart_policy: String = "restartPolicy",
-        /// Its variables; `None`: the field is absent.
+        /// `None` if the field is absent.
         env: Option<Environment> = "env",
-        /// The ports that it says it listens at.
-        ports: Bounded<Port, MOST_PORTS> = "ports",
+        ports: Bounded<Port, MAX_PORTS> = "ports",
     }
 }
 
 read_object! {
     /// A port of a container.
     pub struct Port {
-        /// Its number in the pod.
         container: i64 = "containerPort",
-        /// Its number on the node.
         host: i64 = "hostPort",
-        /// Such as `TCP`, which is meant where there is none.
+        /// Empty means `TCP`.
         protocol: String = "protocol",
     }
 }
 
 read_object! {
-    /// A variable or a volume, of which only the name counts, and whether it is an empty directory.
+    /// An entry in a list of environment variables or volumes.
     pub struct Named {
-        /// Its name.
         name: String = "name",
-        /// Whether it is a directory that is empty at first.
+        /// Set for an `emptyDir` volume.
         empty: Option<IgnoredObject> = "emptyDir",
     }
 }
@@ -189,48 +176,48 @@ impl<'de> Deserialize<'de> for IgnoredObject {
     }
 }
 
-/// Labels or annotations, of which only those are kept that matter here.
+/// Labels or annotations, filtered to the keys that injection uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Words {
+pub struct KnownKeys {
     known: BTreeMap<&'static str, String>,
-    /// The first that looks like one of [`inject::OPTIONS`] and is none.
+    /// The first unknown key that has the prefix of [`inject::OPTIONS`].
     pub misspelt: Option<String>,
 }
 
-impl Words {
-    /// The value of one.
+impl KnownKeys {
+    /// Returns the value of a known key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.known.get(key).map(String::as_str)
     }
 }
 
-impl<'de> Deserialize<'de> for Words {
+impl<'de> Deserialize<'de> for KnownKeys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Read;
         impl<'de> Visitor<'de> for Read {
-            type Value = Words;
+            type Value = KnownKeys;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object of texts")
+                f.write_str("an object of strings")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Words, A::Error> {
-                let mut words = Words::default();
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<KnownKeys, A::Error> {
+                let mut entries = KnownKeys::default();
                 while let Some((key, value)) = map.next_entry::<String, Option<String>>()? {
                     if let Some(known) = KNOWN.iter().chain(&inject::OPTIONS).find(|known| **known == key) {
-                        words.known.insert(known, value.unwrap_or_default());
+                        entries.known.insert(known, value.unwrap_or_default());
                     } else if key.starts_with(inject::PREFIX) {
-                        words.misspelt.get_or_insert(key);
+                        entries.misspelt.get_or_insert(key);
                     }
                 }
-                Ok(words)
+                Ok(entries)
             }
         }
         deserializer.deserialize_map(Read)
     }
 }
 
-/// A list of at most so many. One that has more is refused.
+/// A list that fails to parse if it has more than `MOST` elements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bounded<T, const MOST: usize>(pub Vec<T>);
 
@@ -257,10 +244,10 @@ impl<'de, T: Deserialize<'de>, const MOST: usize> Deserialize<'de> for Bounded<T
     }
 }
 
-/// What a container runs.
+/// The start of a container's command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Command {
-    /// The first words: a sidecar is told by two.
+    /// The first two words, which are enough to recognize a sidecar.
     pub first: Vec<String>,
 }
 
@@ -277,10 +264,10 @@ impl<'de> Deserialize<'de> for Command {
     }
 }
 
-/// The variables of a container.
+/// A summary of a container's environment variables.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Environment {
-    /// Whether it says itself where the store is.
+    /// Whether the container sets [`ENDPOINT`].
     pub has_endpoint: bool,
 }
 
@@ -295,12 +282,12 @@ impl<'de> Deserialize<'de> for Environment {
     }
 }
 
-/// The volumes of a pod.
+/// A summary of a pod's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volumes {
-    /// How many have the name of the sidecar's.
+    /// Number of volumes named [`inject::CONTAINER`].
     pub named: usize,
-    /// Whether one of them is an empty directory, as the sidecar's is.
+    /// Whether one of those is an `emptyDir`, like the sidecar's volume.
     pub is_empty_dir: bool,
     /// Whether one is named [`inject::CREDENTIALS`].
     pub has_credentials: bool,
@@ -324,7 +311,7 @@ impl<'de> Deserialize<'de> for Volumes {
     }
 }
 
-/// Reads a list, one element at a time, for as long as it is wanted; returns whether all of it was.
+/// Passes each list element to `each` until it returns false. Returns whether all elements were accepted.
 fn fold<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
     each: impl FnMut(T) -> bool,
@@ -342,7 +329,7 @@ fn fold<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
             while is_wanted && let Some(one) = list.next_element::<T>()? {
                 is_wanted = (self.0)(one);
             }
-            // The rest is read over: what follows the list is still to be read.
+            // Skip the remaining elements, so that parsing can continue after the list.
             while !is_wanted && list.next_element::<IgnoredAny>()?.is_some() {}
             Ok(is_wanted)
         }
@@ -351,25 +338,29 @@ fn fold<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 }
 
 impl Pod {
-    /// The value of an annotation that matters here.
+    /// Returns the value of a known annotation.
     pub fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.as_ref()?.annotations.as_ref()?.get(key)
     }
 
-    /// The value of a label that matters here.
+    /// Returns the value of a known label.
     pub fn label(&self, key: &str) -> Option<&str> {
         self.metadata.as_ref()?.labels.as_ref()?.get(key)
     }
 }
 
 impl Spec {
-    /// Whether it can only run on Windows, where no sidecar of ours does.
+    /// Returns whether the pod requires Windows, which the sidecar does not support.
     pub fn is_for_windows(&self) -> bool {
         self.os.name == "windows" || self.node_selector.get(SYSTEM) == Some("windows")
     }
 
-    /// The init containers.
+    /// Returns the init containers, or an empty slice if the field is absent.
     pub fn init_containers(&self) -> &[Container] {
         self.init_containers.as_ref().map(|all| all.0.as_slice()).unwrap_or_default()
     }
 }
+
+// The former name, kept for compatibility.
+#[doc(hidden)]
+pub use KnownKeys as Words;

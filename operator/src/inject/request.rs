@@ -1,4 +1,4 @@
-//! What a pod asks for: a sidecar of which cluster, and how it is to be. A pure function of the pod and of the rules.
+//! Determines the cluster and the sidecar options that a pod requests. A pure function of the pod and the rules.
 
 use std::collections::BTreeSet;
 
@@ -6,62 +6,59 @@ use annulus_crds::{inject, labels, quantity, security};
 
 use super::pod::{MIRROR, Pod, Spec};
 
-/// Namespaces whose pods are never changed: the cluster itself starts by them.
+/// Namespaces that are excluded from injection, because Kubernetes needs their pods to start.
 pub const NEVER_IN: [&str; 3] = ["kube-system", "kube-node-lease", "kube-public"];
-/// Ports below take a right that a sidecar does not have.
+/// Lower ports need a capability that the sidecar does not have.
 const FIRST_PORT: u16 = 1024;
-/// Longest reference of an image.
-const LONGEST_IMAGE: usize = 1024;
-/// Longest text of a pod's that is said back to its author.
-const LONGEST_QUOTE: usize = 80;
+const MAX_IMAGE_BYTES: usize = 1024;
+/// Maximum length of user input that is quoted in a message.
+const MAX_QUOTE_CHARS: usize = 80;
 
-/// By what the operator judges pods.
+/// The operator's settings for admission decisions.
 #[derive(Debug, Clone)]
 pub struct Rules {
     /// The image of sidecars.
     pub image: String,
-    /// When nodes pull it; `None`: as Kubernetes does by itself.
+    /// `None` uses the Kubernetes default.
     pub pull_policy: Option<String>,
-    /// The operator's version, with which sidecars are marked.
+    /// The operator's version, which is recorded in an annotation on each injected pod.
     pub version: String,
     /// Whether a pod may name the image of its sidecar.
     pub allows_image: bool,
-    /// Limit of a sidecar's processor time if its pod names none; `None`: there is no limit.
+    /// The default CPU limit of sidecars, if any.
     pub cpu_limit: Option<String>,
-    /// What becomes of a pod whose cluster does not exist.
     pub missing: Missing,
-    /// The namespaces whose pods are looked at; empty: all.
+    /// The watched namespaces. Empty means all.
     pub namespaces: BTreeSet<String>,
-    /// The operator's own namespace, whose pods are not.
+    /// The operator's namespace, which is excluded from injection.
     pub own_namespace: String,
 }
 
-/// What becomes of a pod whose cluster does not exist.
+/// The policy for a pod whose cluster does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Missing {
-    /// It is refused; whoever makes it tries again.
+    /// Reject the pod. Its controller will retry.
     Refuse,
-    /// It starts without a sidecar.
+    /// Admit the pod without a sidecar.
     Allow,
 }
 
-/// What a pod asks for.
+/// The sidecar that a pod requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asked {
-    /// Nothing; with a warning where its author may think otherwise.
+pub enum Requested {
+    /// No sidecar. Includes a warning if the author probably expected one.
     Nothing(Option<String>),
     /// A sidecar of this cluster.
     Cluster(Store),
-    /// What its namespace says.
+    /// The label of the namespace decides.
     NamespacesDefault,
 }
 
 /// The StorageCluster that a pod names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Store {
-    /// Its name.
     pub name: String,
-    /// Its namespace, which can differ from the pod's.
+    /// Can differ from the pod's namespace.
     pub namespace: String,
 }
 
@@ -72,38 +69,38 @@ impl Rules {
     }
 }
 
-/// Why a pod is refused, for its author to read.
+/// The message for the author of a rejected pod.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Refusal(pub String);
 
-/// What a new pod asks for, as far as it says so itself.
-pub fn asked(rules: &Rules, namespace: &str, pod: &Pod) -> Result<Asked, Refusal> {
+/// Returns the request in a pod's own annotation.
+pub fn requested(rules: &Rules, namespace: &str, pod: &Pod) -> Result<Requested, Refusal> {
     if !is_served(rules, namespace)
         || pod.annotation(MIRROR).is_some()
         || pod.label(labels::MANAGED_BY) == Some(labels::MANAGER)
     {
-        return Ok(Asked::Nothing(None));
+        return Ok(Requested::Nothing(None));
     }
-    let said = pod.annotation(inject::INJECT);
-    if said == Some(inject::NEVER) {
-        return Ok(Asked::Nothing(None));
+    let annotated = pod.annotation(inject::INJECT);
+    if annotated == Some(inject::NEVER) {
+        return Ok(Requested::Nothing(None));
     }
     if pod.spec.as_ref().is_some_and(Spec::is_for_windows) {
         let warning = format!("{}: a pod for Windows gets no sidecar, which runs on Linux only", inject::INJECT);
-        return Ok(Asked::Nothing(said.map(|_| warning)));
+        return Ok(Requested::Nothing(annotated.map(|_| warning)));
     }
-    match said {
-        None => Ok(Asked::NamespacesDefault),
-        Some(text) => named(text, namespace, "the pod's annotation").map(Asked::Cluster),
+    match annotated {
+        None => Ok(Requested::NamespacesDefault),
+        Some(text) => parse_store(text, namespace, "the pod's annotation").map(Requested::Cluster),
     }
 }
 
-/// What a pod that does not say gets: what the label of its namespace says.
-pub fn by_default(namespace: &str, label: Option<&str>) -> Result<Asked, Refusal> {
+/// Returns the request for a pod without the annotation, from the label of its namespace.
+pub fn by_default(namespace: &str, label: Option<&str>) -> Result<Requested, Refusal> {
     match label {
-        None | Some(inject::NEVER) => Ok(Asked::Nothing(None)),
-        Some(text) => named(text, namespace, "the namespace's label").map(Asked::Cluster),
+        None | Some(inject::NEVER) => Ok(Requested::Nothing(None)),
+        Some(text) => parse_store(text, namespace, "the namespace's label").map(Requested::Cluster),
     }
 }
 
@@ -111,17 +108,17 @@ fn is_served(rules: &Rules, namespace: &str) -> bool {
     rules.watches(namespace) && namespace != rules.own_namespace && !NEVER_IN.contains(&namespace)
 }
 
-fn named(text: &str, pod_namespace: &str, whose: &str) -> Result<Store, Refusal> {
+fn parse_store(text: &str, pod_namespace: &str, source: &str) -> Result<Store, Refusal> {
     let key = inject::INJECT;
     if text.contains('/') {
         return Err(Refusal(format!(
-            "{whose} {key} is {}: write a StorageCluster of another namespace as NAME.NAMESPACE",
+            "{source} {key} is {}: write a StorageCluster of another namespace as NAME.NAMESPACE",
             quoted(text)
         )));
     }
     if matches!(text, "true" | "enabled" | "yes" | "") {
         return Err(Refusal(format!(
-            "{whose} {key} is {}: it has to be the name of a StorageCluster, or `{}`",
+            "{source} {key} is {}: it must be the name of a StorageCluster, or `{}`",
             quoted(text),
             inject::NEVER
         )));
@@ -129,7 +126,7 @@ fn named(text: &str, pod_namespace: &str, whose: &str) -> Result<Store, Refusal>
     let (name, namespace) = security::split_reference(text, pod_namespace);
     if !is_dns_label(name) || !is_dns_label(namespace) {
         return Err(Refusal(format!(
-            "{whose} {key} is {}, which can't be the name of a StorageCluster: write NAME or NAME.NAMESPACE, each with at most 63 \
+            "{source} {key} is {}, which can't be the name of a StorageCluster: write NAME or NAME.NAMESPACE, each with at most 63 \
              lower-case letters, digits and hyphens",
             quoted(text)
         )));
@@ -148,44 +145,41 @@ fn is_dns_word(text: &str) -> bool {
         && text.bytes().all(|letter| is_plain(letter) || letter == b'-')
 }
 
-/// A text of the pod's in a message: short, and on one line.
+/// Quotes user input for a message, truncated and on one line.
 pub(super) fn quoted(text: &str) -> String {
     let letters = text.chars().map(|letter| if letter.is_control() { '?' } else { letter });
-    let short: String = letters.clone().take(LONGEST_QUOTE).collect();
-    let more = if letters.count() > LONGEST_QUOTE { "…" } else { "" };
+    let short: String = letters.clone().take(MAX_QUOTE_CHARS).collect();
+    let more = if letters.count() > MAX_QUOTE_CHARS { "…" } else { "" };
     format!("`{short}{more}`")
 }
 
-/// [`inject::DEFAULT_CPU`] in thousandths of a processor.
+/// [`inject::DEFAULT_CPU`] in millicores.
 const DEFAULT_CPU_THOUSANDTHS: u64 = 10;
 
-/// How a sidecar is to be.
+/// The settings of one pod's sidecar.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// The port of 127.0.0.1 at which it serves.
+    /// The application port on 127.0.0.1.
     pub port: u16,
-    /// The port at which it answers probes.
+    /// The port for probes and metrics.
     pub status_port: u16,
-    /// The processor time that it is sure to get.
+    /// The CPU request.
     pub cpu: String,
-    /// The processor time that it may use; `None`: there is no limit.
     pub cpu_limit: Option<String>,
-    /// The memory that it is sure to get.
+    /// The memory request.
     pub memory: String,
-    /// The memory that it may use.
     pub memory_limit: String,
-    /// Its image.
     pub image: String,
     /// The Secret with the certificate of its status port.
     pub metrics_tls_secret: Option<String>,
 }
 
-/// How a pod wants its sidecar.
+/// Parses and validates the sidecar annotations of a pod.
 pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
     let annotations = pod.metadata.as_ref().and_then(|metadata| metadata.annotations.as_ref());
     if let Some(misspelt) = annotations.and_then(|annotations| annotations.misspelt.as_ref()) {
         return Err(Refusal(format!(
-            "there is no annotation {}; of its sidecar a pod may say {}",
+            "unknown annotation {}; the supported sidecar annotations are {}",
             quoted(misspelt),
             inject::OPTIONS.join(", ")
         )));
@@ -195,7 +189,7 @@ pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
     let least = cpu.as_ref().map_or(DEFAULT_CPU_THOUSANDTHS, |(_, thousandths)| *thousandths);
     if let Some((limit, _)) = cpu_limit.as_ref().filter(|(_, thousandths)| *thousandths < least) {
         return Err(Refusal(format!(
-            "{} is {}: that is less than the sidecar is sure to get, which {} says",
+            "{} is {}: it must not be lower than the CPU request ({})",
             inject::CPU_LIMIT,
             quoted(limit),
             inject::CPU
@@ -214,7 +208,7 @@ pub fn options(rules: &Rules, pod: &Pod) -> Result<Options, Refusal> {
     };
     if options.port == options.status_port {
         return Err(Refusal(format!(
-            "{} and {} are both {}: the sidecar can't listen twice at one port",
+            "{} and {} are both {}: the ports must be different",
             inject::PORT,
             inject::STATUS_PORT,
             options.port
@@ -230,7 +224,7 @@ fn default_limit(rules: &Rules, request: Option<String>) -> Option<String> {
     Some(request.filter(is_higher).unwrap_or(limit))
 }
 
-/// The port at which a pod wants its sidecar to serve.
+/// Returns the application port of a pod's sidecar.
 pub fn own_port(pod: &Pod) -> Result<u16, Refusal> {
     port(pod, inject::PORT, inject::DEFAULT_PORT)
 }
@@ -239,15 +233,15 @@ fn port(pod: &Pod, key: &str, default: u16) -> Result<u16, Refusal> {
     let Some(text) = pod.annotation(key) else { return Ok(default) };
     let is_number = !text.is_empty() && text.bytes().all(|letter| letter.is_ascii_digit());
     let number = text.parse::<u16>().ok().filter(|number| is_number && *number >= FIRST_PORT);
-    number.ok_or_else(|| Refusal(format!("{key} is {}: it has to be a port from {FIRST_PORT} to 65535", quoted(text))))
+    number.ok_or_else(|| Refusal(format!("{key} is {}: it must be a port from {FIRST_PORT} to 65535", quoted(text))))
 }
 
-/// As it is written, and in thousandths of a processor.
+/// Parses a CPU annotation. Returns its text and its value in millicores.
 fn cpu(pod: &Pod, key: &str) -> Result<Option<(String, u64)>, Refusal> {
     let Some(text) = pod.annotation(key) else { return Ok(None) };
     match quantity::thousandths(text) {
         Some(thousandths @ 1..=64_000) => Ok(Some((text.to_owned(), thousandths))),
-        _ => Err(Refusal(format!("{key} is {}: it has to be from 1m to 64, such as `20m`", quoted(text)))),
+        _ => Err(Refusal(format!("{key} is {}: it must be from 1m to 64, such as `20m`", quoted(text)))),
     }
 }
 
@@ -256,7 +250,7 @@ fn memory(text: &str) -> Result<String, Refusal> {
     match quantity::bytes(text) {
         Some(bytes) if range.contains(&bytes) && !text.ends_with('m') => Ok(text.to_owned()),
         _ => Err(Refusal(format!(
-            "{} is {}: it has to be from 16Mi to 16Gi, such as `128Mi`",
+            "{} is {}: it must be from 16Mi to 16Gi, such as `128Mi`",
             inject::MEMORY,
             quoted(text)
         ))),
@@ -275,16 +269,20 @@ fn image(rules: &Rules, text: &str) -> Result<String, Refusal> {
     let key = inject::IMAGE;
     if !rules.allows_image && text != rules.image {
         return Err(Refusal(format!(
-            "{key} is {}: this operator lets no pod choose the image of its sidecar, which is {}; leave the annotation out, or ask \
-             whoever installed the operator for injection.allowImage",
+            "{key} is {}: this operator only allows the sidecar image {}; remove the annotation, or ask the \
+             operator's administrator to set injection.allowImage",
             quoted(text),
             rules.image
         )));
     }
     let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || b"._-/:@".contains(&letter);
     let is_word = text.bytes().next().is_some_and(|letter| letter.is_ascii_alphanumeric());
-    if !is_word || text.len() > LONGEST_IMAGE || !text.bytes().all(is_plain) {
-        return Err(Refusal(format!("{key} is {}, which is no reference of an image", quoted(text))));
+    if !is_word || text.len() > MAX_IMAGE_BYTES || !text.bytes().all(is_plain) {
+        return Err(Refusal(format!("{key} is {}, which is not a valid image reference", quoted(text))));
     }
     Ok(text.to_owned())
 }
+
+// The former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{Requested as Asked, requested as asked};

@@ -1,4 +1,4 @@
-//! `AdmissionReview` of `admission.k8s.io/v1`: what the API server asks, and what it is answered.
+//! Parses `AdmissionReview` requests (`admission.k8s.io/v1`) and builds the responses.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,14 +11,13 @@ use super::pod::Pod;
 const API_VERSION: &str = "admission.k8s.io/v1";
 const KIND: &str = "AdmissionReview";
 
-/// What the API server asks about one pod.
+/// An admission request for one pod.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Request {
-    /// By which it knows the answer.
+    /// Must be copied to the response.
     pub uid: String,
-    /// Where the pod is to be.
     pub namespace: String,
-    /// The pod; `None`: none is made, and there is nothing to say.
+    /// `None` unless the request creates a pod.
     pub new_pod: Option<Pod>,
 }
 
@@ -27,12 +26,12 @@ pub struct Request {
 struct Review {
     api_version: String,
     kind: String,
-    request: Option<Asked>,
+    request: Option<WireRequest>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Asked {
+struct WireRequest {
     uid: String,
     operation: String,
     #[serde(default)]
@@ -50,30 +49,27 @@ struct Kind {
     kind: String,
 }
 
-/// Reads a review; else says what is wrong with it.
+/// Parses and validates an `AdmissionReview`.
 pub fn read(body: &[u8]) -> Result<Request, String> {
-    let review: Review =
-        serde_json::from_slice(body).map_err(|error| format!("this is no AdmissionReview: {error}"))?;
+    let review: Review = serde_json::from_slice(body).map_err(|error| format!("invalid AdmissionReview: {error}"))?;
     if review.api_version != API_VERSION || review.kind != KIND {
         let (version, kind) = (super::request::quoted(&review.api_version), super::request::quoted(&review.kind));
-        return Err(format!("this is a {kind} of {version}; {KIND} of {API_VERSION} is understood"));
+        return Err(format!("expected {KIND} of {API_VERSION}, but received {kind} of {version}"));
     }
-    let asked = review.request.ok_or_else(|| "the AdmissionReview has no request".to_owned())?;
-    let is_pod = asked.kind.group.is_empty() && asked.kind.version == "v1" && asked.kind.kind == "Pod";
+    let wire = review.request.ok_or_else(|| "the AdmissionReview has no request".to_owned())?;
+    let is_pod = wire.kind.group.is_empty() && wire.kind.version == "v1" && wire.kind.kind == "Pod";
     if !is_pod {
-        return Err(
-            "the request is not about a Pod of v1: rules of the webhook have to name pods of v1 alone".to_owned()
-        );
+        return Err("the request is not about a Pod: the webhook's rules must match only v1 pods".to_owned());
     }
-    // What runs is never changed: its containers can't be.
-    let is_new = asked.operation == "CREATE" && asked.sub_resource.is_empty();
-    if is_new && (asked.object.is_none() || asked.namespace.is_empty()) {
-        return Err("the request is to create a pod, and has no object or no namespace".to_owned());
+    // Containers cannot be added to an existing pod.
+    let is_new = wire.operation == "CREATE" && wire.sub_resource.is_empty();
+    if is_new && (wire.object.is_none() || wire.namespace.is_empty()) {
+        return Err("the CREATE request has no object or no namespace".to_owned());
     }
-    Ok(Request { uid: asked.uid, namespace: asked.namespace, new_pod: asked.object.filter(|_| is_new) })
+    Ok(Request { uid: wire.uid, namespace: wire.namespace, new_pod: wire.object.filter(|_| is_new) })
 }
 
-/// The answer.
+/// Builds the `AdmissionReview` response for a decision.
 pub fn answer(uid: &str, outcome: &Outcome) -> Value {
     let mut response = json!({"uid": uid, "allowed": true});
     match outcome {
@@ -113,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_pods_that_are_made_are_looked_at() {
+    fn only_pod_creation_is_handled() {
         assert!(review(|_| {}).unwrap().new_pod.is_some());
         for (field, value) in [("operation", "UPDATE"), ("operation", "DELETE"), ("subResource", "ephemeralcontainers")]
         {
@@ -128,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_review_of_a_pod_is_told_what_it_lacks() {
+    fn invalid_review_is_rejected_with_a_reason() {
         for body in ["", "{", "[]", "null", "{\"kind\": 7}", "\u{0}"] {
-            assert!(read(body.as_bytes()).unwrap_err().contains("no AdmissionReview"), "{body}");
+            assert!(read(body.as_bytes()).unwrap_err().contains("invalid AdmissionReview"), "{body}");
         }
-        assert!(read(&[0xff, 0xfe]).unwrap_err().contains("no AdmissionReview"));
+        assert!(read(&[0xff, 0xfe]).unwrap_err().contains("invalid AdmissionReview"));
         let cases: [(&str, Value, &str); 8] = [
-            ("/apiVersion", json!("admission.k8s.io/v1beta1"), "is understood"),
-            ("/kind", json!("Pod"), "is understood"),
+            ("/apiVersion", json!("admission.k8s.io/v1beta1"), "expected AdmissionReview"),
+            ("/kind", json!("Pod"), "expected AdmissionReview"),
             ("/request", Value::Null, "no request"),
             ("/request/kind/kind", json!("Deployment"), "not about a Pod"),
             ("/request/kind/group", json!("apps"), "not about a Pod"),
@@ -143,14 +139,14 @@ mod tests {
             ("/request/namespace", json!(""), "no namespace"),
             ("/request/object/spec", json!([]), "spec: invalid type"),
         ];
-        for (path, value, said) in cases {
-            let told = review(|review| *review.pointer_mut(path).unwrap() = value).unwrap_err();
-            assert!(told.contains(said), "{path}: {told}");
+        for (path, value, expected) in cases {
+            let message = review(|review| *review.pointer_mut(path).unwrap() = value).unwrap_err();
+            assert!(message.contains(expected), "{path}: {message}");
         }
     }
 
     #[test]
-    fn the_answer_names_the_request_and_says_why() {
+    fn response_has_the_uid_and_the_reason() {
         let refused = answer("7", &Outcome::Refused(Refusal("for this reason".to_owned())));
         assert_eq!(refused["response"]["allowed"], false);
         assert_eq!(refused["response"]["status"]["message"], "for this reason");

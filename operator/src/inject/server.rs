@@ -1,7 +1,7 @@
-//! The webhook's own server: HTTPS, with a certificate that is swapped while it serves.
+//! The webhook's HTTPS server. Its certificate can be replaced without a restart.
 //!
-//! Whoever reaches its port may ask; what it answers tells no more than whether a StorageCluster of a name exists. What one client may take is
-//! bounded: connections, their time, and the memory of all bodies together.
+//! Clients are not authenticated. A response reveals only whether a StorageCluster with a given name exists. The number
+//! of connections, their duration and the total memory for bodies are limited.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -33,43 +33,43 @@ use super::review;
 use crate::metrics::Metrics;
 use crate::reconcile::chain;
 
-/// Where reviews are sent to.
+/// The URL path of the webhook.
 pub const PATH: &str = "/inject";
-/// The API server takes no larger request itself.
-const MOST_BYTES: usize = 3 * 1024 * 1024;
-/// All bodies that are read at once, in KiB.
-const ROOM_KIB: usize = 9 * 1024;
-/// More connections than all API servers of a cluster keep.
-const CONNECTIONS: usize = 128;
-/// For a handshake, and for the first request after it.
-const FIRST_LIMIT: Duration = Duration::from_secs(10);
+/// The same as the API server's own request limit.
+const MAX_BODY_BYTES: usize = 3 * 1024 * 1024;
+/// Total memory for request bodies.
+const BODY_MEMORY_KIB: usize = 9 * 1024;
+/// Enough for all API servers of a cluster.
+const MAX_CONNECTIONS: usize = 128;
+/// Timeout for the TLS handshake, and for the first request after it.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUTS: Timeouts = Timeouts {
-    header: FIRST_LIMIT,
-    write: FIRST_LIMIT,
+    header: IO_TIMEOUT,
+    write: IO_TIMEOUT,
     // API servers close idle connections after 90 s. A longer timeout here avoids closing a connection during a request.
     idle: Duration::from_secs(120),
     linger: Duration::from_secs(2),
 };
-/// The API server gives up after `timeoutSeconds: 5`, and had better hear why before.
-const ANSWER_LIMIT: Duration = Duration::from_secs(4);
+/// Shorter than the webhook's `timeoutSeconds: 5`, so that the API server receives the error.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What is served; clones are the same.
+/// The current serving certificate, shared between clones.
 #[derive(Clone, Default)]
 pub struct Certificate(Arc<RwLock<Option<Arc<CertifiedKey>>>>);
 
 impl Certificate {
-    /// Serves this from the next connection on. Both are in PEM; the certificate may be followed by those that vouch for it.
+    /// Sets the certificate chain and key for new connections. Both are in PEM format.
     pub fn set(&self, certificates: &[u8], key: &[u8]) -> Result<(), String> {
         let read = CertificateDer::pem_slice_iter(certificates).collect::<Result<Vec<_>, _>>();
         let certificates = read.map_err(|error| format!("the certificate can't be read: {error}"))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("the key can't be read: {error}"))?;
-        let made = CertifiedKey::from_der(certificates, key, &ring::default_provider());
-        let made = made.map_err(|error| format!("the certificate can't be served: {error}"))?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(made));
+        let certified = CertifiedKey::from_der(certificates, key, &ring::default_provider());
+        let certified = certified.map_err(|error| format!("the certificate can't be served: {error}"))?;
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(certified));
         Ok(())
     }
 
-    /// Whether there is any.
+    /// Returns whether a certificate has been loaded.
     pub fn is_set(&self) -> bool {
         self.0.read().unwrap_or_else(PoisonError::into_inner).is_some()
     }
@@ -87,26 +87,26 @@ impl ResolvesServerCert for Certificate {
     }
 }
 
-/// What answers reviews.
+/// The handler for admission reviews.
 pub struct Webhook {
     lookups: Lookups,
     metrics: Arc<Metrics>,
-    room: Semaphore,
+    memory: Semaphore,
 }
 
 impl Webhook {
-    /// One that looks things up this way.
+    /// Creates a handler that records its decisions in `metrics`.
     pub fn new(lookups: Lookups, metrics: Arc<Metrics>) -> Self {
-        Self { lookups, metrics, room: Semaphore::new(ROOM_KIB) }
+        Self { lookups, metrics, memory: Semaphore::new(BODY_MEMORY_KIB) }
     }
 }
 
-/// Listens here.
+/// Binds the webhook's port.
 pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     listener::listen(address)
 }
 
-/// Answers until the process ends.
+/// Serves requests until the process exits.
 pub async fn serve(
     listener: TcpListener,
     certificate: Certificate,
@@ -115,12 +115,12 @@ pub async fn serve(
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let mut config =
         builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_cert_resolver(Arc::new(certificate));
-    // One request at a time on a connection: what is bounded is connections.
+    // Without HTTP/2, the connection limit also limits concurrent requests.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let acceptor = TlsAcceptor::from(Arc::new(config));
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
+        let Ok(permit) = Arc::clone(&slots).acquire_owned().await else { return Ok(()) };
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -138,8 +138,8 @@ pub async fn serve(
 
 async fn connection(stream: TcpStream, acceptor: TlsAcceptor, webhook: Arc<Webhook>) {
     // A client that disconnects or is too slow gets no response.
-    let Ok(Ok(stream)) = timeout(FIRST_LIMIT, acceptor.accept(stream)).await else { return };
-    // Never sent: the process ends without it.
+    let Ok(Ok(stream)) = timeout(IO_TIMEOUT, acceptor.accept(stream)).await else { return };
+    // There is no graceful shutdown, so this channel never fires.
     let (_sender, stop) = watch::channel(false);
     let accepted = Accepted::new(Stream::Tls(Box::new(stream)));
     let serving = accepted.serve(TIMEOUTS, TokioExecutor::new(), stop, |connection, request: Request<Incoming>| {
@@ -148,7 +148,7 @@ async fn connection(stream: TcpStream, acceptor: TlsAcceptor, webhook: Arc<Webho
             let exchange = Exchange::new(&connection, &request);
             let result = match exchange.fault() {
                 Some(fault) => Err(fault.into()),
-                None => Ok(bounded(&webhook, request).await),
+                None => Ok(handle_with_timeout(&webhook, request).await),
             };
             Ok(exchange.finish(result, false))
         }
@@ -156,53 +156,53 @@ async fn connection(stream: TcpStream, acceptor: TlsAcceptor, webhook: Arc<Webho
     serving.await;
 }
 
-async fn bounded(webhook: &Webhook, request: Request<Incoming>) -> Response {
-    match timeout(ANSWER_LIMIT, answer(webhook, request)).await {
-        Ok(answer) => answer,
+async fn handle_with_timeout(webhook: &Webhook, request: Request<Incoming>) -> Response {
+    match timeout(RESPONSE_TIMEOUT, handle(webhook, request)).await {
+        Ok(response) => response,
         Err(_) => {
             webhook.metrics.injected("failed");
-            let limit = ANSWER_LIMIT.as_secs();
-            let why = format!("there was no answer within {limit} s: the request or the API server was too slow");
+            let limit = RESPONSE_TIMEOUT.as_secs();
+            let why = format!("timed out after {limit} s: the request or the API server was too slow");
             text(StatusCode::GATEWAY_TIMEOUT, &why)
         }
     }
 }
 
-async fn answer<B>(webhook: &Webhook, request: Request<B>) -> Response
+async fn handle<B>(webhook: &Webhook, request: Request<B>) -> Response
 where
     B: Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     if request.uri().path() != PATH {
-        return text(StatusCode::NOT_FOUND, "AdmissionReviews are sent to /inject");
+        return text(StatusCode::NOT_FOUND, "send AdmissionReviews to /inject");
     }
     if request.method() != Method::POST {
-        return text(StatusCode::METHOD_NOT_ALLOWED, "AdmissionReviews are sent by POST");
+        return text(StatusCode::METHOD_NOT_ALLOWED, "send AdmissionReviews with POST");
     }
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if kind.split(';').next().map(str::trim) != Some("application/json") {
-        return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, "an AdmissionReview is application/json");
+        return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, "the content type must be application/json");
     }
-    let too_large = || text(StatusCode::PAYLOAD_TOO_LARGE, "an AdmissionReview has at most 3 MiB here");
-    let told = request.body().size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-    let bytes = told.unwrap_or(MOST_BYTES);
-    if told.is_some_and(|bytes| bytes > MOST_BYTES) {
+    let too_large = || text(StatusCode::PAYLOAD_TOO_LARGE, "the AdmissionReview is larger than the limit of 3 MiB");
+    let content_length = request.body().size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+    let bytes = content_length.unwrap_or(MAX_BODY_BYTES);
+    if content_length.is_some_and(|bytes| bytes > MAX_BODY_BYTES) {
         return too_large();
     }
-    // Whoever does not find room waits for as long as there is time for an answer.
-    let kib = u32::try_from(bytes.min(MOST_BYTES).div_ceil(1024)).unwrap_or(u32::MAX);
-    let Ok(_room) = webhook.room.acquire_many(kib).await else {
-        return text(StatusCode::SERVICE_UNAVAILABLE, "the operator is ending");
+    // Wait for memory. The caller's timeout limits the wait.
+    let kib = u32::try_from(bytes.min(MAX_BODY_BYTES).div_ceil(1024)).unwrap_or(u32::MAX);
+    let Ok(_permit) = webhook.memory.acquire_many(kib).await else {
+        return text(StatusCode::SERVICE_UNAVAILABLE, "the operator is shutting down");
     };
-    let body = match Limited::new(request.into_body(), MOST_BYTES).collect().await {
+    let body = match Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await {
         Ok(body) => body.to_bytes(),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => return too_large(),
-        Err(_) => return text(StatusCode::BAD_REQUEST, "the request ended before its body did"),
+        Err(_) => return text(StatusCode::BAD_REQUEST, "the request body is incomplete"),
     };
-    reviewed(webhook, &body).await
+    handle_review(webhook, &body).await
 }
 
-async fn reviewed(webhook: &Webhook, body: &[u8]) -> Response {
+async fn handle_review(webhook: &Webhook, body: &[u8]) -> Response {
     let request = match review::read(body) {
         Ok(request) => request,
         Err(why) => {
@@ -227,11 +227,11 @@ async fn reviewed(webhook: &Webhook, body: &[u8]) -> Response {
             }
             json(review::answer(&request.uid, &outcome).to_string().into_bytes())
         }
-        // By the webhook's failurePolicy, which is what it is for.
+        // The API server then applies the webhook's `failurePolicy`.
         Err(error) => {
             webhook.metrics.injected("failed");
             let why = chain(&error);
-            tracing::warn!(namespace = request.namespace, error = why, "whether a pod gets a sidecar can't be told");
+            tracing::warn!(namespace = request.namespace, error = why, "cannot decide whether to inject a sidecar");
             text(StatusCode::INTERNAL_SERVER_ERROR, &why)
         }
     }

@@ -1,4 +1,4 @@
-//! The sidecars that there are, as their pods' marks tell.
+//! Counts running sidecars by version, from the labels and annotations of their pods.
 
 use std::collections::BTreeMap;
 
@@ -12,40 +12,41 @@ use crate::caches::Cache;
 
 /// The version of this operator, and of the sidecars that it puts into pods.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// A sidecar that is so many minor versions behind is to be replaced: an operator promises to get on with the one before.
-const BEHIND: u64 = 2;
-/// The pods that have not ended: those of a Job stay for long after that.
+/// A sidecar is outdated at this distance in minor versions. The operator supports only the previous minor version.
+const OUTDATED_MINOR_VERSIONS: u64 = 2;
+/// A field selector that excludes terminated pods, which Jobs can keep for a long time.
 pub const RUNNING: &str = "status.phase!=Succeeded,status.phase!=Failed";
-/// Longest version that is told as it is: whoever makes a pod may write there what he likes.
-const LONGEST: usize = 32;
-/// Versions of one cluster's sidecars that are told one by one.
-const MOST_VERSIONS: usize = 16;
+/// Longer versions are reported as `unknown`. A pod's author can set the annotation to any value.
+const MAX_VERSION_BYTES: usize = 32;
+/// Maximum number of distinct versions per cluster. The rest are reported as `other`.
+const MAX_VERSIONS: usize = 16;
 
-/// How many sidecars there are, by their version.
+/// The number of sidecars per version.
 pub type ByVersion = BTreeMap<String, u32>;
 
-/// The sidecars of a cluster, in all namespaces.
+/// Counts the sidecars of a cluster, in all namespaces.
 pub fn of(pods: &Cache<PartialObjectMeta<Pod>>, namespace: &str, cluster: &str) -> ByVersion {
     let mut counts = ByVersion::new();
     for pod in pods.state() {
-        let is_of = pod.labels().get(inject::SIDECAR).is_some_and(|name| name == cluster);
+        let name_matches = pod.labels().get(inject::SIDECAR).is_some_and(|name| name == cluster);
         let served = pod.labels().get(inject::CLUSTER_NAMESPACE).or(pod.metadata.namespace.as_ref());
-        if !is_of || served.is_none_or(|served| served != namespace) {
+        if !name_matches || served.is_none_or(|served| served != namespace) {
             continue;
         }
         let version = pod.annotations().get(inject::VERSION).map(String::as_str).unwrap_or_default();
-        let version = if numbers(version).is_some() && version.len() <= LONGEST { version } else { "unknown" };
-        let is_told = counts.contains_key(version) || counts.len() < MOST_VERSIONS;
-        *counts.entry(if is_told { version } else { "other" }.to_owned()).or_default() += 1;
+        let version =
+            if major_minor(version).is_some() && version.len() <= MAX_VERSION_BYTES { version } else { "unknown" };
+        let is_listed = counts.contains_key(version) || counts.len() < MAX_VERSIONS;
+        *counts.entry(if is_listed { version } else { "other" }.to_owned()).or_default() += 1;
     }
     counts
 }
 
-/// A pod's metadata without all that is not asked for here: there may be very many.
+/// Removes unused metadata from a pod to save memory in the cache.
 pub fn shorten(pod: &mut PartialObjectMeta<Pod>) {
     let all = std::mem::take(&mut pod.metadata);
-    let only = |words: Option<BTreeMap<String, String>>, keys: &[&str]| {
-        words.map(|words| words.into_iter().filter(|(key, _)| keys.contains(&key.as_str())).collect())
+    let only = |entries: Option<BTreeMap<String, String>>, keys: &[&str]| {
+        entries.map(|entries| entries.into_iter().filter(|(key, _)| keys.contains(&key.as_str())).collect())
     };
     pod.metadata = ObjectMeta {
         name: all.name,
@@ -58,7 +59,7 @@ pub fn shorten(pod: &mut PartialObjectMeta<Pod>) {
     };
 }
 
-/// The status of a cluster's sidecars; `None`: there are none, and none is missing.
+/// Returns the sidecar status of a cluster, or `None` if no sidecars are running or missing.
 pub fn status(counts: &ByVersion, missing: u32, own: &str) -> Option<SidecarsStatus> {
     let sum =
         |counts: &mut dyn Iterator<Item = u32>| i32::try_from(counts.fold(0, u32::saturating_add)).unwrap_or(i32::MAX);
@@ -68,18 +69,19 @@ pub fn status(counts: &ByVersion, missing: u32, own: &str) -> Option<SidecarsSta
     (total > 0 || missing > 0).then_some(SidecarsStatus { total, outdated, missing })
 }
 
-/// Whether a sidecar of this version is too old for an operator of that one. What is no version is not judged.
+/// Returns whether a sidecar's `version` is too old for operator version `own`. Returns false if either cannot be
+/// parsed.
 pub fn is_outdated(version: &str, own: &str) -> bool {
-    match (numbers(version), numbers(own)) {
+    match (major_minor(version), major_minor(own)) {
         (Some((major, minor)), Some((own_major, own_minor))) => {
-            major < own_major || (major == own_major && minor.saturating_add(BEHIND) <= own_minor)
+            major < own_major || (major == own_major && minor.saturating_add(OUTDATED_MINOR_VERSIONS) <= own_minor)
         }
         _ => false,
     }
 }
 
 /// The major and the minor number of a version.
-fn numbers(version: &str) -> Option<(u64, u64)> {
+fn major_minor(version: &str) -> Option<(u64, u64)> {
     let mut parts = version.split('.').map(|part| part.parse::<u64>().ok());
     Some((parts.next()??, parts.next()??))
 }
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_counts_all_and_those_that_are_too_old() {
+    fn status_counts_total_and_outdated_sidecars() {
         let counts = ByVersion::from([("0.1.0".to_owned(), 2), ("0.4.0".to_owned(), 3), ("unknown".to_owned(), 1)]);
         assert_eq!(status(&counts, 1, "0.4.0"), Some(SidecarsStatus { total: 6, outdated: 2, missing: 1 }));
         assert_eq!(status(&ByVersion::new(), 0, "0.4.0"), None);

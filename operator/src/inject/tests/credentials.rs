@@ -10,7 +10,7 @@ use super::super::patch::{Found, Outcome};
 use super::{NAMESPACE, outcome, patched, pod, read, rules};
 use crate::simulated::Cluster;
 
-fn asking(store: &str) -> Value {
+fn annotated(store: &str) -> Value {
     pod(json!({INJECT: store}), json!({}))
 }
 
@@ -19,7 +19,7 @@ fn judge(pod: &Value, found: Found) -> Outcome {
 }
 
 fn injected(store: &str, found: Found) -> Value {
-    patched(&asking(store), &judge(&asking(store), found))
+    patched(&annotated(store), &judge(&annotated(store), found))
 }
 
 /// The outcome for a pod that asks for `demo` of this namespace. The store has this spec and no status yet, or it does not exist.
@@ -30,7 +30,7 @@ async fn looked_up(namespace: &str, spec: Option<Value>) -> Outcome {
         let store = json!({"metadata": {"name": "demo", "namespace": namespace}, "spec": spec});
         cluster.create::<StorageCluster>(&serde_json::from_value(store).unwrap()).unwrap();
     }
-    let pod = read(&asking(&format!("demo.{namespace}")));
+    let pod = read(&annotated(&format!("demo.{namespace}")));
     Lookups::new(cluster.client(), rules()).outcome(NAMESPACE, &pod).await.unwrap()
 }
 
@@ -62,7 +62,7 @@ async fn the_spec_alone_decides_about_credentials() {
         (json!({"tls": {"clients": "Optional"}}), Found::WithTls),
         (json!({"security": {"clients": "Authenticated"}}), Found::WithTls),
     ] {
-        assert_eq!(looked_up(NAMESPACE, Some(spec.clone())).await, judge(&asking("demo"), found), "{spec}");
+        assert_eq!(looked_up(NAMESPACE, Some(spec.clone())).await, judge(&annotated("demo"), found), "{spec}");
     }
 }
 
@@ -85,7 +85,7 @@ fn an_exported_sidecar_is_checked_against_its_store() {
 
 #[test]
 fn the_name_of_the_volume_is_reserved_only_with_tls() {
-    let mut pod = asking("demo");
+    let mut pod = annotated("demo");
     pod["spec"]["volumes"] = json!([{"name": CREDENTIALS, "emptyDir": {}}]);
     assert!(matches!(judge(&pod, Found::Plain), Outcome::Patched(_)));
     assert!(matches!(judge(&pod, Found::WithTls), Outcome::Refused(reason) if reason.0.contains(CREDENTIALS)));
@@ -93,8 +93,8 @@ fn the_name_of_the_volume_is_reserved_only_with_tls() {
 
 #[test]
 fn only_the_sidecar_mounts_the_certificate_for_its_metrics() {
-    let mut asking = pod(json!({INJECT: "demo", METRICS_TLS_SECRET: "metrics.shop"}), json!({}));
-    let pod = patched(&asking, &judge(&asking, Found::WithTls));
+    let mut annotated = pod(json!({INJECT: "demo", METRICS_TLS_SECRET: "metrics.shop"}), json!({}));
+    let pod = patched(&annotated, &judge(&annotated, Found::WithTls));
     assert_eq!(pod["spec"]["volumes"][2], json!({"name": METRICS_TLS, "secret": {"secretName": "metrics.shop"}}));
     assert_eq!(pod["spec"]["initContainers"][0]["volumeMounts"][2]["name"], METRICS_TLS);
     assert!(pod["spec"]["containers"][0]["volumeMounts"].is_null());
@@ -106,6 +106,6 @@ fn only_the_sidecar_mounts_the_certificate_for_its_metrics() {
         matches!(judge(&exported, Found::Plain), Outcome::Untouched(Some(text)) if text.contains("no certificate"))
     );
 
-    asking["spec"]["volumes"] = json!([{"name": METRICS_TLS, "emptyDir": {}}]);
-    assert!(matches!(judge(&asking, Found::Plain), Outcome::Refused(reason) if reason.0.contains(METRICS_TLS)));
+    annotated["spec"]["volumes"] = json!([{"name": METRICS_TLS, "emptyDir": {}}]);
+    assert!(matches!(judge(&annotated, Found::Plain), Outcome::Refused(reason) if reason.0.contains(METRICS_TLS)));
 }

@@ -12,21 +12,21 @@ use serde_json::json;
 use tokio::time::advance;
 
 use super::super::certificates::{Der, read_pem};
-use super::super::keeper::{Error, Keeper, Places, SERVING, SERVING_KEY};
+use super::super::keeper::{Error, Keeper, SERVING, SERVING_KEY, WebhookObjects};
 use super::super::server::Certificate;
 use crate::simulated::Cluster;
 
 const NAMESPACE: &str = "annulus-system";
 const NAME: &str = "hook";
 
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     keeper: Keeper,
     now_s: Arc<AtomicI64>,
 }
 
 fn keeper(cluster: &Cluster, now_s: &Arc<AtomicI64>) -> Keeper {
-    let places = Places {
+    let places = WebhookObjects {
         namespace: NAMESPACE.to_owned(),
         secret: NAME.to_owned(),
         configuration: NAME.to_owned(),
@@ -48,7 +48,7 @@ fn configuration() -> MutatingWebhookConfiguration {
         .unwrap()
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let cluster = Cluster::new(1);
         let now_s = Arc::new(AtomicI64::new(1_800_000_000));
@@ -56,7 +56,7 @@ impl Scene {
         Self { keeper: keeper(&cluster, &now_s), cluster, now_s }
     }
 
-    /// Steps until there is nothing to do for so long, checking after each that what was served is trusted.
+    /// Runs steps until the keeper is idle. Checks after each step that `served` is still trusted.
     async fn settle(&mut self, served: Option<&Der>) {
         for _ in 0..20 {
             let wait = self.keeper.step().await.unwrap();
@@ -69,7 +69,7 @@ impl Scene {
             advance(wait).await;
             self.now_s.fetch_add(i64::try_from(wait.as_secs()).unwrap(), Ordering::Relaxed);
         }
-        panic!("it never settles");
+        panic!("the keeper did not become idle");
     }
 
     fn data(&self) -> BTreeMap<String, Vec<u8>> {
@@ -108,84 +108,84 @@ fn is_trusted(serving: &Der, bundle: &[Der]) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_installation_has_a_certificate_that_is_trusted_and_is_written_no_more_than_needed() {
-    let mut scene = Scene::new();
-    scene.settle(None).await;
-    let bundles = scene.bundles();
+async fn new_installation_gets_a_trusted_certificate_without_extra_writes() {
+    let mut fixture = Fixture::new();
+    fixture.settle(None).await;
+    let bundles = fixture.bundles();
     assert_eq!(bundles.len(), 2);
-    assert!(bundles.iter().all(|bundle| bundle.len() == 1 && is_trusted(&scene.serving(), bundle)));
-    let data = scene.data();
+    assert!(bundles.iter().all(|bundle| bundle.len() == 1 && is_trusted(&fixture.serving(), bundle)));
+    let data = fixture.data();
     Certificate::default().set(&data[SERVING], &data[SERVING_KEY]).unwrap();
-    let secret = scene.cluster.get::<Secret>(NAMESPACE, NAME).unwrap();
+    let secret = fixture.cluster.get::<Secret>(NAMESPACE, NAME).unwrap();
     assert_eq!(secret.type_.as_deref(), Some("kubernetes.io/tls"));
     assert_eq!(secret.metadata.owner_references.unwrap()[0].kind, "MutatingWebhookConfiguration");
-    let version = scene.cluster.version();
-    scene.settle(None).await;
-    assert_eq!(scene.cluster.version(), version, "a settled webhook is left alone");
+    let version = fixture.cluster.version();
+    fixture.settle(None).await;
+    assert_eq!(fixture.cluster.version(), version, "a settled webhook is left alone");
 }
 
 #[tokio::test(start_paused = true)]
-async fn whatever_somebody_makes_of_the_configuration_is_put_right() {
-    let mut scene = Scene::new();
-    scene.settle(None).await;
-    let right = scene.bundles();
+async fn modified_configuration_is_repaired() {
+    let mut fixture = Fixture::new();
+    fixture.settle(None).await;
+    let right = fixture.bundles();
     for (index, bundle) in [(0, ""), (1, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"), (1, "junk")]
     {
-        scene.set_bundle(index, bundle);
-        let serving = scene.serving();
-        scene.settle(None).await;
-        assert_eq!((scene.bundles(), scene.serving()), (right.clone(), serving), "{bundle}");
+        fixture.set_bundle(index, bundle);
+        let serving = fixture.serving();
+        fixture.settle(None).await;
+        assert_eq!((fixture.bundles(), fixture.serving()), (right.clone(), serving), "{bundle}");
     }
-    // Installed anew: the Secret goes with the configuration that owned it, or stays.
-    scene.cluster.remove::<MutatingWebhookConfiguration>("", NAME).unwrap();
-    assert!(matches!(scene.keeper.step().await, Err(Error::NoConfiguration(_))));
-    scene.cluster.create(&configuration()).unwrap();
-    scene.settle(None).await;
-    assert_eq!(scene.bundles(), right);
+    // Reinstall the configuration. The Secret may or may not be deleted with its owner.
+    fixture.cluster.remove::<MutatingWebhookConfiguration>("", NAME).unwrap();
+    assert!(matches!(fixture.keeper.step().await, Err(Error::NoConfiguration(_))));
+    fixture.cluster.create(&configuration()).unwrap();
+    fixture.settle(None).await;
+    assert_eq!(fixture.bundles(), right);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_secret_that_is_deleted_or_damaged_is_made_anew_and_what_is_served_meanwhile_stays_trusted() {
-    let mut scene = Scene::new();
-    scene.settle(None).await;
+async fn deleted_or_damaged_secret_is_recreated_without_losing_trust() {
+    let mut fixture = Fixture::new();
+    fixture.settle(None).await;
     for damage in ["deleted", "ca.key", "ca.crt", "tls.key", "tls.crt"] {
-        let (served, before) = (scene.serving(), scene.bundles());
+        let (served, before) = (fixture.serving(), fixture.bundles());
         if damage == "deleted" {
-            scene.cluster.remove::<Secret>(NAMESPACE, NAME).unwrap();
+            fixture.cluster.remove::<Secret>(NAMESPACE, NAME).unwrap();
         } else {
             let patch = json!({"data": {(damage): "anVuaw=="}});
-            scene.cluster.patch::<Secret>(NAMESPACE, NAME, &patch).unwrap();
+            fixture.cluster.patch::<Secret>(NAMESPACE, NAME, &patch).unwrap();
         }
         // Another operator takes over in the middle.
-        scene.keeper.step().await.unwrap();
-        scene.keeper = keeper(&scene.cluster, &scene.now_s);
+        fixture.keeper.step().await.unwrap();
+        fixture.keeper = keeper(&fixture.cluster, &fixture.now_s);
         loop {
-            let wait = scene.keeper.step().await.unwrap();
-            assert!(is_trusted(&served, &scene.bundles()[0]), "{damage}");
-            let is_new = read_pem(&scene.data()[SERVING]).first().is_some_and(|serving| *serving != served);
+            let wait = fixture.keeper.step().await.unwrap();
+            assert!(is_trusted(&served, &fixture.bundles()[0]), "{damage}");
+            let is_new = read_pem(&fixture.data()[SERVING]).first().is_some_and(|serving| *serving != served);
             if is_new {
                 break;
             }
             advance(wait).await;
         }
-        assert!(is_trusted(&scene.serving(), &scene.bundles()[1]), "{damage}");
+        assert!(is_trusted(&fixture.serving(), &fixture.bundles()[1]), "{damage}");
         // After an hour only the newest is trusted.
-        scene.now_s.fetch_add(2 * 3600, Ordering::Relaxed);
-        scene.settle(None).await;
-        assert_eq!(scene.bundles()[0].len(), 1, "{damage}");
-        assert_eq!(scene.bundles()[0] == before[0], damage.starts_with("tls"), "{damage}");
+        fixture.now_s.fetch_add(2 * 3600, Ordering::Relaxed);
+        fixture.settle(None).await;
+        assert_eq!(fixture.bundles()[0].len(), 1, "{damage}");
+        assert_eq!(fixture.bundles()[0] == before[0], damage.starts_with("tls"), "{damage}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn certificates_are_renewed_in_time_with_what_is_served_trusted_at_every_step() {
-    let mut scene = Scene::new();
-    scene.settle(None).await;
+async fn certificates_are_renewed_in_time_and_stay_trusted() {
+    let mut fixture = Fixture::new();
+    fixture.settle(None).await;
     for days in [61, 61, 2400, 1] {
-        let served = scene.serving();
-        scene.now_s.fetch_add(days * 24 * 3600, Ordering::Relaxed);
-        scene.settle(Some(&served)).await;
-        assert!(is_trusted(&scene.serving(), &scene.bundles()[0]));
-        assert_eq!(scene.serving() == served, days == 1);
+        let served = fixture.serving();
+        fixture.now_s.fetch_add(days * 24 * 3600, Ordering::Relaxed);
+        fixture.settle(Some(&served)).await;
+        assert!(is_trusted(&fixture.serving(), &fixture.bundles()[0]));
+        assert_eq!(fixture.serving() == served, days == 1);
     }
 }

@@ -1,4 +1,4 @@
-//! What injection makes of pods.
+//! Tests of sidecar injection, and their shared helpers.
 
 mod certificates;
 mod credentials;
@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::patch::{Found, Outcome, judged};
+use super::patch::{Found, Outcome, decide};
 use super::pod::Pod;
-use super::request::{Asked, Missing, Rules, asked, by_default};
+use super::request::{Missing, Requested, Rules, by_default, requested};
 
 pub(super) const NAMESPACE: &str = "shop";
 
@@ -47,21 +47,21 @@ pub(super) fn read(pod: &Value) -> Pod {
     serde_json::from_value(pod.clone()).unwrap()
 }
 
-/// What becomes of a pod, in a namespace whose label says this.
+/// Returns the decision for a pod in a namespace with this label.
 pub(super) fn outcome(rules: &Rules, pod: &Pod, label: Option<&str>, found: Found) -> Outcome {
-    let asked = match asked(rules, NAMESPACE, pod) {
-        Ok(Asked::NamespacesDefault) => by_default(NAMESPACE, label),
-        asked => asked,
+    let requested = match requested(rules, NAMESPACE, pod) {
+        Ok(Requested::NamespacesDefault) => by_default(NAMESPACE, label),
+        requested => requested,
     };
-    match asked {
-        Ok(Asked::Nothing(warning)) => Outcome::Untouched(warning),
-        Ok(Asked::Cluster(cluster)) => judged(rules, NAMESPACE, pod, &cluster, found),
-        Ok(Asked::NamespacesDefault) => panic!("a default has no default"),
+    match requested {
+        Ok(Requested::Nothing(warning)) => Outcome::Untouched(warning),
+        Ok(Requested::Cluster(cluster)) => decide(rules, NAMESPACE, pod, &cluster, found),
+        Ok(Requested::NamespacesDefault) => panic!("the namespace default is already resolved"),
         Err(refusal) => Outcome::Refused(refusal),
     }
 }
 
-/// The pod as the API server would make it.
+/// Applies the patch, as the API server would.
 pub(super) fn patched(pod: &Value, outcome: &Outcome) -> Value {
     let Outcome::Patched(steps) = outcome else { panic!("{outcome:?}") };
     let mut patched = pod.clone();

@@ -1,4 +1,4 @@
-//! One pod after the other.
+//! Admission decisions for example pods.
 
 use annulus_crds::inject::{CONTAINER, INJECT};
 use k8s_openapi::api::core::v1 as core;
@@ -17,7 +17,7 @@ fn refusal(outcome: &Outcome) -> String {
     refusal.to_string()
 }
 
-fn asking(container: Value) -> Value {
+fn annotated(container: Value) -> Value {
     pod(json!({INJECT: "demo"}), container)
 }
 
@@ -26,8 +26,8 @@ fn with(key: &str, value: &str) -> Value {
 }
 
 #[test]
-fn the_pod_gets_the_sidecar_first_and_every_container_the_variable_first() {
-    let mut pod = asking(json!({"env": [{"name": "URL", "value": "$(ANNULUS_ENDPOINT)/v1"}]}));
+fn sidecar_and_endpoint_variable_are_inserted_first() {
+    let mut pod = annotated(json!({"env": [{"name": "URL", "value": "$(ANNULUS_ENDPOINT)/v1"}]}));
     pod["spec"]["initContainers"] = json!([{"name": "migrate", "image": "web:1"}]);
     pod["spec"]["volumes"] = json!([{"name": "cache", "emptyDir": {}}]);
     pod["metadata"]["labels"] = json!({"app": "web"});
@@ -57,14 +57,14 @@ fn the_pod_gets_the_sidecar_first_and_every_container_the_variable_first() {
 
 #[test]
 fn a_container_that_sets_the_variable_keeps_its_own() {
-    let pod = asking(json!({"env": [{"name": "ANNULUS_ENDPOINT", "value": "http://elsewhere"}]}));
+    let pod = annotated(json!({"env": [{"name": "ANNULUS_ENDPOINT", "value": "http://elsewhere"}]}));
     let patched = patched(&pod, &judge(&pod));
     assert_eq!(patched["spec"]["containers"], pod["spec"]["containers"]);
 }
 
 #[test]
 fn the_sidecar_meets_the_restricted_standard() {
-    let pod = asking(json!({}));
+    let pod = annotated(json!({}));
     let sidecar = &patched(&pod, &judge(&pod))["spec"]["initContainers"][0];
     let context = &sidecar["securityContext"];
     assert_eq!((&context["runAsNonRoot"], &context["runAsUser"]), (&json!(true), &json!(65532)));
@@ -83,12 +83,12 @@ fn the_sidecar_meets_the_restricted_standard() {
 }
 
 #[test]
-fn a_namespaces_label_is_the_default_and_a_pod_has_the_last_word() {
-    let silent = pod(json!({}), json!({}));
+fn pod_annotation_overrides_the_namespace_label() {
+    let unannotated = pod(json!({}), json!({}));
     let judge = |pod: &Value, label| outcome(&rules(), &read(pod), label, Found::Plain);
-    assert!(matches!(judge(&silent, Some("demo")), Outcome::Patched(_)));
-    assert_eq!(judge(&silent, None), Outcome::Untouched(None));
-    assert_eq!(judge(&silent, Some("false")), Outcome::Untouched(None));
+    assert!(matches!(judge(&unannotated, Some("demo")), Outcome::Patched(_)));
+    assert_eq!(judge(&unannotated, None), Outcome::Untouched(None));
+    assert_eq!(judge(&unannotated, Some("false")), Outcome::Untouched(None));
     assert_eq!(judge(&pod(json!({INJECT: "false"}), json!({})), Some("demo")), Outcome::Untouched(None));
     let other = pod(json!({INJECT: "other"}), json!({}));
     let patched = patched(&other, &judge(&other, Some("demo")));
@@ -96,51 +96,51 @@ fn a_namespaces_label_is_the_default_and_a_pod_has_the_last_word() {
 }
 
 #[test]
-fn a_pod_that_has_its_sidecar_stays_as_it_is_and_gets_only_the_variables_that_are_missing() {
-    let pod = asking(json!({}));
-    let mut there = patched(&pod, &judge(&pod));
-    assert_eq!(judge(&there), Outcome::Untouched(None));
-    // Its cluster is gone meanwhile, and the operator another version: what is there is left.
+fn injected_pod_gets_only_missing_variables() {
+    let pod = annotated(json!({}));
+    let mut injected = patched(&pod, &judge(&pod));
+    assert_eq!(judge(&injected), Outcome::Untouched(None));
+    // The sidecar stays even if the cluster was deleted and the operator was upgraded.
     let mut newer = rules();
     (newer.version, newer.image) = ("0.5.0".to_owned(), "registry.example:5000/annulus/node:0.5.0".to_owned());
-    assert_eq!(outcome(&newer, &read(&there), None, Found::Missing), Outcome::Untouched(None));
-    // Another webhook puts a container in.
-    there["spec"]["containers"].as_array_mut().unwrap().push(json!({"name": "mesh", "image": "mesh:1"}));
-    let completed = patched(&there, &judge(&there));
+    assert_eq!(outcome(&newer, &read(&injected), None, Found::Missing), Outcome::Untouched(None));
+    // Another webhook adds a container.
+    injected["spec"]["containers"].as_array_mut().unwrap().push(json!({"name": "mesh", "image": "mesh:1"}));
+    let completed = patched(&injected, &judge(&injected));
     assert_eq!(completed["spec"]["containers"][1]["env"][0]["name"], "ANNULUS_ENDPOINT");
-    assert_eq!(completed["spec"]["initContainers"], there["spec"]["initContainers"]);
+    assert_eq!(completed["spec"]["initContainers"], injected["spec"]["initContainers"]);
     assert_eq!(judge(&completed), Outcome::Untouched(None));
 }
 
 #[test]
-fn what_has_the_sidecars_place_and_is_not_ours_is_refused() {
-    let pod = asking(json!({}));
-    let there = patched(&pod, &judge(&pod));
+fn other_use_of_the_sidecar_name_is_rejected() {
+    let pod = annotated(json!({}));
+    let injected = patched(&pod, &judge(&pod));
     let image = "/spec/initContainers/0/image";
     let cases: [(&str, Value, &str); 7] = [
         (image, json!("registry.example:5000/evil/node:0.4.0"), "its image is"),
         (image, json!("annulus/node"), "its image is"),
-        ("/spec/initContainers/0/restartPolicy", Value::Null, "something else"),
-        ("/spec/initContainers/0/command", json!(["/bin/sh", "-c"]), "something else"),
+        ("/spec/initContainers/0/restartPolicy", Value::Null, "different command or restart policy"),
+        ("/spec/initContainers/0/command", json!(["/bin/sh", "-c"]), "different command or restart policy"),
         ("/spec/volumes/0", json!({"name": CONTAINER, "hostPath": {"path": "/"}}), "volume"),
         ("/metadata/labels", Value::Null, "label is missing"),
         ("/metadata/labels/annulus.dev~1sidecar", json!("other"), "for the cluster `other`"),
     ];
-    for (path, value, said) in cases {
-        let mut pod = there.clone();
+    for (path, value, expected) in cases {
+        let mut pod = injected.clone();
         *pod.pointer_mut(path).unwrap() = value;
-        assert!(refusal(&judge(&pod)).contains(said), "{path}: {:?}", judge(&pod));
+        assert!(refusal(&judge(&pod)).contains(expected), "{path}: {:?}", judge(&pod));
     }
-    for (field, said) in [("containers", "a container of its own"), ("volumes", "a volume of its own")] {
-        let mut pod = asking(json!({}));
+    for (field, expected) in [("containers", "a container named"), ("volumes", "a volume named")] {
+        let mut pod = annotated(json!({}));
         pod["spec"][field] = json!([{"name": CONTAINER, "image": "x"}]);
-        assert!(refusal(&judge(&pod)).contains(said));
+        assert!(refusal(&judge(&pod)).contains(expected));
     }
 }
 
 #[test]
-fn a_value_that_is_no_name_of_a_cluster_is_refused() {
-    for (value, said) in [
+fn invalid_cluster_name_is_rejected() {
+    for (value, expected) in [
         ("other/demo", "NAME.NAMESPACE"),
         ("demo.", "can't be the name"),
         (".shop", "can't be the name"),
@@ -153,26 +153,26 @@ fn a_value_that_is_no_name_of_a_cluster_is_refused() {
         ("demo\n--privileged", "can't be the name"),
         ("$(POD_NAME)", "can't be the name"),
     ] {
-        let told = refusal(&judge(&pod(json!({INJECT: value}), json!({}))));
-        assert!(told.contains(said) && !told.contains('\n'), "{value}: {told}");
+        let message = refusal(&judge(&pod(json!({INJECT: value}), json!({}))));
+        assert!(message.contains(expected) && !message.contains('\n'), "{value}: {message}");
     }
 }
 
 #[test]
-fn a_cluster_that_is_not_there_is_judged_by_the_policy() {
+fn missing_cluster_follows_the_policy() {
     let mut rules = rules();
-    for (found, said) in [(Found::Missing, "there is none"), (Found::Leaving, "being deleted")] {
+    for (found, expected) in [(Found::Missing, "does not exist in namespace"), (Found::Leaving, "being deleted")] {
         rules.missing = Missing::Refuse;
-        let pod = read(&asking(json!({})));
-        assert!(refusal(&outcome(&rules, &pod, None, found)).contains(said));
+        let pod = read(&annotated(json!({})));
+        assert!(refusal(&outcome(&rules, &pod, None, found)).contains(expected));
         rules.missing = Missing::Allow;
         let Outcome::Untouched(Some(warning)) = outcome(&rules, &pod, None, found) else { panic!() };
-        assert!(warning.contains(said) && warning.contains("without its sidecar"), "{warning}");
+        assert!(warning.contains(expected) && warning.contains("without its sidecar"), "{warning}");
     }
 }
 
 #[test]
-fn overrides_are_taken_as_far_as_they_make_sense() {
+fn valid_overrides_apply_and_invalid_ones_are_rejected() {
     let pod = pod(
         json!({INJECT: "demo", "annulus.dev/sidecar-port": "8070", "annulus.dev/sidecar-status-port": "8071",
                "annulus.dev/sidecar-cpu": "0.5", "annulus.dev/sidecar-memory": "128Mi"}),
@@ -196,18 +196,24 @@ fn overrides_are_taken_as_far_as_they_make_sense() {
         ("image", vec!["evil:1", "", "registry.example:5000/annulus/node:0.4.0 --x"]),
     ] {
         for value in values {
-            let told = refusal(&judge(&with(&format!("annulus.dev/sidecar-{key}"), value)));
-            assert!(told.contains(&format!("annulus.dev/sidecar-{key}")), "{key} {value}: {told}");
+            let message = refusal(&judge(&with(&format!("annulus.dev/sidecar-{key}"), value)));
+            assert!(message.contains(&format!("annulus.dev/sidecar-{key}")), "{key} {value}: {message}");
         }
     }
-    let told = refusal(&judge(&with("annulus.dev/sidecar-prot", "8080")));
-    assert!(told.contains("`annulus.dev/sidecar-prot`") && told.contains("annulus.dev/sidecar-port"), "{told}");
+    let message = refusal(&judge(&with("annulus.dev/sidecar-prot", "8080")));
+    assert!(
+        message.contains("`annulus.dev/sidecar-prot`") && message.contains("annulus.dev/sidecar-port"),
+        "{message}"
+    );
     let same = "registry.example:5000/annulus/node:0.4.0";
-    assert!(matches!(judge(&with("annulus.dev/sidecar-image", same)), Outcome::Patched(_)), "it is ours anyway");
+    assert!(
+        matches!(judge(&with("annulus.dev/sidecar-image", same)), Outcome::Patched(_)),
+        "the operator's image is allowed"
+    );
 }
 
 #[test]
-fn an_image_is_taken_from_a_pod_only_where_that_is_allowed() {
+fn pod_can_set_its_image_if_allowed() {
     let mut rules = rules();
     rules.allows_image = true;
     let judge = |value: &str| outcome(&rules, &read(&with("annulus.dev/sidecar-image", value)), None, Found::Plain);
@@ -215,31 +221,31 @@ fn an_image_is_taken_from_a_pod_only_where_that_is_allowed() {
     let patched = patched(&pod, &judge("mirror.example/annulus:dev@sha256:00"));
     assert_eq!(patched["spec"]["initContainers"][0]["image"], "mirror.example/annulus:dev@sha256:00");
     for value in ["", "-x", "a b", "a\nb", &"a".repeat(2000)] {
-        assert!(refusal(&judge(value)).contains("no reference of an image"), "{value}");
+        assert!(refusal(&judge(value)).contains("not a valid image reference"), "{value}");
     }
 }
 
 #[test]
-fn a_port_that_a_container_has_is_refused_by_its_name() {
-    for (ports, host, said) in [
-        (json!([{"containerPort": 7070}]), false, "`web` listens at port 7070"),
-        (json!([{"containerPort": 7071, "protocol": "TCP"}]), false, "`web` listens at port 7071"),
-        (json!([{"containerPort": 80, "hostPort": 7070}]), true, "`web` listens at port 7070"),
+fn port_conflict_is_rejected_with_the_container_name() {
+    for (ports, host, expected) in [
+        (json!([{"containerPort": 7070}]), false, "`web` listens on port 7070"),
+        (json!([{"containerPort": 7071, "protocol": "TCP"}]), false, "`web` listens on port 7071"),
+        (json!([{"containerPort": 80, "hostPort": 7070}]), true, "`web` listens on port 7070"),
     ] {
-        let mut pod = asking(json!({"ports": ports}));
+        let mut pod = annotated(json!({"ports": ports}));
         pod["spec"]["hostNetwork"] = json!(host);
         pod["spec"]["dnsPolicy"] = json!("ClusterFirstWithHostNet");
-        let told = refusal(&judge(&pod));
-        assert!(told.contains(said) && told.contains("annulus.dev/sidecar-"), "{told}");
+        let message = refusal(&judge(&pod));
+        assert!(message.contains(expected) && message.contains("annulus.dev/sidecar-"), "{message}");
     }
     for free in [json!([{"containerPort": 7070, "protocol": "UDP"}]), json!([{"containerPort": 80, "hostPort": 7070}])]
     {
-        assert!(matches!(judge(&asking(json!({"ports": free}))), Outcome::Patched(_)));
+        assert!(matches!(judge(&annotated(json!({"ports": free}))), Outcome::Patched(_)));
     }
 }
 
 #[test]
-fn a_pod_that_would_not_find_the_stores_name_is_refused() {
+fn pod_without_cluster_dns_is_rejected() {
     for (host, policy, is_found) in [
         (false, "ClusterFirst", true),
         (false, "Default", false),
@@ -248,7 +254,7 @@ fn a_pod_that_would_not_find_the_stores_name_is_refused() {
         (true, "None", false),
         (true, "Default", false),
     ] {
-        let mut pod = asking(json!({}));
+        let mut pod = annotated(json!({}));
         pod["spec"]["hostNetwork"] = json!(host);
         pod["spec"]["dnsPolicy"] = json!(policy);
         match judge(&pod) {
@@ -256,17 +262,17 @@ fn a_pod_that_would_not_find_the_stores_name_is_refused() {
             outcome => assert!(refusal(&outcome).contains("dnsPolicy") && !is_found, "{host} {policy}"),
         }
     }
-    let mut pod = asking(json!({}));
+    let mut pod = annotated(json!({}));
     pod["spec"]["dnsPolicy"] = json!("None");
     pod["spec"]["dnsConfig"] = json!({"nameservers": ["10.96.0.10"], "searches": ["cluster.local"]});
-    assert!(matches!(judge(&pod), Outcome::Patched(_)), "it names where to look");
+    assert!(matches!(judge(&pod), Outcome::Patched(_)), "it has a search domain");
 }
 
 #[test]
 fn some_pods_are_never_touched() {
-    let mut windows = asking(json!({}));
+    let mut windows = annotated(json!({}));
     windows["spec"]["os"] = json!({"name": "windows"});
-    let mut by_selector = asking(json!({}));
+    let mut by_selector = annotated(json!({}));
     by_selector["spec"]["nodeSelector"] = json!({"kubernetes.io/os": "windows"});
     for pod in [windows, by_selector] {
         let Outcome::Untouched(Some(warning)) = judge(&pod) else { panic!() };
@@ -274,10 +280,10 @@ fn some_pods_are_never_touched() {
     }
     let mirror = pod(json!({INJECT: "demo", "kubernetes.io/config.mirror": "abc"}), json!({}));
     assert_eq!(judge(&mirror), Outcome::Untouched(None));
-    let mut member = asking(json!({}));
+    let mut member = annotated(json!({}));
     member["metadata"]["labels"] = json!({"app.kubernetes.io/managed-by": "annulus-operator"});
     assert_eq!(judge(&member), Outcome::Untouched(None));
-    let pod = read(&asking(json!({})));
+    let pod = read(&annotated(json!({})));
     for namespaces in [vec!["other"], vec![super::NAMESPACE]] {
         let mut rules = rules();
         let is_served = namespaces == [super::NAMESPACE];

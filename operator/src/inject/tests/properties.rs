@@ -1,4 +1,5 @@
-//! Any pod, however it is bent: a refusal that says why, nothing, or additions that make of a sound pod a sound one.
+//! Property tests: any pod, even a malformed one, is rejected with a reason, left unchanged, or patched. A valid pod
+//! stays valid.
 
 use annulus_crds::inject::{self, CLUSTER_NAMESPACE, CONTAINER, CREDENTIALS, INJECT, SIDECAR, VERSION};
 use k8s_openapi::api::core::v1 as core;
@@ -13,12 +14,12 @@ use super::super::pod::{ENDPOINT, Pod};
 use super::super::request::Missing;
 use super::{outcome, patched, rules};
 
-/// A text that means something somewhere, or nothing anywhere.
+/// Generates strings that are significant for injection, and random ones.
 fn word() -> impl Strategy<Value = String> {
-    let meant = vec![
+    let significant = vec![
         "demo", "false", CONTAINER, ENDPOINT, "web", "Always", "7070", "7071", "windows", "a/b", "128Mi", "TCP", "",
     ];
-    prop_oneof![3 => select(meant).prop_map(str::to_owned), 1 => "\\PC{0,12}"]
+    prop_oneof![3 => select(significant).prop_map(str::to_owned), 1 => "\\PC{0,12}"]
 }
 
 fn key() -> impl Strategy<Value = String> {
@@ -48,8 +49,8 @@ fn pod() -> impl Strategy<Value = Value> {
     let notes = (option::of(words()), option::of(words()), prop::bool::weighted(0.8));
     (lists, notes, any::<bool>(), option::weighted(0.1, any::<bool>())).prop_map(|(lists, notes, prune, host)| {
         let (containers, init, volumes) = lists;
-        let (labels, mut annotations, asks) = notes;
-        if asks {
+        let (labels, mut annotations, is_annotated) = notes;
+        if is_annotated {
             annotations.get_or_insert_with(|| json!({}))[INJECT] = json!("demo");
         }
         let mut pod = json!({
@@ -74,7 +75,7 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-/// What a bent pod has in place of something.
+/// Generates arbitrary JSON for corrupting a pod.
 fn junk() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
@@ -105,7 +106,7 @@ fn paths(value: &Value, at: &str, all: &mut Vec<String>) {
     }
 }
 
-fn bend(pod: &mut Value, (place, junk): (Index, Value)) {
+fn corrupt(pod: &mut Value, (place, junk): (Index, Value)) {
     let mut all = Vec::new();
     paths(pod, "", &mut all);
     *pod.pointer_mut(&all[place.index(all.len())]).unwrap() = junk;
@@ -116,8 +117,8 @@ fn sidecars(pod: &Value) -> usize {
     lists.into_iter().filter_map(Value::as_array).flatten().filter(|container| container["name"] == CONTAINER).count()
 }
 
-/// Takes out again what was put in; what is left has to be what there was.
-fn without_ours(before: &Value, after: &Value) -> Value {
+/// Removes everything that was injected. The result must equal the original pod.
+fn without_injection(before: &Value, after: &Value) -> Value {
     let mut pod = after.clone();
     if let Some(secret) = before["metadata"]["annotations"][inject::METRICS_TLS_SECRET].as_str() {
         let volume = pod["spec"]["volumes"].as_array_mut().unwrap().pop().unwrap();
@@ -164,8 +165,8 @@ fn check(value: &Value, label: Option<&str>, found: Found, missing: Missing) {
     match &outcome {
         Outcome::Untouched(_) => {}
         Outcome::Refused(refusal) => {
-            let told = refusal.to_string();
-            assert!(told.len() > 20 && told.len() < 1000 && !told.contains('\n'), "{told}");
+            let message = refusal.to_string();
+            assert!(message.len() > 20 && message.len() < 1000 && !message.contains('\n'), "{message}");
         }
         Outcome::Patched(steps) => {
             assert!(!steps.is_empty());
@@ -176,7 +177,7 @@ fn check(value: &Value, label: Option<&str>, found: Found, missing: Missing) {
             assert_eq!((sidecars(value), sidecars(&after)), (0, 1));
             let mut before = value.clone();
             remove_nulls(&mut before);
-            assert_eq!(without_ours(value, &after), before);
+            assert_eq!(without_injection(value, &after), before);
             let again = super::outcome(&rules, &serde_json::from_value(after).unwrap(), label, found);
             assert_eq!(again, Outcome::Untouched(None));
         }
@@ -193,27 +194,27 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn a_pod_is_refused_with_a_reason_or_untouched_or_gets_exactly_one_sidecar_and_keeps_all_it_has(
+    fn injection_adds_exactly_one_sidecar_and_removes_nothing(
         pod in pod(), (label, found, missing) in situation(),
     ) {
         check(&pod, label, found, missing);
     }
 
     #[test]
-    fn the_same_holds_of_pods_that_are_bent(
-        pod in pod(), bent in vec((any::<Index>(), junk()), 1..4), (label, found, missing) in situation(),
+    fn corrupted_pods_satisfy_the_same_properties(
+        pod in pod(), corruption in vec((any::<Index>(), junk()), 1..4), (label, found, missing) in situation(),
     ) {
         let mut pod = pod;
-        for bent in bent {
-            bend(&mut pod, bent);
+        for corruption in corruption {
+            corrupt(&mut pod, corruption);
         }
         check(&pod, label, found, missing);
     }
 }
 
-/// A sample of what the properties are about has to be patched, refused and left alone: else they would hold for nothing.
+/// The generator must produce all three outcomes, or the properties would hold trivially.
 #[test]
-fn all_outcomes_are_met() {
+fn generator_covers_all_outcomes() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
 

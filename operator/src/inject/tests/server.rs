@@ -30,7 +30,7 @@ use crate::simulated::{Cluster, Fault, Rule};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-struct Scene {
+struct Fixture {
     address: std::net::SocketAddr,
     certificate: Certificate,
     cluster: Cluster,
@@ -42,7 +42,7 @@ fn now_s() -> i64 {
     k8s_openapi::jiff::Timestamp::now().as_second()
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let cluster = Cluster::new(1);
         let namespace = json!({"metadata": {"name": "shop", "labels": {INJECT: "demo"}}});
@@ -63,14 +63,14 @@ impl Scene {
         self.certificate.set(pair.certificate.as_bytes(), pair.key.as_bytes()).unwrap();
     }
 
-    /// Sends a request as an API server that trusts this authority; `None`: there was no connection.
+    /// Sends a request as an API server that trusts this CA. Returns `None` if the connection fails.
     async fn send(&self, authority: &Pair, request: Request<Full<Bytes>>) -> Option<(StatusCode, String)> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from(read_pem(authority.certificate.as_bytes()).remove(0))).unwrap();
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
-        let asked = async {
+        let exchange = async {
             let stream = TcpStream::connect(self.address).await.unwrap();
             let name = ServerName::try_from("hook.annulus-system.svc").unwrap();
             let stream = connector.connect(name, stream).await.ok()?;
@@ -81,11 +81,11 @@ impl Scene {
             let body = response.into_body().collect().await.unwrap().to_bytes();
             Some((status, String::from_utf8(body.to_vec()).unwrap()))
         };
-        timeout(LIMIT, asked).await.expect("there is an answer in time")
+        timeout(LIMIT, exchange).await.expect("the request timed out")
     }
 
     async fn review(&self, pod: &Value) -> (StatusCode, String) {
-        self.send(&self.authority, post(review(pod).to_string())).await.expect("there is an answer")
+        self.send(&self.authority, post(review(pod).to_string())).await.expect("the connection failed")
     }
 }
 
@@ -103,12 +103,12 @@ fn post(body: String) -> Request<Full<Bytes>> {
 }
 
 #[tokio::test]
-async fn pods_get_their_sidecar_over_https_and_the_certificate_is_swapped_without_a_restart() {
-    let scene = Scene::new().await;
-    assert_eq!(scene.send(&scene.authority, post(String::new())).await, None, "there is no certificate yet");
-    scene.certify(&scene.authority);
-    // By the namespace's label.
-    let (status, body) = scene.review(&pod(json!({}), json!({}))).await;
+async fn webhook_serves_https_and_reloads_its_certificate() {
+    let fixture = Fixture::new().await;
+    assert_eq!(fixture.send(&fixture.authority, post(String::new())).await, None, "there is no certificate yet");
+    fixture.certify(&fixture.authority);
+    // The namespace label requests the sidecar.
+    let (status, body) = fixture.review(&pod(json!({}), json!({}))).await;
     assert_eq!(status, StatusCode::OK, "{body}");
     let answer: Value = serde_json::from_str(&body).unwrap();
     let response = &answer["response"];
@@ -123,38 +123,42 @@ async fn pods_get_their_sidecar_over_https_and_the_certificate_is_swapped_withou
     assert_eq!(patched["spec"]["initContainers"][0]["name"], "annulus-sidecar");
 
     let next = issue::authority(now_s()).unwrap();
-    scene.certify(&next);
-    assert_eq!(scene.send(&scene.authority, post(String::new())).await, None, "the old one is served no more");
-    assert!(scene.send(&next, post(review(&pod(json!({}), json!({}))).to_string())).await.unwrap().0.is_success());
-    // What can't be served leaves what is.
-    assert!(scene.certificate.set(b"junk", b"junk").is_err());
-    assert!(scene.certificate.set(next.certificate.as_bytes(), scene.authority.key.as_bytes()).is_err());
-    assert!(scene.send(&next, post(String::new())).await.is_some());
-    let told = scene.metrics.encode();
-    assert!(told.contains("annulus_operator_injections_total{outcome=\"patched\"} 2"), "{told}");
+    fixture.certify(&next);
+    assert_eq!(
+        fixture.send(&fixture.authority, post(String::new())).await,
+        None,
+        "the old certificate is no longer served"
+    );
+    assert!(fixture.send(&next, post(review(&pod(json!({}), json!({}))).to_string())).await.unwrap().0.is_success());
+    // An invalid certificate does not replace the current one.
+    assert!(fixture.certificate.set(b"junk", b"junk").is_err());
+    assert!(fixture.certificate.set(next.certificate.as_bytes(), fixture.authority.key.as_bytes()).is_err());
+    assert!(fixture.send(&next, post(String::new())).await.is_some());
+    let encoded = fixture.metrics.encode();
+    assert!(encoded.contains("annulus_operator_injections_total{outcome=\"patched\"} 2"), "{encoded}");
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_missing_is_told_and_an_api_server_that_does_not_tell_is_an_error() {
-    let scene = Scene::new().await;
-    scene.certify(&scene.authority);
-    let (status, body) = scene.review(&pod(json!({INJECT: "other"}), json!({}))).await;
+async fn missing_cluster_is_rejected_and_failed_lookup_is_an_error() {
+    let fixture = Fixture::new().await;
+    fixture.certify(&fixture.authority);
+    let (status, body) = fixture.review(&pod(json!({INJECT: "other"}), json!({}))).await;
     assert!(
-        status.is_success() && body.contains("there is none of that name") && body.contains("\"allowed\":false"),
+        status.is_success() && body.contains("does not exist in namespace") && body.contains("\"allowed\":false"),
         "{body}"
     );
-    let (status, body) = scene.review(&pod(json!({INJECT: "false"}), json!({}))).await;
+    let (status, body) = fixture.review(&pod(json!({INJECT: "false"}), json!({}))).await;
     assert!(status.is_success() && body.contains("\"allowed\":true") && !body.contains("patch"), "{body}");
-    scene.cluster.inject(Rule::new(Fault::internal_error()));
-    let (status, body) = scene.review(&pod(json!({INJECT: "demo"}), json!({}))).await;
+    fixture.cluster.inject(Rule::new(Fault::internal_error()));
+    let (status, body) = fixture.review(&pod(json!({INJECT: "demo"}), json!({}))).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
-    assert!(body.contains("does not tell about the StorageCluster shop/demo"), "{body}");
+    assert!(body.contains("cannot read the StorageCluster shop/demo"), "{body}");
 }
 
 #[tokio::test]
-async fn what_is_no_review_is_refused_with_a_reason() {
-    let scene = Scene::new().await;
-    scene.certify(&scene.authority);
+async fn invalid_request_is_rejected_with_a_reason() {
+    let fixture = Fixture::new().await;
+    fixture.certify(&fixture.authority);
     let request = |method: &str, path: &str, kind: &str, body: String| {
         let request = Request::builder().method(method).uri(path).header("content-type", kind).header("host", "hook");
         request.body(Full::new(Bytes::from(body))).unwrap()
@@ -164,34 +168,34 @@ async fn what_is_no_review_is_refused_with_a_reason() {
     let wide = review(
         &json!({"metadata": {"annotations": {INJECT: "demo"}}, "spec": {"containers": vec![json!({}); 200_000]}}),
     );
-    for (sent, status, said) in [
+    for (sent, status, expected) in [
         (request("GET", "/inject", "application/json", String::new()), 405, "POST"),
         (request("POST", "/", "application/json", String::new()), 404, "/inject"),
         (request("POST", "/inject", "text/plain", String::new()), 415, "application/json"),
-        (post("{}".to_owned()), 400, "no AdmissionReview"),
-        (post(deep), 400, "no AdmissionReview"),
+        (post("{}".to_owned()), 400, "invalid AdmissionReview"),
+        (post(deep), 400, "invalid AdmissionReview"),
         (post(wide.to_string()), 400, "containers: there are more than 1000"),
         (post(huge), 413, "3 MiB"),
     ] {
-        // A client whose body is not read to its end may find the connection closed before it has the answer.
-        let Some((found, body)) = scene.send(&scene.authority, sent).await else {
+        // If the server does not read the whole body, the connection may close before the response arrives.
+        let Some((found, body)) = fixture.send(&fixture.authority, sent).await else {
             assert_eq!(status, 413);
             continue;
         };
-        assert!(found.as_u16() == status && body.contains(said), "{found} {body}");
+        assert!(found.as_u16() == status && body.contains(expected), "{found} {body}");
     }
 }
 
 #[tokio::test]
-async fn clients_that_say_nothing_are_hung_up_on() {
+async fn idle_clients_are_disconnected() {
     tokio::time::pause();
-    let scene = Scene::new().await;
-    scene.certify(&scene.authority);
+    let fixture = Fixture::new().await;
+    fixture.certify(&fixture.authority);
     tokio::time::resume();
-    let mut silent = TcpStream::connect(scene.address).await.unwrap();
+    let mut silent = TcpStream::connect(fixture.address).await.unwrap();
     silent.write_all(&[22, 3, 1]).await.unwrap();
     let mut rest = Vec::new();
-    // It is closed or reset after 10 s, and both are an end.
+    // The connection is closed or reset after 10 s. Either is fine.
     let ended = timeout(Duration::from_secs(20), silent.read_to_end(&mut rest)).await;
     assert!(ended.is_ok());
 }
