@@ -1,5 +1,5 @@
-//! A JSON list with a limit. Items beyond the limit are counted and dropped, so that a body with many small items uses no more memory
-//! than an allowed one.
+//! A JSON list with a limit. Items beyond the limit are counted and dropped, so that a body with too many items uses
+//! only as much memory as a valid one.
 
 use std::fmt;
 
@@ -9,7 +9,6 @@ use serde::{Deserialize, Deserializer};
 /// A list of at most `MOST` items.
 #[derive(Debug)]
 pub struct BoundedList<T, const MOST: usize> {
-    /// The items.
     pub items: Vec<T>,
     /// Number of items in the JSON.
     pub count: usize,

@@ -29,7 +29,7 @@ use crate::framing::{Fault, Framing};
 use crate::response::Response;
 use crate::unread_parts::UnreadParts;
 
-/// Bytes in both directions. Encryption is added here.
+/// The transport of a connection.
 pub enum Stream {
     /// A client on the network.
     Tcp(TcpStream),
@@ -102,7 +102,7 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct Returned {
     pub(crate) stream: Stream,
-    /// What hyper has written last, if that may be a response to a head that it could not parse. It was not sent.
+    /// hyper's last write, if it may be the response to an unparsable head. It has not been sent.
     pub(crate) held_back: Vec<u8>,
     /// Whether the client may still be sending.
     pub(crate) lingers: bool,
@@ -148,7 +148,7 @@ impl Connection {
         state.active_at = Instant::now();
     }
 
-    /// The same response. Its body counts as unread until the client has read it.
+    /// Makes the response's body count as unread until the client has read it.
     pub(crate) fn count_unread(&self, response: Response) -> Response {
         match &self.unread {
             Some(unread) => response.map(|body| body.counted(Arc::clone(unread))),

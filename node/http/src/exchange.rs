@@ -36,7 +36,7 @@ impl<'a> Exchange<'a> {
         self.fault
     }
 
-    /// The response to send. `is_last` tells the client that the connection ends after it, because the server is shutting down.
+    /// The response to send. `is_last` announces that the connection ends after it, because the server is shutting down.
     pub fn finish(self, result: Result<Response, Problem>, is_last: bool) -> Response {
         let mut closes = is_last;
         let mut response = result.unwrap_or_else(|problem| {
@@ -47,7 +47,7 @@ impl<'a> Exchange<'a> {
             closes |= problem.closes();
             problem.into_response()
         });
-        // A value can change at any time, and a cache that does not ask would return an old one.
+        // A value can change at any time, so a cached response could be stale.
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         // HTTP/2 has a frame for this.
         if closes && self.version < Version::HTTP_2 {
@@ -66,7 +66,7 @@ impl Drop for Exchange<'_> {
     }
 }
 
-/// Whether the head is too large. hyper finds this out for HTTP/1.
+/// Whether the head is too large. hyper checks this itself for HTTP/1.
 fn is_too_large(request: &Request<Incoming>) -> bool {
     let bytes = || request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>();
     request.version() == Version::HTTP_2 && request.uri().path().len() + bytes() > MAX_HEAD_BYTES

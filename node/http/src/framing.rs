@@ -1,6 +1,6 @@
 //! Finds the messages of an HTTP/1 connection, and framing errors that hyper accepts.
 //!
-//! hyper answers a request that has both `Content-Length` and `Transfer-Encoding`, or `Content-Length` twice, and drops the header
+//! hyper accepts a request that has both `Content-Length` and `Transfer-Encoding`, or `Content-Length` twice, and drops the header
 //! that would show it. A proxy in front of Annulus may find a different end of such a request, which allows request smuggling. So
 //! this module reads the bytes on their way to hyper. It never changes them: hyper stays the only parser.
 //!
@@ -20,7 +20,7 @@ use crate::problem::{Kind, Problem};
 
 /// Longest request head in bytes: a key of 4 KiB takes 12 KiB percent-encoded, and a prefix and a cursor take as much again.
 pub(crate) const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// Most headers of a request over HTTP/1, the default of hyper.
+/// Maximum number of headers in an HTTP/1 request (hyper's default).
 const MAX_HEADERS: usize = 100;
 
 /// An error in a request head.
@@ -65,7 +65,7 @@ enum State {
     ChunkEnd,
     Trailer,
     /// The rest of the connection is not read.
-    Blind,
+    Stopped,
 }
 
 /// Position in the messages of one connection.
@@ -113,7 +113,7 @@ impl Framing {
     pub(crate) fn scan(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             match self.state {
-                State::Blind => return,
+                State::Stopped => return,
                 State::Body(left) => bytes = self.skip(bytes, left, State::Body, State::Head),
                 State::ChunkData(left) => bytes = self.skip(bytes, left, State::ChunkData, State::ChunkEnd),
                 State::Head | State::ChunkSize | State::ChunkEnd | State::Trailer => bytes = self.scan_line(bytes),
@@ -131,7 +131,7 @@ impl Framing {
     fn scan_line<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let Some(end) = memchr::memchr(b'\n', bytes) else {
             if self.line.len() + bytes.len() > MAX_LINE_BYTES {
-                self.state = State::Blind;
+                self.state = State::Stopped;
             } else {
                 self.line.extend_from_slice(bytes);
             }
@@ -159,15 +159,15 @@ impl Framing {
             State::Head => self.end_head(),
             State::ChunkSize => {
                 self.state = match chunk_size(line) {
-                    None => State::Blind,
+                    None => State::Stopped,
                     Some(0) => State::Trailer,
                     Some(size) => State::ChunkData(size),
                 }
             }
-            State::ChunkEnd => self.state = if line.is_empty() { State::ChunkSize } else { State::Blind },
+            State::ChunkEnd => self.state = if line.is_empty() { State::ChunkSize } else { State::Stopped },
             State::Trailer if line.is_empty() => self.state = State::Head,
             State::Trailer => {}
-            State::Body(_) | State::ChunkData(_) | State::Blind => unreachable!("these have no lines"),
+            State::Body(_) | State::ChunkData(_) | State::Stopped => unreachable!("these have no lines"),
         }
     }
 
@@ -183,9 +183,9 @@ impl Framing {
         self.fault = self.fault.or(fault.map(|fault| (self.heads, fault)));
         self.state = match head {
             // The connection is closed after the response, so no request follows.
-            _ if fault.is_some() => State::Blind,
+            _ if fault.is_some() => State::Stopped,
             Head { encodings: 1.., .. } => State::ChunkSize,
-            Head { lengths: 1, length: None, .. } => State::Blind,
+            Head { lengths: 1, length: None, .. } => State::Stopped,
             Head { length: Some(length @ 1..), .. } => State::Body(length),
             _ => State::Head,
         };
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_twice_where_a_body_ends_is_a_fault_of_its_request() {
+    fn ambiguous_body_lengths_are_faults() {
         let get = "GET /b HTTP/1.1\r\nhost: a\r\n\r\n";
         for (headers, fault) in [
             ("Content-Length: 1\r\nTransfer-Encoding: chunked\r\n", Fault::LengthAndEncoding),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_that_has_begun_and_not_ended_is_seen() {
+    fn a_partial_head_is_detected() {
         assert!(!after(b"").is_mid_head());
         assert!(after(b"G").is_mid_head());
         assert!(after(b"GET / HTTP/1.1\r\nHost: a\r\n").is_mid_head());

@@ -1,4 +1,4 @@
-//! Sockets that connections come from.
+//! Listening sockets, TCP and Unix.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,7 +16,7 @@ use crate::connection::Stream;
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Most bytes of responses that the system holds for a client before it sends them.
+/// Limit on unsent response bytes in the kernel's buffer, per client.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 128 * 1024;
 /// Pause after a failed accept.
@@ -57,7 +57,7 @@ impl Listener {
 }
 
 /// Logs why a connection could not be accepted, and pauses. The usual cause is that the process has too many open files, and accepting
-/// again at once would only use processor time.
+/// again at once would only use CPU time.
 pub async fn pause(error: &io::Error) {
     log_failure(error);
     sleep(ACCEPT_PAUSE).await;
@@ -75,7 +75,7 @@ fn log_failure(error: &io::Error) {
 }
 
 fn tune(stream: &TcpStream) {
-    // Otherwise megabytes wait in the system, and the connection looks idle long before a slow client has read them.
+    // Otherwise megabytes wait in the kernel, and the connection looks idle long before a slow client has read them.
     #[cfg(target_os = "linux")]
     if let Err(error) = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES) {
         tracing::debug!(%error, "TCP_NOTSENT_LOWAT could not be set");
@@ -90,7 +90,7 @@ fn tune(stream: &TcpStream) {
     }
 }
 
-/// Listens on an address, without blocking. `[::]` stands for all IPv6 and IPv4 addresses; on a machine without IPv6, for all IPv4
+/// Listens on an address, without blocking. `[::]` means all IPv6 and IPv4 addresses. On a machine without IPv6, it means all IPv4
 /// addresses.
 pub fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let is_any = address.ip() == IpAddr::from(Ipv6Addr::UNSPECIFIED);
@@ -104,7 +104,7 @@ pub fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(bound)
 }
 
-/// As [`bind`], for the Tokio runtime that it is called in.
+/// Like [`bind`], but registers the socket with the current Tokio runtime.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(bind(address)?)
 }

@@ -1,4 +1,4 @@
-//! What is wrong with a request that hyper cannot read, in plain words. hyper's own messages name its parser, not the remedy.
+//! Explanations for requests that hyper cannot parse. hyper's own messages do not name the remedy.
 
 use std::error::Error;
 use std::io;
@@ -20,14 +20,14 @@ const HEAD: &[(&str, &str)] = &[
     ("unexpected transfer-encoding", "`Transfer-Encoding` needs HTTP/1.1"),
 ];
 
-/// What is wrong with the head of a request.
+/// Explains why the head of a request is invalid.
 pub(crate) fn head(error: &hyper::Error) -> &'static str {
     let message = error.to_string();
     let known = HEAD.iter().find(|(start, _)| message.starts_with(start));
     known.map_or("its head is malformed", |(_, reason)| reason)
 }
 
-/// Why the body of a request cannot be read.
+/// Explains why the body of a request cannot be read.
 pub(crate) fn body(error: &hyper::Error) -> &'static str {
     match error.source().and_then(|source| source.downcast_ref::<io::Error>()).map(io::Error::kind) {
         Some(io::ErrorKind::UnexpectedEof) => "the connection ended before all of it arrived",

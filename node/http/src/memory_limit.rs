@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 /// The memory that a process may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryLimit {
-    /// The limit in bytes.
     pub bytes: u64,
     /// Whether a control group (of a container, for example) sets it, and not the machine.
     pub is_of_group: bool,
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_on_the_way_to_the_process_counts() {
+    fn the_lowest_limit_of_all_parent_cgroups_applies() {
         let version_2 = |process, pod| {
             limit(&[
                 MACHINE,

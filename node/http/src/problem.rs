@@ -1,7 +1,8 @@
 //! Errors that clients receive: `application/problem+json` (RFC 9457).
 //!
-//! [`Kind`] lists every kind of problem with its stable name and its status. Programs use the name, people read the detail. No other
-//! code sets a status of 400 or more.
+//! [`Kind`] lists every kind of problem with its stable name and its status. Programs use the name, people read the
+//! detail. The `docs` field links to the kind's section of `docs/troubleshooting.md`. No other code sets a status of
+//! 400 or more.
 
 use std::borrow::Cow;
 
@@ -25,7 +26,7 @@ macro_rules! kinds {
         pub enum Kind { $($(#[$doc])* $name,)* }
 
         impl Kind {
-            /// All of them.
+            /// All kinds, in the order of their declaration.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             fn parts(self) -> (&'static str, u16, &'static str) {
@@ -72,8 +73,8 @@ kinds! {
     Unauthenticated "unauthenticated" 401 "The credentials are missing or invalid";
     /// The subject lacks a right.
     Forbidden "forbidden" 403 "No access rule allows the request";
-    /// There is nothing at this path.
-    UnknownPath "unknown-path" 404 "There is nothing at this path";
+    /// This port does not serve the path.
+    UnknownPath "unknown-path" 404 "The path does not exist";
     /// The store has no such member.
     UnknownMember "unknown-member" 404 "There is no such member";
     /// The map of this epoch is not kept.
@@ -128,7 +129,7 @@ kinds! {
     RecoveryInterrupted "recovery-interrupted" 500 "The recovery was interrupted";
     /// A new member does not match the request, or does not identify itself.
     MemberMismatch "member-mismatch" 409 "A member does not match the request";
-    /// The condition does not hold.
+    /// The key does not satisfy `If-Match` or `If-None-Match`.
     ConditionFailed "condition-failed" 412 "The condition does not hold";
     /// The body has more bytes than are allowed.
     BodyTooLarge "body-too-large" 413 "The body is too large";
@@ -136,7 +137,7 @@ kinds! {
     WrongCluster "wrong-cluster" 421 "The request is for another store";
     /// The time to live is out of range or not a duration.
     InvalidTtl "invalid-ttl" 422 "The time to live is invalid";
-    /// What the transaction reads has too many bytes.
+    /// The values that the transaction reads are too large in total.
     TxnReadsTooMuch "txn-reads-too-much" 422 "The transaction reads too much";
     /// An increment is impossible: the value is not a number, or the result does not fit.
     NotANumber "not-a-number" 422 "The value is not a number";
@@ -150,7 +151,7 @@ kinds! {
     InvalidDescription "invalid-description" 422 "The description is invalid";
     /// The request does not describe a valid store.
     InvalidBootstrap "invalid-bootstrap" 422 "The description of the store is invalid";
-    /// The policy has a mistake, or can't follow the current one.
+    /// The policy is invalid, or can't follow the current one.
     InvalidPolicy "invalid-policy" 422 "The policy is invalid";
     /// The member list is invalid.
     InvalidMembers "invalid-members" 422 "The member list is invalid";
@@ -176,13 +177,13 @@ kinds! {
     AnswerTooLong "answer-too-long" 502 "The response is too long for the sidecar";
     /// No leader of the partition can be reached.
     NoLeader "no-leader" 503 "No leader can be reached";
-    /// A read was not answered in time.
-    TimedOut "timed-out" 503 "The request was not answered in time";
+    /// A read did not finish within its timeout.
+    TimedOut "timed-out" 503 "The request timed out";
     /// The store has not been bootstrapped.
     NotBootstrapped "not-bootstrapped" 503 "The store is not bootstrapped";
     /// The member is not ready.
     NotReady "not-ready" 503 "The server is not ready";
-    /// No more connections are accepted.
+    /// The connection limit is reached.
     TooManyConnections "too-many-connections" 503 "Too many connections are open";
     /// The write may or may not have been done.
     OutcomeUnknown "outcome-unknown" 504 "The outcome of the write is unknown";
@@ -233,7 +234,7 @@ impl Problem {
         Self(Box::new(Inner { kind, detail: detail.into(), cause: None, fields, headers, close: false }))
     }
 
-    /// A problem that does not last. `Retry-After` asks the client to retry after a second.
+    /// Creates a temporary problem, with `Retry-After: 1`.
     pub fn temporary(kind: Kind, detail: impl Into<Cow<'static, str>>) -> Self {
         Self::new(kind, detail).header(RETRY_AFTER, HeaderValue::from_static("1"))
     }
@@ -292,7 +293,7 @@ impl Problem {
         self.0.close
     }
 
-    /// The text for people.
+    /// Returns the human-readable explanation.
     pub fn detail(&self) -> &str {
         &self.0.detail
     }
@@ -321,6 +322,7 @@ impl Problem {
         json.insert("title".to_owned(), inner.kind.title().into());
         json.insert("status".to_owned(), inner.kind.status().as_u16().into());
         json.insert("detail".to_owned(), inner.detail.as_ref().into());
+        json.insert("docs".to_owned(), format!("docs/troubleshooting.md#{}", inner.kind.slug()).into());
         if let Some(cause) = inner.cause {
             json.insert("cause".to_owned(), cause.into());
         }
@@ -328,7 +330,7 @@ impl Problem {
         Value::Object(json)
     }
 
-    /// The response.
+    /// Builds the HTTP response, with its status, headers and JSON body.
     pub fn into_response(self) -> Response {
         let mut response = Response::new(Body::from(self.to_json()));
         *response.status_mut() = self.0.kind.status();
@@ -349,6 +351,14 @@ mod tests {
         let slugs: BTreeSet<_> = Kind::ALL.iter().map(|kind| kind.slug()).collect();
         assert_eq!(slugs.len(), Kind::ALL.len());
         assert!(Kind::ALL.iter().all(|kind| kind.status().as_u16() >= 400));
+    }
+
+    #[test]
+    fn every_problem_links_to_its_troubleshooting_section() {
+        for kind in Kind::ALL {
+            let json: Value = serde_json::from_slice(&Problem::new(*kind, "").to_json()).unwrap();
+            assert_eq!(json["docs"], format!("docs/troubleshooting.md#{}", kind.slug()));
+        }
     }
 
     #[test]

@@ -23,12 +23,12 @@ impl Quota {
         Self { limit: i64::try_from(limit).unwrap_or(i64::MAX), used }
     }
 
-    /// The limit.
+    /// Returns the maximum total of all reservations.
     pub fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(usize::MAX)
     }
 
-    /// How much is reserved.
+    /// Returns the total of all reservations.
     pub fn used(&self) -> usize {
         usize::try_from(self.used.get()).unwrap_or(0)
     }
@@ -62,19 +62,19 @@ impl Reservation {
         fits
     }
 
-    /// How much is reserved.
+    /// Returns the reserved amount.
     pub fn amount(&self) -> usize {
         usize::try_from(self.amount).unwrap_or(0)
     }
 
-    /// Returns everything above `amount`.
+    /// Releases everything above `amount`.
     pub fn shrink_to(&mut self, amount: usize) {
         let kept = i64::try_from(amount).unwrap_or(i64::MAX).min(self.amount);
         self.quota.used.inner().fetch_sub(self.amount - kept, Ordering::Relaxed);
         self.amount = kept;
     }
 
-    /// The same bytes. The reservation is returned when the last reference to them is dropped.
+    /// Attaches the reservation to `bytes`. It is released when the last reference to them is dropped.
     pub fn hold(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Held { bytes, _reservation: self })
     }

@@ -1,4 +1,4 @@
-//! Responses, and the parts of them that all servers write alike.
+//! Helpers that build responses.
 
 use bytes::Bytes;
 use http::StatusCode;

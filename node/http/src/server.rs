@@ -33,7 +33,7 @@ use crate::response::Response;
 const MAX_STREAMS: u32 = 256;
 /// Interval of pings on a silent HTTP/2 connection.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
-/// Time for the response to a ping. On a slow line it waits behind the bodies that are on their way.
+/// Timeout for a ping. On a slow link, the ping is queued behind the bodies in flight.
 const PING_TIMEOUT: Duration = Duration::from_secs(300);
 /// Start of an HTTP/2 connection. No HTTP/1 method begins with it.
 const HTTP2_PREFACE: &[u8] = b"PRI";
@@ -315,8 +315,8 @@ async fn read_opening(stream: &mut Stream, mut opening: Vec<u8>) -> io::Result<V
 }
 
 /// Discards what the client is still sending until it closes the connection, or until the timeout.
-async fn linger(mut stream: Stream, patience: Duration) {
-    let until = Instant::now() + patience;
+async fn linger(mut stream: Stream, duration: Duration) {
+    let until = Instant::now() + duration;
     let _ = timeout_at(until, stream.shutdown()).await;
     let mut unread = vec![0; 8192];
     while matches!(timeout_at(until, stream.read(&mut unread)).await, Ok(Ok(1..))) {}

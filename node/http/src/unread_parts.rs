@@ -1,7 +1,7 @@
 //! Parts of responses that an HTTP/2 client has not read yet.
 //!
-//! An HTTP/2 client decides how many bytes the server may send. One that stops reading allows no more, so a write never waits and has no
-//! timeout. Instead, the connection counts the parts of all its responses that are not sent:
+//! An HTTP/2 client controls how many bytes the server may send. If it stops reading, the server stops writing, so no
+//! write blocks or times out. Instead, the connection counts the unsent parts of all its responses:
 //!
 //! ```text
 //!  Body ─▶ part, counted ─▶ hyper: waits until the client allows it ─▶ sent, dropped: progress
@@ -9,8 +9,8 @@
 //!
 //! A response whose server is still preparing the next part has no unread part, so it does not count.
 //!
-//! The time without progress is measured in steps. If this process is paused, the client may have read meanwhile, and the server only has to
-//! notice. So a pause counts as one step, however long it is.
+//! The time without progress is measured in steps. A pause of this process counts as one step, however long it is,
+//! because the client may have read during the pause.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
@@ -56,7 +56,7 @@ impl UnreadParts {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The same bytes. They count as unread until they are dropped.
+    /// Makes `bytes` count as unread until they are dropped.
     pub(crate) fn add(self: &Arc<Self>, bytes: Bytes) -> Bytes {
         let mut state = self.state();
         state.count += 1;

@@ -27,7 +27,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_millis(250);
 /// Limits for the bodies of requests.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits<'a> {
-    /// Most bytes of this body.
+    /// Maximum size of this body.
     pub bytes: usize,
     /// Memory for all bodies.
     pub memory: &'a Memory,

@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, advance, sleep};
 
-/// Real time for anything to happen.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Limit on the real time of each wait.
+const TIMEOUT: Duration = Duration::from_secs(20);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Most bytes of a response that the client takes before its application reads them.
+/// The client's flow-control window, in bytes.
 const WINDOW: u32 = 16 * 1024;
 const BODY_BYTES: usize = 1024 * 1024;
 
@@ -28,7 +28,7 @@ const BODY_BYTES: usize = 1024 * 1024;
 struct Pair {
     client: SendRequest<Empty<Bytes>>,
     server: JoinHandle<()>,
-    /// Tokio moves a paused clock by itself, unless a blocking task runs. This one runs until the test ends.
+    /// Tokio auto-advances a paused clock, unless a blocking task runs. This one runs until the test ends.
     _clock: mpsc::SyncSender<()>,
     _stop: watch::Sender<bool>,
 }
@@ -80,7 +80,7 @@ async fn pass_time<T>(step: Duration, future: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
             result = &mut future => return result,
-            () = advance(step) => assert!(started.elapsed() < PATIENCE, "it takes too long"),
+            () = advance(step) => assert!(started.elapsed() < TIMEOUT, "it takes too long"),
         }
     }
 }
@@ -128,7 +128,7 @@ async fn a_connection_without_unread_responses_stays_open() {
     let mut pair = Pair::connect().await;
     for _ in 0..2 {
         assert_eq!(pair.get("/").await.unwrap().collect().await.unwrap().to_bytes(), "x");
-        // All in all less than the time for the response to a ping, which this clock does not wait for.
+        // The total stays below the ping timeout, because this clock does not wait for ping responses.
         for _ in 0..6 {
             advance(WRITE_TIMEOUT / 2).await;
         }

@@ -14,31 +14,31 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends these bytes and nothing more. Returns the response of a server that reads the body of each request.
 async fn send(bytes: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let accepted = Accepted::new(Stream::Tcp(listener.accept().await.unwrap().0));
-    let timeouts = Timeouts { header: PATIENCE, write: PATIENCE, idle: PATIENCE, linger: PATIENCE };
+    let timeouts = Timeouts { header: TIMEOUT, write: TIMEOUT, idle: TIMEOUT, linger: TIMEOUT };
     let (_stop, stopped) = watch::channel(false);
     let handler = async |connection: Arc<Connection>, request: Request<Incoming>| {
         let exchange = Exchange::new(&connection, &request);
         let memory = Memory { quota: Quota::new(1000, Gauge::default()), server: "test" };
-        let limits = upload::Limits { bytes: 1000, memory: &memory, timeout: PATIENCE };
+        let limits = upload::Limits { bytes: 1000, memory: &memory, timeout: TIMEOUT };
         let read = upload::read(request.into_body(), limits).await;
         Ok(exchange.finish(read.map(|_| response::empty(StatusCode::NO_CONTENT)), true))
     };
     let serving = accepted.serve(timeouts, TokioExecutor::new(), stopped, handler);
-    let asking = async {
+    let requesting = async {
         client.write_all(bytes.as_bytes()).await.unwrap();
         client.shutdown().await.unwrap();
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
         response
     };
-    timeout(PATIENCE, async { tokio::join!(serving, asking).1 }).await.unwrap()
+    timeout(TIMEOUT, async { tokio::join!(serving, requesting).1 }).await.unwrap()
 }
 
 #[tokio::test]
