@@ -1,6 +1,6 @@
-//! Folds a frozen overlay into redb: sorted, in one durable commit. Runs on a helper thread, beside the lane.
+//! Writes a frozen overlay to redb, in key order and in one durable commit. Runs on a helper thread.
 //!
-//! The order around it, which the types carry:
+//! The types enforce the order of the steps:
 //!
 //! ```text
 //! LaneState::freeze ─▶ Frozen ──────────┐
@@ -10,7 +10,19 @@
 //!                                             Wal::drop_before
 //! ```
 //!
-//! Never writes anything but whole checkpoints, and never touches the WAL.
+//! This module writes only complete checkpoints, and never touches the WAL.
+//!
+//! # Why a checkpoint starts without waiting for the disk
+//!
+//! The lane freezes its overlay immediately. It sends the frozen overlay and the base of the next WAL segment through
+//! the same channel as its rounds. The WAL thread makes the base durable, and passes the overlay and the new segment to
+//! the checkpoint thread.
+//!
+//! Waiting for the new segment would block the lane for up to 300 ms while a redb commit keeps the disk busy. The lane
+//! would send no heartbeats in that time, and followers would start elections under load.
+//!
+//! This relies on the order of the channel: the base follows every round that it includes, and precedes all others. A
+//! WAL with several writer threads would need another way to guarantee that order.
 
 use std::sync::Arc;
 
@@ -20,18 +32,18 @@ use redb::{Database, TableDefinition};
 use super::disk::Disk;
 use super::error::{Error, Result};
 use super::overlay::{Overlay, OverlayTable};
-use super::store::{self, About, Haste, StoreFile, Tables};
+use super::store::{self, Metadata, PacingBypass, StoreFile, Tables};
 use super::volume::{LaneSpace, Volume};
 use super::wal::Segment;
 
-/// An overlay that changes no more, to be written down.
+/// An immutable overlay that is waiting for its checkpoint.
 #[derive(Debug)]
 pub struct Frozen {
     pub(super) overlay: Arc<Overlay>,
 }
 
 impl Frozen {
-    /// What the overlay takes in memory.
+    /// Returns the overlay's size in memory.
     pub fn bytes(&self) -> usize {
         self.overlay.bytes()
     }
@@ -46,12 +58,12 @@ pub struct Checkpointed {
 }
 
 impl Checkpointed {
-    /// A replay starts here: the WAL before it can go.
+    /// Returns the segment at which replay starts. Earlier segments can be dropped.
     pub fn segment(&self) -> Segment {
         self.segment
     }
 
-    /// Counts the lane's checkpoints.
+    /// Returns the checkpoint's sequence number within its lane.
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -62,51 +74,57 @@ impl Checkpointed {
 pub struct Checkpointer {
     pub(super) database: Arc<Database>,
     pub(super) store: Arc<StoreFile>,
-    /// The redb file, as a person can find it.
+    /// Path of the redb file, for error messages.
     pub(super) file: String,
-    pub(super) about: About,
-    pub(super) haste: Haste,
+    pub(super) metadata: Metadata,
+    pub(super) pacing_bypass: PacingBypass,
     pub(super) volume: Volume,
     /// Bytes of unused pages that the file system did not take back.
     pub(super) reusable: u64,
 }
 
 impl Checkpointer {
-    /// The lane's part of the space on its disk. Call it once.
+    /// Registers the lane for disk space accounting. Call it once.
     pub fn space(&self) -> LaneSpace {
         self.volume.lane()
     }
 
-    /// Where to say whether there is haste.
-    pub fn haste(&self) -> Haste {
-        self.haste.clone()
+    /// Returns the switch that turns off the pacing of checkpoint writes.
+    pub fn pacing_bypass(&self) -> PacingBypass {
+        self.pacing_bypass.clone()
     }
 
-    /// Writes an overlay into redb, durably. A replay then starts at `segment`, whose base says what the lane's groups were
-    /// when the overlay was frozen.
+    /// Former name of [`Self::pacing_bypass`].
+    #[doc(hidden)]
+    pub fn haste(&self) -> PacingBypass {
+        self.pacing_bypass()
+    }
+
+    /// Writes an overlay to redb durably. Replay then starts at `segment`, whose base describes the lane's groups at
+    /// the time of the freeze.
     ///
     /// # Errors
-    /// After any error redb refuses all further use, reads too: the lane has to be opened again. Nothing is lost by
-    /// that, as the WAL is still whole.
+    /// After any error, redb rejects all further operations, including reads, and the lane must be reopened. No data is
+    /// lost, because the WAL is still complete.
     pub fn write(&mut self, frozen: Frozen, segment: Segment) -> Result<Checkpointed> {
-        let about = About {
-            checkpoint: self.about.checkpoint + 1,
+        let metadata = Metadata {
+            checkpoint: self.metadata.checkpoint + 1,
             segment: segment.number,
             sequence: segment.sequence,
-            ..self.about
+            ..self.metadata
         };
-        self.commit(&frozen.overlay, about).map_err(|source| Error::store("checkpoint", &self.file, source))?;
-        self.about = about;
+        self.commit(&frozen.overlay, metadata).map_err(|source| Error::store("checkpoint", &self.file, source))?;
+        self.metadata = metadata;
         if self.reusable > 0 || self.volume.is_short_of_space() {
             // The checkpoint is durable without this. The next one tries again.
             let _ = self.release_unused();
         }
         let tables = Tables::open(&self.database, &self.store, &self.file)?;
-        Ok(Checkpointed { tables, segment, number: about.checkpoint })
+        Ok(Checkpointed { tables, segment, number: metadata.checkpoint })
     }
 
-    /// Gives the space of deleted records back to the file system. It is free two checkpoints after the deletion, because the lane reads
-    /// from the checkpoint before.
+    /// Returns the space of deleted records to the file system. It is free two checkpoints after the deletion, because
+    /// the lane still reads from the previous checkpoint.
     pub(super) fn release_unused(&mut self) -> Result<()> {
         let kept = self.store.release_unused();
         let kept = kept.map_err(|source| Error::io("release unused pages of", &self.file, source))?;
@@ -114,14 +132,14 @@ impl Checkpointer {
         Ok(())
     }
 
-    fn commit(&self, overlay: &Overlay, about: About) -> std::result::Result<(), redb::Error> {
+    fn commit(&self, overlay: &Overlay, metadata: Metadata) -> std::result::Result<(), redb::Error> {
         let mut transaction = self.database.begin_write()?;
         // Also makes the commit two-phase, without which a flipped bit could roll back to the commit before.
         transaction.set_quick_repair(true);
         for (table, changes) in &overlay.tables {
             write_table(&transaction, *table, changes)?;
         }
-        about.write(&transaction)?;
+        metadata.write(&transaction)?;
         Ok(transaction.commit()?)
     }
 }

@@ -1,8 +1,8 @@
-//! The disk as the storage sees it: files by name, positioned reads and writes, and explicit syncs.
+//! The disk abstraction: named files, positioned reads and writes, and explicit syncs.
 //!
-//! Everything a node keeps goes through these two traits, so that the simulator can put a disk of its own under the
-//! very same code. Names are relative to the volume, with `/` between a directory and a file. Nothing is durable until
-//! it is synced: a file's bytes by [`DiskFile::sync_data`], a new or renamed name by [`Disk::sync_directory`].
+//! All storage I/O uses these two traits, so that the simulator can run the same code on a simulated disk. Names are
+//! relative to the volume, with `/` as the separator. Nothing is durable until it is synced: file contents by
+//! [`DiskFile::sync_data`], new and renamed files by [`Disk::sync_directory`].
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -20,27 +20,27 @@ use rustix::{fs::FallocateFlags, io::Errno};
 use super::error::{Error, Result};
 use super::volume::Volume;
 
-/// A volume.
+/// The file operations of a volume.
 pub trait Disk: Debug + Send + Sync {
-    /// Opens a file for reading and writing; it must be there.
+    /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
-    /// Opens a file for reading and writing, and makes an empty one if it is not there.
+    /// Opens a file for reading and writing, and creates it if it does not exist.
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
-    /// Makes a directory; it may be there already.
+    /// Creates a directory if it does not exist.
     fn create_directory(&self, name: &str) -> io::Result<()>;
-    /// Whether a file or directory of this name is there.
+    /// Returns whether a file or directory has this name.
     fn exists(&self, name: &str) -> io::Result<bool>;
-    /// The names (without the directory) of what is in a directory, in any order. The volume's own directory is `""`.
+    /// Returns the names in a directory, without their path and in any order. The volume's root is `""`.
     fn list(&self, directory: &str) -> io::Result<Vec<String>>;
-    /// Gives a file another name; a file that had that name is gone.
+    /// Renames a file, replacing any file with the new name.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names in a directory durable.
     fn sync_directory(&self, name: &str) -> io::Result<()>;
-    /// The file's name as a person can find it.
+    /// Returns the full path of a file, for messages.
     fn path(&self, name: &str) -> String;
-    /// The space of the file system; `None` if it does not tell.
+    /// Returns the file system's free and used space, or `None` if it does not report them.
     fn space(&self) -> io::Result<Option<Space>> {
         Ok(None)
     }
@@ -48,7 +48,7 @@ pub trait Disk: Debug + Send + Sync {
     fn volume(&self) -> Option<Volume> {
         None
     }
-    /// Whether files should take no more space than they need now.
+    /// Returns whether space is too low for preallocation and spare files.
     fn is_short_of_space(&self) -> bool {
         false
     }
@@ -58,32 +58,31 @@ pub trait Disk: Debug + Send + Sync {
     }
 }
 
-/// The space of a file system.
+/// Free and used space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
     /// Bytes that this process may still write.
     pub free_bytes: u64,
-    /// Bytes that all files on it take.
     pub used_bytes: u64,
 }
 
 /// An open file.
 pub trait DiskFile: Debug + Send + Sync {
-    /// Fills the buffer from this offset; a file that ends earlier is an error.
+    /// Fills `buffer` from `offset`. Fails if the file is too short.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
-    /// Writes all bytes at this offset; the file grows if it must. After an error some of the bytes may be there.
+    /// Writes all bytes at `offset`, extending the file if needed. An error can leave a partial write.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// How many bytes the file has.
+    /// Returns the file's length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Whether the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Cuts the file, or grows it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Makes everything written to the file so far durable.
     fn sync_data(&self) -> io::Result<()>;
-    /// Has the disk take what was written to the file so far, so that less is left for the next sync. Promises nothing.
+    /// Flushes written data, so that the next sync has less to do. Does not guarantee durability.
     fn relieve(&self) -> io::Result<()> {
         Ok(())
     }
@@ -95,7 +94,7 @@ pub trait DiskFile: Debug + Send + Sync {
     fn release(&self, _bytes: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// How many bytes the file takes on the disk: fewer than it has if some were never written.
+    /// Returns the allocated size, which is less than the length for a sparse file.
     fn stored_len(&self) -> io::Result<u64> {
         self.len()
     }
@@ -115,16 +114,16 @@ pub(super) fn write_zeros<F: DiskFile + ?Sized>(file: &F, from: u64, to: u64) ->
     Ok(())
 }
 
-/// How long a process waits before it looks for space again.
+/// Retry interval on a full disk.
 const SPACE_PAUSE: Duration = Duration::from_millis(200);
-/// The unit in which the system counts the space that a file takes.
+/// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// A directory of the operating system, held by this process alone for as long as the value lives.
+/// A real directory, locked exclusively until this value is dropped.
 #[derive(Debug)]
 pub struct Directory {
     root: PathBuf,
-    /// The lock is on this open file; the operating system drops it with the process, however that ends.
+    /// Holds the lock. The operating system releases it when the process exits, even after a crash.
     _lock: File,
 }
 
@@ -132,7 +131,7 @@ pub struct Directory {
 const LOCK: &str = "lock";
 
 impl Directory {
-    /// Opens a volume, making its directory if need be.
+    /// Opens a volume, and creates its directory if needed.
     ///
     /// # Errors
     /// [`Error::Locked`] when another process has it open.
@@ -155,7 +154,7 @@ impl Directory {
         }
     }
 
-    /// Whether a process has the volume here open.
+    /// Returns whether any process has the volume at `root` open.
     #[must_use]
     pub fn is_open(root: &Path) -> bool {
         let lock = OpenOptions::new().read(true).write(true).open(root.join(LOCK));
@@ -250,7 +249,7 @@ impl DiskFile for OpenFile {
         self.0.sync_data()
     }
 
-    /// Nothing that is safe to call from here only starts the writing, so this waits for it too.
+    /// Safe Rust has no call that only starts writeback, so this also waits for it.
     fn relieve(&self) -> io::Result<()> {
         self.0.sync_data()
     }

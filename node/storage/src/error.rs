@@ -1,99 +1,72 @@
-//! What can go wrong with a volume, told so that a person knows what to do.
+//! Storage errors, with their remedies.
 
 use std::io;
 
 /// The result of a storage operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// What can go wrong with a volume.
+/// An error of a volume or one of its files.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Another process has the volume open.
     #[error("`{path}` is in use by another process; two nodes must never share a volume")]
-    Locked {
-        /// The volume.
-        path: String,
-    },
+    Locked { path: String },
     /// The operating system refused an operation.
     #[error("cannot {operation} `{file}`")]
     Io {
-        /// What was tried, as a verb.
+        /// A verb that follows "cannot".
         operation: &'static str,
-        /// On which file.
         file: String,
-        /// Why it failed.
         source: io::Error,
     },
-    /// No space is left. Nothing was half done: the same call may be made again when there is space.
+    /// No space is left. The call had no effect, and can be retried when there is space.
     #[error("cannot write `{file}`: the disk is full")]
-    DiskFull {
-        /// The file that would have grown.
-        file: String,
-    },
-    /// An earlier sync failed. What it was to make durable may be gone, so nothing more is written.
-    #[error("`{file}` takes no more writes, because syncing it failed before")]
-    Poisoned {
-        /// The file.
-        file: String,
-    },
+    DiskFull { file: String },
+    /// An earlier sync failed. Its data may be lost, so all further writes are rejected.
+    #[error("`{file}` no longer accepts writes, because an earlier sync failed")]
+    Poisoned { file: String },
     /// Bytes on the disk are not what was written.
     #[error(
         "`{file}` is damaged at byte {offset}: {reason}. Do not edit it: keep a copy, and let this member rejoin with an \
          empty volume"
     )]
-    Corrupt {
-        /// The file.
-        file: String,
-        /// Where in it.
-        offset: u64,
-        /// What is wrong there.
-        reason: String,
-    },
+    Corrupt { file: String, offset: u64, reason: String },
     /// The volume lost state that it had acknowledged. Its member must not vote.
     #[error(
         "lane {lane} lost acknowledged state: {reason}. This member must not vote again: let it rejoin with an empty \
          volume"
     )]
-    LostState {
-        /// The lane.
-        lane: u32,
-        /// What is missing.
-        reason: String,
-    },
+    LostState { lane: u32, reason: String },
     /// The volume was written by a newer version.
     #[error("`{file}` has format version {found}, and this version reads up to {known}; start a newer node on it")]
     NewerFormat {
-        /// The file.
         file: String,
-        /// Its version.
         found: u32,
-        /// The newest version known here.
+        /// The newest version that this release supports.
         known: u32,
     },
-    /// redb could not do what was asked.
+    /// A redb operation failed.
     #[error("cannot {operation} `{file}`")]
     Store {
-        /// What was tried, as a verb.
+        /// A verb that follows "cannot".
         operation: &'static str,
-        /// On which file.
         file: String,
-        /// Why it failed.
         source: Box<redb::Error>,
     },
 }
 
 impl Error {
-    /// Wraps what the operating system said. A full disk is told apart, because it passes.
+    /// Wraps an I/O error. A full disk has its own variant, because it is temporary.
     pub(super) fn io(operation: &'static str, file: impl Into<String>, source: io::Error) -> Self {
         let file = file.into();
         if is_full(&source) { Self::DiskFull { file } } else { Self::Io { operation, file, source } }
     }
 
-    /// Wraps what redb said. A full disk and damage are told apart.
+    /// Wraps a redb error. A full disk and corruption have their own variants.
     pub(super) fn store(operation: &'static str, file: impl Into<String>, source: impl Into<redb::Error>) -> Self {
         let file = file.into();
         match source.into() {
-            // What redb says of a file that is not one of its own.
+            // redb returns this for a file that is not a redb database.
             redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
                 Self::Corrupt { file, offset: 0, reason: source.to_string() }
             }
@@ -103,12 +76,12 @@ impl Error {
         }
     }
 
-    /// Whether the volume has lost, or never had, what it should have.
+    /// Returns whether data on the volume is corrupt or missing.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::LostState { .. })
     }
 
-    /// Whether it may pass when space is freed.
+    /// Returns whether a retry can succeed after space is freed.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::DiskFull { .. })
     }

@@ -4,8 +4,9 @@
 //!  header ─▶ root of the system tables ─▶ table `allocator_state` ─▶ one bitmap for each region and size of pages
 //! ```
 //!
-//! Each checkpoint writes this table with its commit (`set_quick_repair`). The format is in redb's `docs/design.md`. Where the file
-//! has another form, or the table is of an earlier commit, there is no answer. A test compares the answer with redb's own count.
+//! Each checkpoint writes this table with its commit (`set_quick_repair`). The format is in redb's `docs/design.md`. If
+//! the file has another format, or the table is from an earlier commit, no pages are reported. A test compares the
+//! result with redb's own count.
 
 use std::io;
 use std::ops::Range;
@@ -25,7 +26,7 @@ const TRANSACTION: u8 = 5;
 /// A larger page of the system tables means that the file was misread.
 const MAX_PAGE_BYTES: u64 = 64 << 20;
 
-/// The byte ranges of the unused pages, in the order of the file. `None` if the file does not tell.
+/// Returns the sorted byte ranges of the unused pages, or `None` if they can't be determined.
 pub(super) fn free_ranges(file: &dyn DiskFile) -> io::Result<Option<Vec<Range<u64>>>> {
     let mut header = vec![0; HEADER_BYTES];
     file.read_at(0, &mut header)?;
@@ -91,7 +92,7 @@ impl<'a> Tree<'a> {
         ))
     }
 
-    /// Where a page is. Its number holds the size as a power of two, the region and the place in it.
+    /// Returns the byte range of a page. A page number encodes its order (size as a power of two), region and index.
     fn range(&self, order: u32, region: u64, index: u64) -> Range<u64> {
         let bytes = self.page_bytes << order;
         let start = self.page_bytes + region * self.region_bytes + self.region_header_bytes + index * bytes;
@@ -128,7 +129,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// Adds the unused pages of a region. A bit that is not set stands for an unused page of the bitmap's size.
+    /// Adds the unused pages of a region. A clear bit marks an unused page of the bitmap's size.
     fn add_free(&self, region: u32, bitmaps: &[u8], ranges: &mut Vec<Range<u64>>) -> Option<()> {
         let largest = u32::from(*bitmaps.first()?);
         let mut start = 8 + 4 * (largest as usize + 1);

@@ -1,8 +1,12 @@
-//! Who this volume is, and what it must never fall behind. A small file, synced apart from everything else.
+//! The identity file: the volume's member, its cluster, and a progress mark for each lane. It is synced independently
+//! of all other files.
 //!
-//! The marks are what makes a lost disk known: a lane whose files are behind its mark lost state that it had
-//! acknowledged, and its member must not vote. The identity is made before any lane, so lanes without one are such a
-//! loss too.
+//! The marks detect data loss. A lane whose files are behind its mark has lost acknowledged state. The identity is
+//! created before any lane, so lanes without an identity also indicate a loss.
+//!
+//! # Invariants
+//!
+//! No volume votes if its state is older than the marks in its identity file.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -17,10 +21,10 @@ const FILE: &str = "identity";
 const UNFINISHED: &str = "identity.new";
 const MAGIC: &[u8; 8] = b"ANNULUS\0";
 const VERSION: u16 = 1;
-/// Magic, version, length of the body, checksum of all but itself. The same in all versions.
+/// Magic, version, body length, and a checksum of everything else. This envelope is the same in all versions.
 const HEADER_BYTES: usize = 8 + 2 + 4 + 4;
 
-/// What a lane is known to have had on disk.
+/// A position that a lane is known to have reached durably.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     /// The number of its last checkpoint.
@@ -31,14 +35,12 @@ pub struct Mark {
     pub sequence: u64,
 }
 
-/// Who a volume is.
+/// The content of the identity file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The member.
     pub member: MemberId,
-    /// The member's name, for people.
     pub name: String,
-    /// How many lanes the volume was made with. It can't change: groups are spread by it.
+    /// Number of lanes. It is fixed at creation, because it determines the lane of each group.
     pub lanes: u32,
     /// The cluster, once the member belongs to one.
     pub cluster: Option<ClusterId>,
@@ -111,7 +113,7 @@ impl Identity {
     }
 }
 
-/// The version and the body of an identity file whose checksum fits.
+/// Verifies the checksum of an identity file, and returns its version and body.
 fn open_envelope(bytes: Bytes) -> codec::Result<(u16, Bytes)> {
     let checked = bytes.len().saturating_sub(4);
     let mut reader = Reader::new(bytes.clone(), "identity");
@@ -143,13 +145,13 @@ impl IdentityFile {
         if !disk.exists(FILE).map_err(|source| error("look for", source))? {
             let names = disk.list("").map_err(|source| error("list the directory of", source))?;
             let lane = names.iter().find_map(|name| name.strip_prefix(super::LANE_PREFIX)?.parse().ok());
-            let reason = format!("the volume has lanes, but `{shown}` is gone");
+            let reason = format!("the volume has lanes, but `{shown}` is missing");
             return lane.map_or(Ok(None), |lane| Err(Error::LostState { lane, reason }));
         }
         let file = disk.open(FILE).map_err(|source| error("open", source))?;
         let length = file.len().map_err(|source| error("measure", source))?;
         if length > 1 << 20 {
-            return Err(Error::Corrupt { file: shown, offset: 0, reason: format!("{length} bytes are too many") });
+            return Err(Error::Corrupt { file: shown, offset: 0, reason: format!("it is too large ({length} bytes)") });
         }
         let mut bytes = vec![0; usize::try_from(length).expect("a mebibyte fits into memory")];
         file.read_at(0, &mut bytes).map_err(|source| error("read", source))?;
@@ -163,12 +165,12 @@ impl IdentityFile {
         Ok(Self { disk, identity: Mutex::new(identity) })
     }
 
-    /// The identity as it is now.
+    /// Returns a copy of the current identity.
     pub fn get(&self) -> Identity {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Says durably what a lane has. A mark never goes back.
+    /// Stores a lane's mark durably. A mark never decreases.
     pub fn set_mark(&self, lane: u32, mark: Mark) -> Result<()> {
         self.change(|identity| {
             let place = &mut identity.marks[lane as usize];
@@ -176,7 +178,7 @@ impl IdentityFile {
         })
     }
 
-    /// Says durably which cluster the member belongs to.
+    /// Stores the member's cluster id durably.
     ///
     /// # Panics
     /// When it belongs to another one already.
@@ -199,7 +201,7 @@ impl IdentityFile {
     }
 }
 
-/// Puts the file in place as a whole: a crash leaves the old one or the new one.
+/// Replaces the file atomically.
 fn store(disk: &dyn Disk, identity: &Identity) -> Result<()> {
     let error = |operation, source| Error::io(operation, disk.path(FILE), source);
     let bytes = identity.encode();

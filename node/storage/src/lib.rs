@@ -1,7 +1,7 @@
-//! Everything a lane keeps on disk: a WAL, an overlay in memory, a redb file; and the volume's identity.
+//! A member's storage: a WAL, an in-memory overlay and a redb file for each lane, and the volume's identity.
 //!
-//! Synchronous, and driven alike by the threads of a node and by the simulator, which puts its own [`Disk`] under it.
-//! It knows neither clock nor network nor Raft; when to sync, freeze and checkpoint is its caller's decision.
+//! The API is synchronous. A member's threads and the simulator use the same code, the simulator with its own [`Disk`].
+//! This crate has no clock, network or Raft logic. The caller decides when to sync, freeze and checkpoint.
 //!
 //! ```text
 //!            Writes ─▶ Wal ───────────── wal-… ──┐ replay
@@ -11,7 +11,12 @@
 //!  volume ─▶ IdentityFile ◀── mark: what this lane must never fall behind ────────────┘
 //! ```
 //!
-//! Byte-exact formats are in `docs/storage.md`.
+//! `docs/storage.md` specifies the formats.
+//!
+//! # Invariants
+//!
+//! - Only checkpoints write to a redb file after it was created.
+//! - No WAL segment is deleted before its checkpoint is durable.
 
 mod checkpoint;
 mod disk;
@@ -38,24 +43,26 @@ pub use self::disk::{Directory, Disk, DiskFile, Space};
 pub use self::error::{Error, Result};
 pub use self::identity::{Identity, IdentityFile, Mark};
 pub use self::state::LaneState;
-pub use self::store::Haste;
+#[doc(hidden)]
+pub use self::store::PacingBypass as Haste;
+pub use self::store::PacingBypass;
 pub use self::volume::{LaneSpace, RESERVE, Volume, WeakVolume};
 pub use self::wal::{Segment, Wal};
 
-use self::store::{About, Tables};
+use self::store::{Metadata, Tables};
 use self::wal::{Recovered, Start};
 
-/// A lane's directory has its number behind this.
+/// A lane's directory name is this prefix and the lane's number.
 const LANE_PREFIX: &str = "lane-";
 
-/// What may be chosen for a lane.
+/// Storage settings of a lane.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// How much of the redb file is kept in memory, in bytes.
+    /// Size of redb's page cache.
     pub cache_bytes: usize,
-    /// Room is made in a WAL segment in steps of this many bytes.
+    /// WAL segments are preallocated in steps of this size.
     pub wal_step_bytes: u64,
-    /// How many WAL segments are kept to be used again.
+    /// Number of old WAL segments that are kept for reuse.
     pub wal_spares: usize,
 }
 
@@ -65,22 +72,20 @@ impl Default for Options {
     }
 }
 
-/// A lane that is ready to go on.
+/// A lane's storage after recovery.
 #[derive(Debug)]
 pub struct OpenedLane {
     /// Its records as of the last checkpoint.
     pub state: LaneState,
-    /// Its WAL, to be appended to.
     pub wal: Wal,
-    /// Writes its checkpoints.
     pub checkpointer: Checkpointer,
-    /// What stood in the WAL since the last checkpoint, oldest first: bases and rounds alike.
+    /// The WAL records since the last checkpoint, both bases and rounds, oldest first.
     pub replay: Vec<Vec<GroupWrite>>,
-    /// What the lane has now. Hand it to [`IdentityFile::set_mark`] before the lane votes for the first time.
+    /// The lane's current position. Pass it to [`IdentityFile::set_mark`] before the lane votes for the first time.
     pub mark: Mark,
 }
 
-/// Opens a lane, and makes it when it was never opened before (no `mark`, no files).
+/// Opens a lane. Creates it if it has neither a `mark` nor files.
 ///
 /// # Errors
 /// [`Error::LostState`] when the lane is behind its mark, [`Error::Corrupt`] when its files are damaged: its member must
@@ -92,21 +97,21 @@ pub fn open_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, options: &
     if !disk.exists(&name).map_err(|source| Error::io("look for", &file, source))? {
         create_lane(disk, lane, mark, &directory, &name)?;
     }
-    let haste = Haste::default();
-    let (database, store) = store::open(disk, &name, options.cache_bytes, haste.clone())?;
-    let about = store::read_about(&database, &file)?;
-    if about.lane != lane {
-        let reason = format!("it is of lane {}, not of lane {lane}", about.lane);
+    let pacing_bypass = PacingBypass::default();
+    let (database, store) = store::open(disk, &name, options.cache_bytes, pacing_bypass.clone())?;
+    let metadata = store::read_metadata(&database, &file)?;
+    if metadata.lane != lane {
+        let reason = format!("it belongs to lane {}, not to lane {lane}", metadata.lane);
         return Err(Error::Corrupt { file, offset: 0, reason });
     }
-    let segment = Segment { number: about.segment, sequence: about.sequence };
-    let start = Start { lane, segment, fresh: mark.is_none() && about.checkpoint == 0 };
+    let segment = Segment { number: metadata.segment, sequence: metadata.sequence };
+    let start = Start { lane, segment, fresh: mark.is_none() && metadata.checkpoint == 0 };
     let Recovered { wal, rounds } = wal::recover(disk, &directory, start, options)?;
-    let found = wal.mark_at(about.checkpoint);
+    let found = wal.mark_at(metadata.checkpoint);
     check_mark(lane, mark, found)?;
     let state = LaneState::new(Tables::open(&database, &store, &file)?);
     let volume = disk.volume().unwrap_or_else(|| Volume::open(Arc::clone(disk)));
-    let checkpointer = Checkpointer { database, store, file, about, haste, volume, reusable: 0 };
+    let checkpointer = Checkpointer { database, store, file, metadata, pacing_bypass, volume, reusable: 0 };
     Ok(OpenedLane { state, wal, checkpointer, replay: rounds, mark: found })
 }
 
@@ -114,23 +119,26 @@ fn create_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, directory: &
     let shown = disk.path(directory);
     disk.create_directory(directory).map_err(|source| Error::io("create", &shown, source))?;
     disk.sync_directory("").map_err(|source| Error::io("sync the directory of", &shown, source))?;
-    // The redb file is durable before the first segment is made, so its absence is never a crash in mid-creation.
+    // The redb file is durable before the first segment is created, so a crash during creation can't cause this.
     if mark.is_some() || wal::has_segments(&**disk, directory)? {
-        return Err(Error::LostState { lane, reason: format!("`{}` is gone", disk.path(name)) });
+        return Err(Error::LostState { lane, reason: format!("`{}` is missing", disk.path(name)) });
     }
-    store::create(disk, directory, name, About { lane, checkpoint: 0, segment: 1, sequence: 1 })
+    store::create(disk, directory, name, Metadata { lane, checkpoint: 0, segment: 1, sequence: 1 })
 }
 
 /// A lane may be ahead of its mark, never behind it.
 fn check_mark(lane: u32, mark: Option<Mark>, found: Mark) -> Result<()> {
     let Some(mark) = mark else { return Ok(()) };
     if found.checkpoint < mark.checkpoint {
-        let reason = format!("it had made checkpoint {}, and has only {}", mark.checkpoint, found.checkpoint);
+        let reason = format!(
+            "it had reached checkpoint {}, but only checkpoint {} is on the volume",
+            mark.checkpoint, found.checkpoint
+        );
         return Err(Error::LostState { lane, reason });
     }
     if found.sequence < mark.sequence || found.segment < mark.segment {
         let reason = format!(
-            "its WAL had record {} durable in segment {}, and ends with record {} in segment {}",
+            "its WAL was durable up to record {} in segment {}, but ends with record {} in segment {}",
             mark.sequence, mark.segment, found.sequence, found.segment
         );
         return Err(Error::LostState { lane, reason });

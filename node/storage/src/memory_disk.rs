@@ -1,5 +1,6 @@
-//! A disk in memory for this module's tests: it can be copied at any moment, lose what was not synced, fill up and fail.
-//! After a failed sync it still returns what was written, and the next sync does not write it. The simulator has a fuller one.
+//! An in-memory disk for this crate's tests. It can be copied at any moment, lose unsynced data, fill up and fail.
+//! After a failed sync, reads still return the written data, but the next sync does not write it. The simulator has a
+//! more complete disk model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,16 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::disk::{Disk, DiskFile, Space};
 
-/// What a disk tears: of a write that was not synced, any of these may be there and any not.
+/// The unit of torn writes. Each unsynced sector survives a power loss independently.
 const SECTOR_BYTES: usize = 512;
-/// What a file takes is a multiple of this.
+/// The unit of space allocation.
 const BLOCK_BYTES: usize = 4096;
 
 #[derive(Debug, Default, Clone)]
 pub(super) struct Bytes {
     pub(super) current: Vec<u8>,
     pub(super) synced: Vec<u8>,
-    /// What the next sync writes.
+    /// Dirty ranges, which the next sync writes.
     written: Vec<Range<usize>>,
     /// Blocks that take space.
     blocks: BTreeSet<usize>,
@@ -42,9 +43,9 @@ impl Bytes {
 
 #[derive(Debug, Default)]
 pub(super) struct Settings {
-    /// The most bytes that any one file may grow to.
+    /// Maximum length of one file.
     pub(super) capacity: Option<usize>,
-    /// Bytes that all files may take.
+    /// Total size of the disk.
     pub(super) size: Option<u64>,
     pub(super) syncs_fail: bool,
 }
@@ -67,7 +68,7 @@ impl MemoryDisk {
         lock(&self.settings)
     }
 
-    /// The disk as it is found after the power went; `keep` decides for each sector that was not synced.
+    /// Returns a copy of the disk after a power loss. `keep` decides whether each unsynced sector survives.
     pub(super) fn after_power_loss(&self, keep: &mut dyn FnMut() -> bool) -> Arc<Self> {
         self.copy(|bytes| {
             let mut found = bytes.synced.clone();
@@ -83,7 +84,7 @@ impl MemoryDisk {
         })
     }
 
-    /// The disk as another process finds it after this one was killed.
+    /// Returns a copy of the disk after the process was killed. Unsynced writes survive.
     pub(super) fn after_kill(&self) -> Arc<Self> {
         self.copy(|bytes| bytes.current.clone())
     }

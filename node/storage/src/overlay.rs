@@ -1,4 +1,4 @@
-//! What was applied since the last checkpoint, in memory, and how it lies over what redb holds.
+//! In-memory changes since the last checkpoint, and reads that merge them with redb.
 //!
 //! ```text
 //! Layers:   newer  (active overlay)     a record or a tombstone found here hides what is below
@@ -15,22 +15,21 @@ use annulus_core::bugs::{Bug, planted};
 use annulus_core::state::{Error, TableId, Visit};
 use bytes::Bytes;
 
-use super::overlay_key::{Lookup, OverlayKey, Wanted};
+use super::overlay_key::{BorrowedKey, Lookup, OverlayKey};
 use super::store::StoredTable;
 
-/// What a record takes in memory beside its bytes: two handles, their counters, the key's beginning and a share of the tree's
-/// nodes.
+/// Memory overhead of a record: two handles, their reference counts, the key's prefix and a share of the tree's nodes.
 const RECORD_OVERHEAD_BYTES: usize = 152;
-/// What a table takes in memory beside its records.
+/// Memory overhead of a table.
 const TABLE_OVERHEAD_BYTES: usize = 128;
 
 /// Size of a page of redb. A page for one large record has the next power of two as its size.
 const PAGE_BYTES: u64 = 4096;
-/// Pages that redb replaces for a changed record: the one that it is in, and the one that refers to it.
+/// Pages that redb replaces for a changed record: its leaf and the leaf's parent.
 const REPLACED_PAGES: u64 = 2;
-/// What redb writes beside a record, and our checksum.
+/// redb's overhead per record, plus our checksum.
 const STORED_OVERHEAD_BYTES: u64 = 32;
-/// What redb writes about itself at each commit, and for each page of its file.
+/// redb's metadata per commit: a fixed part, and a part for each page of the file.
 const COMMIT_BYTES: u64 = 64 << 10;
 const COMMIT_BYTES_PER_PAGE: u64 = 8;
 
@@ -50,7 +49,7 @@ pub(super) struct Overlay {
     size: Size,
 }
 
-/// What records take.
+/// The size of records.
 #[derive(Debug, Clone, Copy, Default)]
 struct Size {
     /// In memory.
@@ -65,18 +64,19 @@ impl Overlay {
         self.tables.is_empty()
     }
 
-    /// What the overlay takes in memory.
+    /// Returns the overlay's size in memory.
     pub(super) fn bytes(&self) -> usize {
         self.size.bytes
     }
 
-    /// Most bytes that the records add to a redb file of this length when they are written to it, before it frees any.
+    /// Returns an upper bound on the bytes that the records add to a redb file of this length, before any pages are
+    /// freed.
     pub(super) fn page_bytes(&self, file_bytes: u64) -> u64 {
         // However many records change, no page is replaced twice.
         self.size.page_bytes.min(file_bytes + 2 * self.size.bytes as u64)
     }
 
-    /// Most bytes that a checkpoint of the overlay adds to the file.
+    /// Returns an upper bound on the bytes that a checkpoint of the overlay adds to the file.
     pub(super) fn checkpoint_bytes(&self, file_bytes: u64) -> u64 {
         self.page_bytes(file_bytes) + COMMIT_BYTES + file_bytes / PAGE_BYTES * COMMIT_BYTES_PER_PAGE
     }
@@ -87,9 +87,9 @@ impl Overlay {
 
     pub(super) fn delete(&mut self, table: TableId, key: Bytes) {
         match self.tables.get_mut(&table) {
-            // Nothing lies below that a tombstone would have to hide.
+            // A cleared table already hides older layers, so no tombstone is needed.
             Some(changes) if changes.cleared => {
-                if let Some(old) = changes.records.remove::<dyn Lookup>(&Wanted::new(&key)) {
+                if let Some(old) = changes.records.remove::<dyn Lookup>(&BorrowedKey::new(&key)) {
                     self.size.remove(&key, old.as_ref());
                 }
             }
@@ -156,7 +156,7 @@ impl Size {
     }
 }
 
-/// One table as all layers together show it.
+/// The merged view of one table.
 #[derive(Debug)]
 pub(super) struct Layers<'a> {
     newer: Option<&'a OverlayTable>,
@@ -165,7 +165,7 @@ pub(super) struct Layers<'a> {
 }
 
 impl<'a> Layers<'a> {
-    /// Lays `newer` over `older` over `stored`. This is the only place that knows which hides which.
+    /// Stacks `newer` on `older` on `stored`. Only this function defines the precedence of layers.
     pub(super) fn new(
         newer: Option<&'a OverlayTable>,
         older: Option<&'a OverlayTable>,
@@ -178,7 +178,7 @@ impl<'a> Layers<'a> {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let wanted = Wanted::new(key);
+        let wanted = BorrowedKey::new(key);
         for changes in [self.newer, self.older].into_iter().flatten() {
             if let Some(value) = changes.records.get::<dyn Lookup>(&wanted) {
                 return Ok(value.clone());
@@ -229,7 +229,7 @@ struct Changes<'a> {
 
 impl<'a> Changes<'a> {
     fn new(newer: Option<&'a OverlayTable>, older: Option<&'a OverlayTable>, from: &[u8], to: Option<&[u8]>) -> Self {
-        let (from, to) = (Wanted::new(from), to.map(Wanted::new));
+        let (from, to) = (BorrowedKey::new(from), to.map(BorrowedKey::new));
         let from: Bound<&dyn Lookup> = Bound::Included(&from);
         let to: Bound<&dyn Lookup> = to.as_ref().map_or(Bound::Unbounded, |to| Bound::Excluded(to));
         let records = |changes: &'a OverlayTable| changes.records.range::<dyn Lookup, _>((from, to)).peekable();

@@ -1,42 +1,41 @@
-//! Keys of an overlay: they carry their first bytes beside the rest, so that most comparisons look at nothing else. A tree
-//! of many thousand keys is not in the processor's cache; what a key points at would be a miss for each comparison.
+//! Overlay keys store their first bytes inline, so that most comparisons follow no pointer. A tree with thousands of
+//! keys does not fit in the CPU cache, and each dereference would be a cache miss.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-/// A key, and its beginning.
+/// A key with its inline prefix.
 #[derive(Debug, Clone)]
 pub(super) struct OverlayKey {
-    beginning: u128,
+    prefix: u128,
     bytes: Bytes,
 }
 
-/// What a key is looked up by.
+/// Lets owned and borrowed keys be compared.
 pub(super) trait Lookup {
-    /// The first 16 bytes, filled up with zeroes: of two keys whose beginnings differ, the one with the lower is the lower.
-    fn beginning(&self) -> u128;
-    /// All bytes.
+    /// Returns the first 16 bytes, padded with zeros. If two prefixes differ, they sort like their keys.
+    fn prefix(&self) -> u128;
     fn bytes(&self) -> &[u8];
 }
 
-/// Bytes that are looked up.
-pub(super) struct Wanted<'a> {
-    beginning: u128,
+/// A borrowed key for lookups.
+pub(super) struct BorrowedKey<'a> {
+    prefix: u128,
     bytes: &'a [u8],
 }
 
-fn beginning_of(bytes: &[u8]) -> u128 {
-    let mut beginning = [0; 16];
+fn prefix_of(bytes: &[u8]) -> u128 {
+    let mut prefix = [0; 16];
     let length = bytes.len().min(16);
-    beginning[..length].copy_from_slice(&bytes[..length]);
-    u128::from_be_bytes(beginning)
+    prefix[..length].copy_from_slice(&bytes[..length]);
+    u128::from_be_bytes(prefix)
 }
 
 impl OverlayKey {
     pub(super) fn new(bytes: Bytes) -> Self {
-        Self { beginning: beginning_of(&bytes), bytes }
+        Self { prefix: prefix_of(&bytes), bytes }
     }
 
     pub(super) fn bytes(&self) -> &Bytes {
@@ -44,15 +43,15 @@ impl OverlayKey {
     }
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> BorrowedKey<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { beginning: beginning_of(bytes), bytes }
+        Self { prefix: prefix_of(bytes), bytes }
     }
 }
 
 impl Lookup for OverlayKey {
-    fn beginning(&self) -> u128 {
-        self.beginning
+    fn prefix(&self) -> u128 {
+        self.prefix
     }
 
     fn bytes(&self) -> &[u8] {
@@ -60,9 +59,9 @@ impl Lookup for OverlayKey {
     }
 }
 
-impl Lookup for Wanted<'_> {
-    fn beginning(&self) -> u128 {
-        self.beginning
+impl Lookup for BorrowedKey<'_> {
+    fn prefix(&self) -> u128 {
+        self.prefix
     }
 
     fn bytes(&self) -> &[u8] {
@@ -71,7 +70,7 @@ impl Lookup for Wanted<'_> {
 }
 
 fn compare<A: Lookup + ?Sized, B: Lookup + ?Sized>(a: &A, b: &B) -> Ordering {
-    a.beginning().cmp(&b.beginning()).then_with(|| a.bytes().cmp(b.bytes()))
+    a.prefix().cmp(&b.prefix()).then_with(|| a.bytes().cmp(b.bytes()))
 }
 
 impl Ord for OverlayKey {
@@ -127,16 +126,16 @@ mod tests {
     use super::*;
 
     fn keys() -> impl Strategy<Value = Vec<u8>> {
-        // Few different bytes, zero among them, and lengths on both sides of what a beginning holds.
+        // A few distinct bytes including zero, and lengths below and above the prefix length.
         prop::collection::vec(prop::sample::select(vec![0_u8, 1, 255]), 0..20)
     }
 
     proptest! {
         #[test]
-        fn keys_stand_in_the_order_of_their_bytes(a in keys(), b in keys()) {
+        fn keys_sort_like_their_bytes(a in keys(), b in keys()) {
             let (key, other) = (OverlayKey::new(a.clone().into()), OverlayKey::new(b.clone().into()));
             prop_assert_eq!(key.cmp(&other), a.cmp(&b));
-            let (key, wanted): (&dyn Lookup, &dyn Lookup) = (&key, &Wanted::new(&b));
+            let (key, wanted): (&dyn Lookup, &dyn Lookup) = (&key, &BorrowedKey::new(&b));
             prop_assert_eq!(key.cmp(wanted), a.cmp(&b));
         }
     }

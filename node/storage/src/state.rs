@@ -1,12 +1,12 @@
-//! The records of a lane: an overlay in memory over a frozen one over redb.
+//! The records of a lane, in three layers: the active overlay, the frozen overlay and redb.
 //!
 //! ```text
 //!  put, delete, clear ─▶ active ──freeze──▶ frozen ──Checkpointer::write──▶ redb
 //!  get, range, view   ◀─ active, then frozen, then redb
 //! ```
 //!
-//! At most one overlay is frozen. It is read from until [`LaneState::checkpointed`] says that redb has it; then it is
-//! dropped and reads move on to redb's newer state, in one step.
+//! At most one overlay is frozen. Reads use it until [`LaneState::checkpointed`] replaces it with redb's newer state in
+//! one step.
 
 use std::sync::Arc;
 
@@ -30,20 +30,20 @@ impl LaneState {
         Self { active: Overlay::default(), frozen: None, stored }
     }
 
-    /// What the active overlay takes in memory; 0 when nothing has changed since the last freeze.
+    /// Returns the active overlay's size in memory, which is 0 if nothing has changed since the last freeze.
     pub fn overlay_bytes(&self) -> usize {
         self.active.bytes()
     }
 
-    /// Most bytes that the records of the active overlay take on the disk when they are written to redb, before that frees any.
+    /// Returns an upper bound on the disk space that the active overlay's records need, before redb frees any pages.
     pub(super) fn overlay_page_bytes(&self) -> u64 {
         self.active.page_bytes(self.stored.bytes)
     }
 
-    /// Most bytes that checkpoints of both overlays take on the disk.
+    /// Returns an upper bound on the disk space that checkpoints of both overlays need.
     pub(super) fn checkpoint_bytes(&self) -> u64 {
         let of = |overlay: &Overlay| overlay.checkpoint_bytes(self.stored.bytes);
-        // An empty overlay is not frozen for its own sake. Once it is frozen, its checkpoint writes a commit.
+        // An empty active overlay triggers no checkpoint. A frozen overlay always costs a commit.
         let active = if self.active.is_empty() { 0 } else { of(&self.active) };
         active + self.frozen.as_deref().map_or(0, of)
     }
@@ -55,9 +55,9 @@ impl LaneState {
 
     /// Freezes the active overlay for a checkpoint. `None` while another one is still frozen.
     ///
-    /// The base that [`super::Wal::rotate`] is given must say what the lane's groups are at this very moment, and what is
-    /// applied from now on must be appended behind that base. An unchanged overlay can be frozen too: its checkpoint moves
-    /// only the start of the replay.
+    /// The base passed to [`super::Wal::rotate`] must describe the lane's groups at this exact moment. Everything
+    /// applied later must be appended after that base. An empty overlay can be frozen too. Its checkpoint only advances
+    /// the start of the replay.
     pub fn freeze(&mut self) -> Option<Frozen> {
         if self.frozen.is_some() {
             return None;
@@ -67,12 +67,13 @@ impl LaneState {
         Some(Frozen { overlay })
     }
 
-    /// From now on reads from redb what the frozen overlay held, and gives that back: to drop it takes long if it is large.
+    /// Switches reads from the frozen overlay to the new checkpoint. Returns the overlay, because dropping a large one
+    /// is slow.
     ///
     /// # Panics
-    /// When no overlay is frozen: a checkpoint of another lane was handed in.
+    /// If no overlay is frozen, which means that the checkpoint belongs to another lane.
     pub fn checkpointed(&mut self, checkpointed: Checkpointed) -> Frozen {
-        let overlay = self.frozen.take().expect("a checkpoint ends the freeze that it began with");
+        let overlay = self.frozen.take().expect("a checkpoint has a frozen overlay");
         self.stored = checkpointed.tables;
         Frozen { overlay }
     }
@@ -117,7 +118,7 @@ impl State for LaneState {
     }
 }
 
-/// A table as it stood when the view was taken: a copy of its active changes, and a share in what no longer changes.
+/// A snapshot of a table: a copy of its active changes, and references to the immutable layers.
 struct FrozenView {
     table: TableId,
     active: Option<OverlayTable>,

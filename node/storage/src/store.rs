@@ -1,7 +1,7 @@
-//! The redb file of a lane: opened and checked, read table by table.
+//! Opens, verifies and reads the redb file of a lane.
 //!
-//! Only a checkpoint writes to it (see [`super::checkpoint`]). Every value has a checksum behind it, which covers the
-//! key too and is verified at each read: redb itself checks its pages only when the file is opened.
+//! Only checkpoints write to it (see [`super::checkpoint`]). Every value ends with a checksum of the key and the value.
+//! It is verified on each read, because redb checks its pages only when the file is opened.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,23 +21,21 @@ use super::disk::{Disk, DiskFile};
 use super::error::{Error, Result, is_full};
 use super::free_pages::free_ranges;
 
-/// Bytes of the checksum behind each value.
+/// Bytes of the checksum after each value.
 const CHECKSUM_BYTES: usize = 4;
-/// The table with what the file says of itself.
-const ABOUT_TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("lane");
-/// The one key in it.
-const ABOUT_KEY: &[u8] = b"about";
-/// What is written goes to the disk in steps of so many bytes, unless there is haste.
+/// The table that holds the file's [`Metadata`].
+const METADATA_TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("lane");
+const METADATA_KEY: &[u8] = b"about";
+/// Checkpoint writes are flushed in steps of this size, unless pacing is bypassed.
 const STEP_BYTES: u64 = 1 << 20;
-/// Version of what is in the file.
+/// Format version of the file's content.
 const VERSION: u16 = 1;
 
-/// What a redb file says of itself. Written with every checkpoint, in the same commit.
+/// Identifies a redb file and its last checkpoint. Written in the commit of every checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct About {
-    /// The lane that the file is of.
+pub(super) struct Metadata {
     pub(super) lane: u32,
-    /// Counts the checkpoints, from 0 for the empty file.
+    /// Number of the last checkpoint, 0 for a new file.
     pub(super) checkpoint: u64,
     /// The WAL segment from which a replay starts.
     pub(super) segment: u64,
@@ -45,7 +43,7 @@ pub(super) struct About {
     pub(super) sequence: u64,
 }
 
-impl About {
+impl Metadata {
     fn encode(self) -> Bytes {
         let mut writer = Writer::with_capacity(32);
         writer.u16(VERSION);
@@ -58,7 +56,7 @@ impl About {
 
     fn decode(bytes: &[u8], file: &str) -> Result<Self> {
         let corrupt = |reason: String| Error::Corrupt { file: file.to_owned(), offset: 0, reason };
-        let mut reader = Reader::new(Bytes::copy_from_slice(bytes), "the record about the lane");
+        let mut reader = Reader::new(Bytes::copy_from_slice(bytes), "the lane's metadata");
         let version = reader.u16().map_err(|error| corrupt(error.to_string()))?;
         if version > VERSION {
             return Err(Error::NewerFormat {
@@ -70,15 +68,15 @@ impl About {
         let mut read = || {
             Ok(Self { lane: reader.u32()?, checkpoint: reader.u64()?, segment: reader.u64()?, sequence: reader.u64()? })
         };
-        let about = read().map_err(|error: annulus_core::codec::Error| corrupt(error.to_string()))?;
+        let metadata = read().map_err(|error: annulus_core::codec::Error| corrupt(error.to_string()))?;
         reader.end().map_err(|error| corrupt(error.to_string()))?;
-        Ok(about)
+        Ok(metadata)
     }
 
-    /// Puts this into the file with the transaction's commit.
+    /// Writes the metadata as part of `transaction`.
     pub(super) fn write(self, transaction: &WriteTransaction) -> std::result::Result<(), redb::Error> {
-        let mut table = transaction.open_table(ABOUT_TABLE)?;
-        table.insert(ABOUT_KEY, seal(ABOUT_KEY, &self.encode()).as_slice())?;
+        let mut table = transaction.open_table(METADATA_TABLE)?;
+        table.insert(METADATA_KEY, seal(METADATA_KEY, &self.encode()).as_slice())?;
         Ok(())
     }
 }
@@ -95,7 +93,7 @@ fn parse_table_name(name: &str) -> Option<TableId> {
     (table_name(table) == name).then_some(table)
 }
 
-/// The value with its checksum behind it.
+/// Returns the value followed by its checksum.
 pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(value.len() + CHECKSUM_BYTES);
     sealed.extend_from_slice(value);
@@ -116,20 +114,20 @@ fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     (checksum(key, value).to_le_bytes() == *stored).then_some(value)
 }
 
-/// Opens the redb file and verifies all of it, always, whether the last stop was clean or not.
+/// Opens the redb file and verifies all of it, even after a clean shutdown.
 ///
-/// A page that rotted while the node was down would otherwise be believed: redb checks no page when it reads one, and
-/// a damaged inner page shows as records that are not there, which no checksum of a value can tell. Opening 1 GiB took
-/// 1.5 s with the check and 0.75 s without it (in the page cache; 3.2 s from a cold disk, which is the disk's speed).
+/// Otherwise, corruption while the member was down could go unnoticed. redb does not verify pages on read, and a
+/// damaged inner page makes records disappear, which value checksums can't detect. Opening 1 GiB from the page cache
+/// took 1.5 s with the check and 0.75 s without it. From a cold disk it took 3.2 s, limited by the disk's speed.
 pub(super) fn open(
     disk: &Arc<dyn Disk>,
     name: &str,
     cache_bytes: usize,
-    haste: Haste,
+    pacing_bypass: PacingBypass,
 ) -> Result<(Arc<Database>, Arc<StoreFile>)> {
     let shown = disk.path(name);
     let file = disk.open(name).map_err(|source| Error::io("open", &shown, source))?;
-    let file = Arc::new(StoreFile::new(file, disk, haste));
+    let file = Arc::new(StoreFile::new(file, disk, pacing_bypass));
     let database = Builder::new()
         .set_cache_size(cache_bytes)
         .set_check_integrity_on_open(true)
@@ -138,8 +136,8 @@ pub(super) fn open(
     Ok((Arc::new(database), file))
 }
 
-/// Makes an empty file that says what `about` says. A crash leaves it whole under its name, or not there.
-pub(super) fn create(disk: &Arc<dyn Disk>, directory: &str, name: &str, about: About) -> Result<()> {
+/// Atomically creates a database that contains only its metadata.
+pub(super) fn create(disk: &Arc<dyn Disk>, directory: &str, name: &str, metadata: Metadata) -> Result<()> {
     let unfinished = format!("{name}.new");
     let file = disk.path(&unfinished);
     let io = |operation| {
@@ -148,12 +146,12 @@ pub(super) fn create(disk: &Arc<dyn Disk>, directory: &str, name: &str, about: A
     };
     let store = disk.create(&unfinished).map_err(io("create"))?;
     store.set_len(0).map_err(io("empty"))?;
-    let backend = Backend(Arc::new(StoreFile::new(store, disk, Haste::default())));
+    let backend = Backend(Arc::new(StoreFile::new(store, disk, PacingBypass::default())));
     let fill = || -> std::result::Result<(), redb::Error> {
         let database = Builder::new().set_cache_size(1 << 20).create_with_backend(backend)?;
         let mut transaction = database.begin_write()?;
         transaction.set_quick_repair(true);
-        about.write(&transaction)?;
+        metadata.write(&transaction)?;
         transaction.commit()?;
         Ok(database.close()?)
     };
@@ -162,20 +160,20 @@ pub(super) fn create(disk: &Arc<dyn Disk>, directory: &str, name: &str, about: A
     disk.sync_directory(directory).map_err(io("sync the directory of"))
 }
 
-/// Reads what the file says of itself.
-pub(super) fn read_about(database: &Database, file: &str) -> Result<About> {
+/// Reads and verifies the file's metadata.
+pub(super) fn read_metadata(database: &Database, file: &str) -> Result<Metadata> {
     let missing = || Error::Corrupt {
         file: file.to_owned(),
         offset: 0,
-        reason: "the record about the lane is missing or damaged".to_owned(),
+        reason: "the lane's metadata is missing or damaged".to_owned(),
     };
     let read = || -> std::result::Result<Option<Vec<u8>>, redb::Error> {
-        let table = database.begin_read()?.open_table(ABOUT_TABLE)?;
-        let sealed = table.get_owned(ABOUT_KEY)?;
-        Ok(sealed.and_then(|sealed| unseal(ABOUT_KEY, sealed.value()).map(<[u8]>::to_vec)))
+        let table = database.begin_read()?.open_table(METADATA_TABLE)?;
+        let sealed = table.get_owned(METADATA_KEY)?;
+        Ok(sealed.and_then(|sealed| unseal(METADATA_KEY, sealed.value()).map(<[u8]>::to_vec)))
     };
     match read() {
-        Ok(Some(about)) => About::decode(&about, file),
+        Ok(Some(metadata)) => Metadata::decode(&metadata, file),
         Ok(None) | Err(redb::Error::TableDoesNotExist(_)) => Err(missing()),
         Err(source) => Err(Error::store("read", file, source)),
     }
@@ -263,7 +261,7 @@ impl StoredTable {
 
     fn damaged(&self, key: &[u8]) -> StateError {
         let reason = format!(
-            "table {}: the checksum does not fit the value of key \"{}\"",
+            "table {}: checksum mismatch in the value of key \"{}\"",
             table_name(self.table),
             key.escape_ascii()
         );
@@ -271,14 +269,14 @@ impl StoredTable {
     }
 }
 
-/// Whether a checkpoint may hand the disk all that it writes in one sync: while nobody waits for syncs of the WAL.
+/// A switch that lets a checkpoint flush all its writes in one sync. Set it while no request waits for WAL syncs.
 #[derive(Debug, Clone, Default)]
-pub struct Haste(Arc<AtomicBool>);
+pub struct PacingBypass(Arc<AtomicBool>);
 
-impl Haste {
-    /// Says so for what is written from now on.
-    pub fn set(&self, hastes: bool) {
-        self.0.store(hastes, Ordering::Relaxed);
+impl PacingBypass {
+    /// Bypasses or restores pacing for all later writes.
+    pub fn set(&self, bypass: bool) {
+        self.0.store(bypass, Ordering::Relaxed);
     }
 
     fn is_set(&self) -> bool {
@@ -288,21 +286,22 @@ impl Haste {
 
 /// The file of a redb database, on a [`Disk`]. It takes no lock: the whole volume is locked already.
 ///
-/// What redb writes goes down in small steps, unless there is haste: a checkpoint is tens of megabytes, and each sync of
-/// the WAL would wait behind all that its commit hands to the disk at once.
+/// Writes are flushed in small steps, unless pacing is bypassed. A checkpoint has tens of megabytes, and WAL syncs
+/// would otherwise queue behind all of them at the commit.
 ///
-/// redb never learns that the disk is full: it refuses all work after one failed write, reads too. The write waits for space instead.
+/// A write to a full disk waits for space. redb must never see that error, because after one failed write it rejects
+/// all operations, including reads.
 #[derive(Debug)]
 pub(super) struct StoreFile {
     file: Box<dyn DiskFile>,
     disk: Arc<dyn Disk>,
     /// Bytes written since the last step.
     unwritten: AtomicU64,
-    haste: Haste,
+    pacing_bypass: PacingBypass,
     changes: Mutex<Changes>,
 }
 
-/// What redb has done to the file since its last commit.
+/// Changes to the file since redb's last commit.
 #[derive(Debug, Default)]
 struct Changes {
     written: bool,
@@ -311,9 +310,9 @@ struct Changes {
 }
 
 impl StoreFile {
-    fn new(file: Box<dyn DiskFile>, disk: &Arc<dyn Disk>, haste: Haste) -> Self {
+    fn new(file: Box<dyn DiskFile>, disk: &Arc<dyn Disk>, pacing_bypass: PacingBypass) -> Self {
         let (unwritten, changes) = (AtomicU64::new(0), Mutex::default());
-        Self { file, disk: Arc::clone(disk), unwritten, haste, changes }
+        Self { file, disk: Arc::clone(disk), unwritten, pacing_bypass, changes }
     }
 
     fn changes(&self) -> MutexGuard<'_, Changes> {
@@ -323,19 +322,20 @@ impl StoreFile {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut changes = self.changes();
         changes.written = true;
-        // The lock is held meanwhile.
+        // The lock is held during the write.
         self.file.write_at(offset, data)
     }
 
-    /// How long the file is. Pages that were never written take no space.
+    /// Returns the file's length. Pages that were never written take no space.
     pub(super) fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
 
-    /// Gives the space of unused pages back to the file system. Returns how much of it the file system did not take.
+    /// Returns the space of unused pages to the file system. The result is the number of bytes that could not be
+    /// released.
     ///
-    /// Only between two transactions. redb may then still write pages that the last commit does not know, so nothing is done if it has:
-    /// the lock keeps it from doing so meanwhile.
+    /// Call it only between transactions. Even then, redb may write pages that the last commit lists as unused. This
+    /// function does nothing after such a write, and holds the lock to prevent concurrent ones.
     pub(super) fn release_unused(&self) -> io::Result<u64> {
         let changes = self.changes();
         if changes.written {
@@ -343,7 +343,7 @@ impl StoreFile {
         }
         let length = self.file.len()?;
         let ranges = free_ranges(&*self.file)?.unwrap_or_default().into_iter();
-        // A commit may cut the file after it has written down which pages are unused.
+        // A commit may truncate the file after it has recorded the unused pages.
         let ranges: Vec<_> =
             ranges.map(|range| range.start..range.end.min(length)).filter(|it| !it.is_empty()).collect();
         let unused: u64 = ranges.iter().map(|range| range.end - range.start).sum();
@@ -387,7 +387,7 @@ impl StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let StoreFile { file, disk, unwritten, haste, .. } = &*self.0;
+        let StoreFile { file, disk, unwritten, pacing_bypass, .. } = &*self.0;
         loop {
             match self.0.write(offset, data) {
                 Err(error) if is_full(&error) && disk.wait_for_space() => {}
@@ -395,7 +395,7 @@ impl StorageBackend for Backend {
             }
         }
         let bytes = data.len() as u64;
-        if unwritten.fetch_add(bytes, Ordering::Relaxed) + bytes >= STEP_BYTES && !haste.is_set() {
+        if unwritten.fetch_add(bytes, Ordering::Relaxed) + bytes >= STEP_BYTES && !pacing_bypass.is_set() {
             unwritten.store(0, Ordering::Relaxed);
             file.relieve()?;
         }

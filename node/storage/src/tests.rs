@@ -1,4 +1,4 @@
-//! A lane as a whole against a model, and the volumes that must be refused.
+//! Compares a lane's storage with a model, and checks that damaged volumes are rejected.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -46,7 +46,7 @@ fn all(state: &dyn State, table: TableId) -> Records {
     collect(|visit| state.range(table, b"", None, visit))
 }
 
-/// Rotates, freezes, writes and takes over, as a lane does.
+/// Runs all steps of a checkpoint, as a lane does.
 fn checkpoint(lane: &mut OpenedLane) -> Mark {
     let segment = lane.wal.rotate(&[]).unwrap();
     let frozen = lane.state.freeze().unwrap();
@@ -86,7 +86,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A lane beside a state in memory that does the same.
+/// A lane and its in-memory model.
 struct Pair {
     disk: Arc<MemoryDisk>,
     lane: OpenedLane,
@@ -189,7 +189,7 @@ impl Pair {
             assert_eq!(first.as_ref(), expected.first().map(|(key, _)| key));
         }
         for (view, expected) in &self.views {
-            assert_eq!(&collect(|visit| view.range(b"", visit)), expected, "a view does not move");
+            assert_eq!(&collect(|visit| view.range(b"", visit)), expected, "a view never changes");
         }
     }
 }
@@ -226,7 +226,7 @@ fn the_overlay_counts_its_bytes_exactly() {
     state.put(table(1), key(1), Bytes::from_static(b"12345"));
     assert_eq!(state.overlay_bytes(), one);
     state.delete(table(1), key(1));
-    assert_eq!(state.overlay_bytes(), cleared, "nothing lies below a cleared table, so no tombstone is kept");
+    assert_eq!(state.overlay_bytes(), cleared, "a cleared table needs no tombstone");
 }
 
 #[test]
@@ -249,12 +249,12 @@ fn deleted_records_return_their_space() {
         let full = fill(&mut lane, Some(bytes));
         assert!(full > empty + 200 * bytes as u64, "{bytes}: {empty} bytes became {full}");
         fill(&mut lane, None);
-        // The lane reads from the checkpoint before: its pages are free with the next one.
+        // The lane still read from the previous checkpoint, so its pages are freed by the next one.
         checkpoint(&mut lane);
         lane.checkpointer.release_unused().unwrap();
         let used = disk.used();
         assert!(used < 200 << 10, "{bytes}: {full} bytes became {used}");
-        // redb counts the same pages as unused, but for some of its own.
+        // redb counts the same pages as unused, except some of its own.
         let transaction = lane.checkpointer.database.begin_write().unwrap();
         let stats = transaction.stats().unwrap();
         transaction.abort().unwrap();
@@ -265,7 +265,7 @@ fn deleted_records_return_their_space() {
 }
 
 #[test]
-fn a_checkpoint_takes_no_more_space_than_planned() {
+fn a_checkpoint_stays_within_its_planned_space() {
     let mut random = 1_u64;
     for (records, most_bytes) in [(1, 10), (300, 50), (200, 3000), (50, 9000), (20, 300_000)] {
         let disk = Arc::new(MemoryDisk::default());
@@ -323,7 +323,7 @@ fn a_lane_that_fell_behind_its_mark_must_not_vote() {
     drop(lane);
     assert_eq!(open(&disk.after_kill(), Some(mark)).unwrap().mark, mark);
 
-    // An older copy of both; of the redb file alone; of the WAL alone; each gone; all gone.
+    // Outdated copies of the volume, of the redb file and of the WAL, and missing files.
     let wal = "lane-0/wal-0000000000000002";
     let store = "lane-0/state.redb";
     let refused = |what: &str, disk: &Arc<MemoryDisk>| match open(disk, Some(mark)) {
@@ -344,7 +344,7 @@ fn a_lane_that_fell_behind_its_mark_must_not_vote() {
 }
 
 #[test]
-fn a_crash_in_the_middle_of_making_a_lane_leaves_one_that_opens() {
+fn a_lane_opens_after_a_crash_during_its_creation() {
     let disk = Arc::new(MemoryDisk::default());
     drop(open(&disk, None).unwrap());
     let crashes: [&[&str]; 3] =
@@ -377,7 +377,7 @@ fn a_flipped_byte_in_a_stored_value_is_never_read_as_a_value() {
         disk.write("lane-0/state.redb", damaged);
         match open(&disk, Some(mark)) {
             Err(_) => refused += 1,
-            Ok(lane) => assert!(all(&lane.state, table(1)).len() == 200, "byte {offset} was believed"),
+            Ok(lane) => assert!(all(&lane.state, table(1)).len() == 200, "damage at byte {offset} was not detected"),
         }
     }
     assert!(refused > 0);
@@ -401,7 +401,7 @@ fn an_identity_is_read_back_with_its_marks_and_its_cluster() {
 }
 
 #[test]
-fn a_damaged_identity_is_refused_whichever_byte_it_is() {
+fn damage_to_any_byte_of_the_identity_is_detected() {
     let disk = Arc::new(MemoryDisk::default());
     IdentityFile::create(as_disk(&disk), identity()).unwrap();
     let bytes = disk.read("identity");

@@ -1,12 +1,15 @@
-//! A disk with a reserve: space that is kept back, so that a full disk never stops what frees space.
+//! A disk with reserved space, so that operations that free space still work when it is full.
 //!
 //! ```text
 //!  free space ──▶ less than the limit: clients' writes are refused ──▶ 0: the reserve gets shorter ──▶ no reserve: writes fail
 //!                                                                         log, checkpoints, identity, map
 //! ```
 //!
-//! The reserve is a file with real blocks. A write that finds the disk full makes it shorter and is repeated, whatever file it is for.
-//! Lanes leave the last part to the small files, without which the member could not start. [`Volume::tend`] fills it up again.
+//! The reserve is a file with allocated blocks. When a write to any file finds the disk full, it shrinks the reserve
+//! and retries. Lanes leave the last part for the small files that the member needs to start. [`Volume::tend`] refills
+//! the reserve.
+//!
+//! `docs/storage.md#why-a-full-disk-stops-only-growth` explains the design.
 
 use std::fmt;
 use std::io;
@@ -23,28 +26,27 @@ use super::state::LaneState;
 
 /// The file that holds the reserve.
 pub const RESERVE: &str = "reserve";
-/// The part of the disk that the reserve takes…
-const RESERVED_PART: u64 = 32;
-/// …and its largest size, in bytes.
-const MOST_RESERVED: u64 = 32 << 20;
-/// The reserve gets shorter in this many steps for lanes…
-const LOANS: u64 = 16;
-/// …and by this many bytes for small files, so that nothing is left over for lanes.
-const SMALL_LOAN_BYTES: u64 = 4096;
-/// The part of the reserve that lanes leave to other files.
-const FOR_SMALL_FILES: u64 = 8;
-/// The disk is nearly full when less than this part of it is free.
-const LOW_PART: u64 = 10;
-/// Files take no space ahead when less than this many times the reserve is free.
-const SHORT: u64 = 8;
-/// What all lanes have in memory for their next checkpoints must fit into this part of the free space.
-const CHECKPOINTS_PART: u64 = 8;
+/// The reserve is the disk's size divided by this.
+const RESERVE_DIVISOR: u64 = 32;
+const MAX_RESERVE_BYTES: u64 = 32 << 20;
+/// Lanes shrink the reserve in this many steps.
+const LANE_STEPS: u64 = 16;
+/// Small files shrink the reserve by only this much, so that no space is left over for lanes.
+const SMALL_STEP_BYTES: u64 = 4096;
+/// Lanes leave 1/N of the reserve for other files.
+const SMALL_FILES_DIVISOR: u64 = 8;
+/// The disk is nearly full when less than 1/N of it is free.
+const LOW_SPACE_DIVISOR: u64 = 10;
+/// Preallocation is reduced when less than N times the reserve is free.
+const SHORT_SPACE_FACTOR: u64 = 8;
+/// The next checkpoints of all lanes must fit into 1/N of the free space.
+const CHECKPOINTS_DIVISOR: u64 = 8;
 
 /// A disk with a reserve. All lanes of a member share it.
 #[derive(Clone)]
 pub struct Volume(Arc<Shared>);
 
-/// A volume that does not stay open for this.
+/// A reference that does not keep the volume open.
 #[derive(Clone)]
 pub struct WeakVolume(Weak<Shared>);
 
@@ -62,11 +64,11 @@ struct Shared {
     held: AtomicU64,
     /// Length that the reserve should have.
     wanted: AtomicU64,
-    /// The space when it was measured last.
+    /// Free bytes at the last measurement.
     free: AtomicU64,
     /// 0 while it is not known.
     total: AtomicU64,
-    /// Bytes written since then.
+    /// Bytes written since the last measurement.
     unmeasured: AtomicU64,
     /// Bytes that the next checkpoints of all lanes may take.
     planned: AtomicU64,
@@ -87,7 +89,7 @@ impl fmt::Debug for Volume {
 }
 
 impl Volume {
-    /// Finds the reserve of a volume, or makes it if there is space.
+    /// Opens the volume's reserve, or creates it if there is space.
     pub fn open(disk: Arc<dyn Disk>) -> Self {
         let volume = Self(Arc::new(Shared {
             disk,
@@ -118,7 +120,7 @@ impl Volume {
         WeakVolume(Arc::downgrade(&self.0))
     }
 
-    /// How full the disk is.
+    /// Returns whether the free space is sufficient, low or exhausted.
     pub fn state(&self) -> DiskState {
         self.0.state()
     }
@@ -135,7 +137,7 @@ impl Volume {
     }
 }
 
-/// A lane's part of the space on its disk.
+/// Accounts for the disk space that a lane's checkpoints need.
 #[derive(Debug)]
 pub struct LaneSpace {
     volume: Volume,
@@ -151,23 +153,23 @@ impl LaneSpace {
         (self.volume.state(), self.volume.0.unplanned().unwrap_or(u64::MAX))
     }
 
-    /// The volume.
+    /// Returns the volume that this lane shares with the other lanes.
     pub fn volume(&self) -> &Volume {
         &self.volume
     }
 
-    /// How much of `most` bytes the active overlay has. It counts as fuller than it is if its checkpoint may take much of the free
-    /// space: the less there is, the smaller are checkpoints.
-    pub fn overlay_bytes(&self, state: &LaneState, most: usize) -> usize {
+    /// Returns the active overlay's size, for comparison with `limit`. The size is scaled up if its checkpoint could
+    /// take much of the free space, so checkpoints get smaller as the disk fills.
+    pub fn overlay_bytes(&self, state: &LaneState, limit: usize) -> usize {
         let (bytes, shared) = (state.overlay_bytes(), &*self.volume.0);
         let Some(available) = shared.available() else { return bytes };
-        let part = available / (CHECKPOINTS_PART * shared.lanes.load(Ordering::Relaxed).max(1));
-        let scaled = u128::from(state.overlay_page_bytes()) * most as u128 / u128::from(part.max(1));
+        let part = available / (CHECKPOINTS_DIVISOR * shared.lanes.load(Ordering::Relaxed).max(1));
+        let scaled = u128::from(state.overlay_page_bytes()) * limit as u128 / u128::from(part.max(1));
         bytes.max(usize::try_from(scaled).unwrap_or(usize::MAX))
     }
 
-    /// Whether the disk has space for a checkpoint of this state and for those that other lanes plan. Without it, none must begin: redb
-    /// can't stop in the middle.
+    /// Returns whether the disk has space for a checkpoint of this state and for those that other lanes plan. If not,
+    /// no checkpoint may start, because redb can't stop halfway.
     pub fn has_space(&mut self, state: &LaneState) -> bool {
         // The state may have changed since the last plan.
         self.plan(state);
@@ -189,7 +191,7 @@ impl Drop for LaneSpace {
 }
 
 fn replace_share(sum: &AtomicU64, before: u64, now: u64) {
-    // Wraps around in between, never at the end.
+    // The difference may wrap around, but the sum does not.
     sum.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
 }
 
@@ -213,17 +215,17 @@ impl Shared {
         };
         let total = free_bytes.saturating_add(used_bytes);
         self.free.store(free_bytes, Ordering::Relaxed);
-        self.wanted.store((total / RESERVED_PART).min(MOST_RESERVED), Ordering::Relaxed);
+        self.wanted.store((total / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES), Ordering::Relaxed);
         self.total.store(total, Ordering::Relaxed);
     }
 
-    /// Free space with the reserve; `None` if the disk does not tell.
+    /// Returns the free space including the reserve, or `None` if it is unknown.
     fn available(&self) -> Option<u64> {
         let sum = [&self.free, &self.held, &self.reusable].map(|bytes| bytes.load(Ordering::Relaxed)).iter().sum();
         (self.total.load(Ordering::Relaxed) > 0).then_some(sum)
     }
 
-    /// Space that is free when the reserve is whole and the next checkpoints are written; `None` if the disk does not tell.
+    /// Returns the space left after refilling the reserve and writing the next checkpoints, or `None` if it is unknown.
     fn unplanned(&self) -> Option<u64> {
         let used = self.wanted.load(Ordering::Relaxed) + self.planned.load(Ordering::Relaxed);
         self.available().map(|available| available.saturating_sub(used))
@@ -232,13 +234,13 @@ impl Shared {
     fn state(&self) -> DiskState {
         let (total, wanted) = (self.total.load(Ordering::Relaxed), self.wanted.load(Ordering::Relaxed));
         let Some(free) = self.unplanned() else { return DiskState::Enough };
-        // It takes more space to accept writes again than to refuse them, so that not every second write is refused.
+        // Hysteresis: resuming writes needs more free space than stopping them, so that the state does not flap.
         let limit = if self.was_full.load(Ordering::Relaxed) { wanted * 3 / 2 } else { wanted };
         let is_full = free < limit;
         self.was_full.store(is_full, Ordering::Relaxed);
         match free {
             _ if is_full => DiskState::Full,
-            free if free < total / LOW_PART => DiskState::Low,
+            free if free < total / LOW_SPACE_DIVISOR => DiskState::Low,
             _ => DiskState::Enough,
         }
     }
@@ -267,8 +269,8 @@ impl Shared {
     fn shorten_reserve(&self, is_lane: bool) -> bool {
         let reserve = self.reserve.lock().unwrap_or_else(PoisonError::into_inner);
         let (held, wanted) = (self.held.load(Ordering::Relaxed), self.wanted.load(Ordering::Relaxed));
-        let (loan, kept) = if is_lane { (wanted / LOANS, wanted / FOR_SMALL_FILES) } else { (0, 0) };
-        let left = held.saturating_sub(loan.max(SMALL_LOAN_BYTES)).max(kept);
+        let (step, kept) = if is_lane { (wanted / LANE_STEPS, wanted / SMALL_FILES_DIVISOR) } else { (0, 0) };
+        let left = held.saturating_sub(step.max(SMALL_STEP_BYTES)).max(kept);
         let is_shorter = left < held && reserve.as_ref().is_some_and(|file| file.set_len(left).is_ok());
         if is_shorter {
             self.held.store(left, Ordering::Relaxed);
@@ -276,7 +278,7 @@ impl Shared {
         is_shorter
     }
 
-    /// Repeats an operation for which the disk has no space as long as the reserve has some.
+    /// Runs `operation`. While it fails on a full disk, shrinks the reserve and retries.
     fn with_reserve<T>(&self, is_lane: bool, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
         loop {
             match operation() {
@@ -290,7 +292,7 @@ impl Shared {
     fn count_written(&self, bytes: u64) {
         let unmeasured = self.unmeasured.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let wanted = self.wanted.load(Ordering::Relaxed);
-        if wanted > 0 && unmeasured >= wanted / LOANS {
+        if wanted > 0 && unmeasured >= wanted / LANE_STEPS {
             self.measure();
         }
     }
@@ -342,7 +344,7 @@ impl Disk for Volume {
     }
 
     fn is_short_of_space(&self) -> bool {
-        self.0.unplanned().is_some_and(|free| free < SHORT * self.0.wanted.load(Ordering::Relaxed))
+        self.0.unplanned().is_some_and(|free| free < SHORT_SPACE_FACTOR * self.0.wanted.load(Ordering::Relaxed))
     }
 
     fn wait_for_space(&self) -> bool {
@@ -439,7 +441,7 @@ mod tests {
         while lane.write_at(written, &[1; 4096]).is_ok() {
             written += 4096;
         }
-        assert_eq!(written, RESERVED - RESERVED / FOR_SMALL_FILES);
+        assert_eq!(written, RESERVED - RESERVED / SMALL_FILES_DIVISOR);
         volume.create("identity").unwrap().write_at(0, &[1; 4096]).unwrap();
         assert!(is_full(&lane.write_at(written, &[1; 4096]).unwrap_err()));
 
@@ -453,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_full_before_the_reserve_is_used_and_until_there_is_clearly_more() {
+    fn the_full_state_starts_before_the_reserve_is_used_and_has_hysteresis() {
         let disk = Arc::new(MemoryDisk::default());
         let volume = volume(&disk);
         let state_with = |free| {

@@ -1,7 +1,7 @@
-//! A small volume that an earlier build wrote is still read, byte for byte as `docs/storage.md` says: one of each version.
+//! Volumes written by earlier builds are still readable. There is one fixture for each version in `docs/storage.md`.
 //!
-//! `ANNULUS_WRITE_FIXTURES=1 cargo test -p annulus-storage --test storage_formats` writes the volume of the current
-//! version (2) anew. Do so only before that version is released; a later form gets a version and a folder of its own.
+//! `ANNULUS_WRITE_FIXTURES=1 cargo test -p annulus-storage --test storage_formats` rewrites the fixture of the current
+//! version (2). Do that only before the version is released. A later format needs a new version and folder.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,7 +21,7 @@ use annulus_storage::{Directory, Disk, Identity, IdentityFile, OpenedLane, Optio
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState};
 
-/// Version of what a round writes: the newest of the forms in a volume.
+/// Version of WAL records, the newest format in a volume.
 const VERSION: u8 = 2;
 const OPTIONS: Options = Options { cache_bytes: 1 << 20, wal_step_bytes: 1024, wal_spares: 0 };
 const TABLE: TableId = TableId { group: GroupId(7), generation: 2 };
@@ -103,8 +103,8 @@ fn map() -> Map {
 fn map_entries() -> Vec<change::Entry> {
     let after = map();
     let before = Map { epoch: 8, targets: BTreeMap::new(), moves: BTreeMap::new(), fence: 3, ..after.clone() };
-    let told = Reason::Moves { started: 1, finished: 2, cancelled: 3, message: "node-4 is active".to_owned() };
-    let mut change = Change::between(&before, &after, told, 1_700_000_000_000).unwrap();
+    let reason = Reason::Moves { started: 1, finished: 2, cancelled: 3, message: "node-4 is active".to_owned() };
+    let mut change = Change::between(&before, &after, reason, 1_700_000_000_000).unwrap();
     change.members = Some(after.members.clone());
     change.map_voters = Some(after.map_voters.clone());
     change.map_target = Some(after.map_target.clone());
@@ -122,7 +122,7 @@ fn map_entries() -> Vec<change::Entry> {
     ]
 }
 
-/// The records of the map group, and what the lane knows of a group that it has and of one that it had.
+/// The records of the map group, and the group records of a live and a dropped replica.
 fn core_records() -> Vec<(TableId, Bytes, Bytes)> {
     let table = TableId { group: GroupId::MAP, generation: 1 };
     let first = Machine::first_records(&map()).into_iter().map(|(key, value)| (table, key, value));
@@ -174,7 +174,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What is on the volume of a version, at this place.
+/// Copies the fixture of `version` to `root`, opens it and checks its content.
 fn read_back(version: u8, root: &Path) -> OpenedLane {
     copy(&fixture(version), root);
     let disk: Arc<dyn Disk> = Arc::new(Directory::open(root).unwrap());
@@ -225,12 +225,15 @@ fn a_volume_of_version_2_is_read_back() {
 }
 
 #[test]
-fn the_files_that_are_written_today_are_the_fixture() {
+fn the_current_build_writes_the_same_bytes_as_the_fixture() {
     let scratch = tempfile::tempdir().unwrap();
     write_volume(scratch.path());
     for name in ["identity", "lane-0/wal-0000000000000002"] {
         let written = fs::read(scratch.path().join(name)).unwrap();
         let kept = fs::read(fixture(VERSION).join(name)).unwrap();
-        assert!(written == kept, "{name} is not as version {VERSION} wrote it: a new form needs a new version");
+        assert!(
+            written == kept,
+            "{name} differs from the fixture of version {VERSION}: a new format needs a new version"
+        );
     }
 }

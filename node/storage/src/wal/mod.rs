@@ -1,16 +1,17 @@
-//! The write-ahead log of a lane: what a round must make durable, before any other trace of it leaves the lane.
+//! The write-ahead log of a lane. A round's writes must be durable here before its acknowledgements and votes are sent.
 //!
 //! ```text
 //!  wal-…05 (spare)   wal-…06  [base][round][round]…            wal-…07  [base][round][round]▒▒▒▒0000
-//!  its checkpoint    older than the running checkpoint:        the one written to; behind the last record:
-//!  is durable        replayed if that does not finish          stale bytes of an earlier life, or zeros
+//!  its checkpoint    older than the running checkpoint:        the active segment; after the last record:
+//!  is durable        replayed if that does not finish          stale bytes of a recycled file, or zeros
 //! ```
 //!
-//! A segment starts with a base: whatever a replay that starts there needs to know from before. Its file is written
-//! over bytes that are there already, zeros put ahead in steps or a segment that is no longer needed, because a sync
-//! that need not change the file's size takes a third less time. Numbers in each record tell stale bytes from new ones.
+//! A segment starts with a base record, which has all earlier state that a replay from there needs. Records overwrite
+//! existing bytes, either preallocated zeros or a recycled segment, because a sync that does not change the file's size
+//! takes a third less time. Segment and sequence numbers distinguish new records from stale ones.
 //!
-//! Never overwrites a record that is still needed, never retries a failed sync, and knows nothing of what it carries.
+//! The WAL never overwrites a record that is still needed, never retries a failed sync, and does not interpret its
+//! payload.
 
 mod record;
 mod recover;
@@ -48,7 +49,7 @@ pub struct Wal {
     directory: String,
     /// Zeros are written ahead in steps of this size.
     step_bytes: u64,
-    /// At most so many segments wait to be used again.
+    /// Maximum number of segments kept for reuse.
     spares: usize,
     file: Box<dyn DiskFile>,
     current: Segment,
@@ -56,9 +57,9 @@ pub struct Wal {
     first: u64,
     /// Numbers of the spare segments' files.
     spare: Vec<u64>,
-    /// Where the pending records go.
+    /// File offset for the pending records.
     end: u64,
-    /// Up to here the file has bytes to write over.
+    /// End of the preallocated part of the file.
     allocated: u64,
     /// Records that were appended and not written yet.
     pending: Vec<u8>,
@@ -80,7 +81,7 @@ impl Wal {
     /// Adds the writes of a round. They are durable after the next [`Wal::sync`].
     ///
     /// # Errors
-    /// On [`Error::DiskFull`] nothing was added, and the same writes may be given again later.
+    /// On [`Error::DiskFull`] nothing was added, and the call can be retried.
     pub fn append(&mut self, groups: &[GroupWrite]) -> Result<()> {
         self.check_poison()?;
         let sequence = self.appended + 1;
@@ -99,8 +100,8 @@ impl Wal {
     /// Makes everything appended so far durable: one write, one fdatasync.
     ///
     /// # Errors
-    /// After [`Error::DiskFull`] it may be called again. Any other error poisons the WAL: once a sync has failed,
-    /// nobody knows what is on the disk, and a second one may succeed without having written anything.
+    /// The call can be retried after [`Error::DiskFull`]. Any other error poisons the WAL. After a failed sync, the
+    /// disk's content is unknown, and a second sync may succeed without writing anything.
     pub fn sync(&mut self) -> Result<()> {
         self.check_poison()?;
         if self.synced == self.appended {
@@ -122,17 +123,17 @@ impl Wal {
         self.file.sync_data().map_err(|source| self.poison("sync", source))
     }
 
-    /// Starts a new segment with this base, and makes it durable (and all that was appended before). The base must say
-    /// all that the rounds so far have left standing.
+    /// Syncs all appended records, then durably starts a new segment with `base`. The base must include everything from
+    /// earlier rounds that is still needed.
     ///
     /// # Errors
-    /// After [`Error::DiskFull`] the old segment goes on, and the call may be made again.
+    /// After [`Error::DiskFull`], the old segment stays active and the call can be retried.
     pub fn rotate(&mut self, base: &[GroupWrite]) -> Result<Segment> {
         self.sync()?;
         let next = Segment { number: self.current.number + 1, sequence: self.appended + 1 };
         let name = segment_name(&self.directory, next.number);
         let io = |operation, source| Error::io(operation, self.disk.path(&name), source);
-        // After an earlier call that failed, the file may be there already.
+        // The file may remain from an earlier call that failed.
         if !self.disk.exists(&name).map_err(|source| io("look for", source))?
             && let Some(spare) = self.spare.pop()
         {
@@ -160,15 +161,15 @@ impl Wal {
         Ok(next)
     }
 
-    /// Lets go of all segments before this one. Call it when the checkpoint that was frozen at this segment is durable,
-    /// and the mark that says so ([`Wal::mark`]) too.
+    /// Recycles or deletes all segments before `segment`. Call it only after that segment's checkpoint and its mark
+    /// ([`Wal::mark`]) are durable.
     pub fn drop_before(&mut self, segment: Segment) -> Result<()> {
         self.spare.extend(self.first..segment.number);
         self.first = self.first.max(segment.number);
         self.keep_spares(if self.disk.is_short_of_space() { 0 } else { self.spares })
     }
 
-    /// Removes the segments that are kept to be written over.
+    /// Deletes the segments that are kept for reuse.
     pub fn drop_spares(&mut self) -> Result<()> {
         self.keep_spares(0)
     }
@@ -185,7 +186,7 @@ impl Wal {
         if self.disk.is_short_of_space() { self.step_bytes.min(SHORT_STEP_BYTES) } else { self.step_bytes }
     }
 
-    /// What this volume must never fall behind, now that a checkpoint is durable.
+    /// Returns the mark to store in the identity file after a durable checkpoint.
     pub fn mark(&self, checkpointed: &Checkpointed) -> Mark {
         self.mark_at(checkpointed.number())
     }
@@ -194,7 +195,7 @@ impl Wal {
         Mark { checkpoint, segment: self.current.number, sequence: self.synced }
     }
 
-    /// How much the current segment holds, in bytes: what a restart has to replay at least.
+    /// Returns the size of the current segment's records. A restart replays at least that much.
     pub fn segment_bytes(&self) -> u64 {
         self.end + self.pending.len() as u64
     }
@@ -211,12 +212,12 @@ impl Wal {
     fn poison(&mut self, operation: &'static str, source: std::io::Error) -> Error {
         self.poisoned = true;
         let file = self.disk.path(&segment_name(&self.directory, self.current.number));
-        // Not told apart as a full disk: this does not pass, whatever the reason.
+        // Never `DiskFull`, because a failed sync can't be retried, whatever its cause.
         Error::Io { operation, file, source }
     }
 }
 
-/// Writes zeros until the file has room up to `needed`, a step ahead if there is space for that.
+/// Extends the file with zeros to `needed`, rounded up to a multiple of `step` if there is space.
 fn allocate(file: &dyn DiskFile, allocated: u64, needed: u64, step: u64) -> std::io::Result<u64> {
     if needed <= allocated {
         return Ok(allocated);

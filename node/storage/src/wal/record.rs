@@ -1,13 +1,13 @@
-//! One record of the WAL, and finding records in the bytes of a segment. Pure functions over bytes.
+//! Encodes WAL records and finds them in a segment. No I/O.
 //!
 //! ```text
 //! record := length:u32 crc32:u32 body[length]      (the checksum is of the length and the body)
 //! body   := version:u8 kind:u8 segment:u64 sequence:u64 synced:u64 groups
 //! ```
 //!
-//! `synced` is the sequence of the last record that was durable when this one was written. It decides what a bad record
-//! means when a good one follows: if the good one says that the bad one was durable, then the disk has lost it. If not,
-//! both belong to a burst that a crash cut short, and a disk may well have kept the later half of such a burst.
+//! `synced` is the sequence of the last record that was durable when this one was written. It classifies a bad record
+//! that is followed by a good one. If `synced` covers the bad record, the disk has lost durable data. Otherwise both
+//! belong to a batch that a crash interrupted, and a disk can persist the later part of a batch first.
 
 use std::ops::Range;
 
@@ -16,9 +16,9 @@ use annulus_core::lane::GroupWrite;
 use annulus_core::wal::{read_groups, write_groups};
 use bytes::Bytes;
 
-/// Version of the record's form.
+/// Version of the record format.
 pub(super) const VERSION: u8 = annulus_core::wal::VERSION;
-/// The first record of a segment: all that a replay needs from the time before it.
+/// The first record of a segment, with all earlier state that a replay needs.
 pub(super) const BASE: u8 = 1;
 /// The writes of one round.
 pub(super) const ROUND: u8 = 2;
@@ -27,12 +27,12 @@ pub(super) const ROUND: u8 = 2;
 const PREFIX_BYTES: usize = 8;
 /// Bytes of the body before the groups.
 const FIXED_BODY_BYTES: usize = 26;
-/// Where the segment's number stands in a record.
+/// Offset of the segment number in a record.
 const SEGMENT_OFFSET: usize = PREFIX_BYTES + 2;
-/// The fewest bytes that a record has.
+/// Minimum size of a record.
 const HEADER_BYTES: usize = PREFIX_BYTES + FIXED_BODY_BYTES;
 
-/// What a record says of itself.
+/// The fixed fields of a record's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) kind: u8,
@@ -41,7 +41,7 @@ pub(super) struct Header {
     pub(super) synced: u64,
 }
 
-/// The bytes of a record.
+/// Encodes a record with its length and checksum.
 pub(super) fn encode(header: Header, groups: &[GroupWrite]) -> Bytes {
     let mut writer = Writer::with_capacity(1024);
     writer.u64(0);
@@ -66,7 +66,7 @@ fn checksum(record: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// A record whose checksum fits.
+/// A record with a valid checksum.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Record<'a> {
     pub(super) version: u8,
@@ -96,7 +96,7 @@ impl<'a> Record<'a> {
         Some(Self { version: record[PREFIX_BYTES], header, groups: &record[HEADER_BYTES..], length })
     }
 
-    /// The writes in it. They do not share the segment's bytes: a log entry must not keep a whole segment in memory.
+    /// Decodes the writes from a copy of the bytes, so that a log entry does not keep the whole segment in memory.
     pub(super) fn groups(&self) -> Result<Vec<GroupWrite>> {
         read_groups(Bytes::copy_from_slice(self.groups), self.version)
     }
@@ -110,9 +110,8 @@ fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
     bytes.get(offset..)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-/// Looks for whole records of a segment that begin in `range`, at any byte: where a record is bad, its length is too.
-/// Returns the highest `synced` that they name. Records of the segment's earlier life, under an older number, do not
-/// count.
+/// Returns the highest `synced` of the valid records that start in `range`. Tries every offset, because the length of a
+/// bad record can't be trusted. Ignores stale records with an older segment number.
 pub(super) fn find_synced(bytes: &[u8], range: Range<usize>, segment: u64) -> Option<u64> {
     let number = segment.to_le_bytes();
     let mut synced = None;

@@ -1,11 +1,11 @@
-//! Reading the WAL back after a stop: what was durable is replayed, what a crash cut short is cut, and what the disk
-//! has lost is told, never passed over.
+//! WAL recovery. Replays durable records, truncates a torn tail, and reports lost data as an error.
 //!
-//! A bad record is a torn tail when nothing shows that it was ever durable. It was durable when a later segment was
-//! begun, or when a later record says so (see [`super::record`]): then it is damage.
+//! A bad record is corruption if it is known to have been durable: a later segment exists, or a later record's `synced`
+//! covers it (see [`super::record`]). Otherwise it is a torn tail.
 //!
-//! What can be read need not be on the disk. After a failed sync the operating system still returns what was written, and the next sync
-//! succeeds without writing it. So the records that no later one calls durable are written again before anything depends on them.
+//! Readable data is not necessarily durable. After a failed sync, the operating system still returns the written data,
+//! and the next sync succeeds without writing it. So recovery rewrites the records that no later `synced` covers,
+//! before anything depends on them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use crate::Options;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Error, Result};
 
-/// Where a replay starts.
+/// The starting point of a replay.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Start {
     pub(crate) lane: u32,
     /// The segment that the last checkpoint named.
     pub(crate) segment: Segment,
-    /// Whether the lane may be one that was never used: then the first segment is made, if it isn't there.
+    /// Whether the lane may be new. If so, a missing first segment is created.
     pub(crate) fresh: bool,
 }
 
-/// A WAL that goes on after its last whole record, and what stood in it.
+/// A WAL positioned after its last valid record, and the records to replay.
 pub(crate) struct Recovered {
     pub(crate) wal: Wal,
     pub(crate) rounds: Vec<Vec<GroupWrite>>,
@@ -52,7 +52,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, directory: &str, start: Start, optio
     let (mut spare, numbers): (Vec<u64>, Vec<u64>) =
         numbers.into_iter().partition(|number| *number < start.segment.number);
     if disk.is_short_of_space() {
-        // The start itself may need their space.
+        // Startup may need their space.
         for number in spare.drain(..) {
             let name = segment_name(directory, number);
             disk.remove(&name).map_err(|source| Error::io("remove", disk.path(&name), source))?;
@@ -66,7 +66,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, directory: &str, start: Start, optio
         let is_last = place + 1 == numbers.len();
         let segment = SegmentFile { disk: &**disk, name: segment_name(directory, *number), expected, is_last };
         let Some(read) = segment.read(&mut rounds)? else {
-            // Begun and never finished, so nothing was ever built on it.
+            // The rotation never finished, so nothing depends on this segment.
             disk.remove(&segment.name).map_err(|source| segment.error("remove", source))?;
             break;
         };
@@ -121,13 +121,13 @@ struct Read {
     segment: Segment,
     end: u64,
     appended: u64,
-    /// Its last records, which no later one calls durable.
+    /// The last records, which no later record's `synced` covers.
     unproven: Vec<u8>,
 }
 
 impl Read {
-    /// Writes the last records again, so that the next sync covers them. Cuts off what is behind them: a later crash could leave a
-    /// record that was cut short right behind a new one, or complete it with parts of new ones, and it would be back.
+    /// Rewrites the last records, so that the next sync covers them, and truncates the rest. Otherwise a later crash
+    /// could revive a discarded record, either directly after a new record or completed by parts of new ones.
     fn write_again(&self) -> std::io::Result<()> {
         self.file.set_len(self.end)?;
         self.file.write_at(self.end - self.unproven.len() as u64, &self.unproven)
@@ -144,7 +144,7 @@ struct SegmentFile<'a> {
 }
 
 impl SegmentFile<'_> {
-    /// Reads its rounds; `None` when it was never begun.
+    /// Appends the segment's records to `rounds`. Returns `None` if its base was never completed.
     fn read(&self, rounds: &mut Vec<Vec<GroupWrite>>) -> Result<Option<Read>> {
         let file = self.disk.open(&self.name).map_err(|source| self.error("open", source))?;
         let length = file.len().map_err(|source| self.error("measure", source))?;
@@ -165,11 +165,13 @@ impl SegmentFile<'_> {
         // No record begins in the zeros at the file's end, though the last one may end there.
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1).max(end);
         if find_synced(&bytes, end..used, self.expected.number).is_some_and(|synced| synced >= sequence) {
-            return Err(self.corrupt(end, &format!("record {sequence} is bad, and was durable: later ones say so")));
+            return Err(
+                self.corrupt(end, &format!("record {sequence} is invalid, but later records show that it was durable"))
+            );
         }
         if end == 0 {
             let begun = !self.is_last;
-            let reason = "its first record is bad, and was durable: there is a later segment";
+            let reason = "its first record is invalid, but a later segment shows that it was durable";
             return if begun { Err(self.corrupt(0, reason)) } else { Ok(None) };
         }
         let first_unproven = unproven.front().map_or(end, |(_, place)| *place);
@@ -177,7 +179,7 @@ impl SegmentFile<'_> {
         Ok(Some(Read { file, segment: self.expected, end: end as u64, appended: sequence - 1, unproven }))
     }
 
-    /// The record at a place, if it is whole and the one that belongs there.
+    /// Returns the record at this offset if it is valid and has the expected segment and sequence.
     fn record<'a>(&self, bytes: &'a [u8], place: usize, sequence: u64) -> Result<Option<Record<'a>>> {
         let Some(record) = Record::parse(&bytes[place..]) else { return Ok(None) };
         if record.header.segment != self.expected.number || record.header.sequence != sequence {
@@ -189,7 +191,7 @@ impl SegmentFile<'_> {
         }
         let kind = if place == 0 { BASE } else { ROUND };
         if record.header.kind != kind {
-            return Err(self.corrupt(place, &format!("a record of kind {} stands there", record.header.kind)));
+            return Err(self.corrupt(place, &format!("unexpected record of kind {}", record.header.kind)));
         }
         Ok(Some(record))
     }

@@ -1,4 +1,4 @@
-//! The WAL under every way that a disk can end it: cut anywhere, torn, flipped, filled, recycled.
+//! The WAL under disk faults: truncation, torn writes, bit flips, a full disk and recycled files.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ fn open(disk: &Arc<MemoryDisk>) -> Result<OpenedLane> {
     open_lane(&disk, 0, None, &OPTIONS)
 }
 
-/// A round that can be told from others, with a payload of this many bytes.
+/// Returns a round that is identified by `index`, with a payload of this many bytes.
 fn round(index: u64, bytes: usize) -> Vec<GroupWrite> {
     let mut write = GroupWrite::new(GroupId(1));
     write.entries.push(Entry { index, term: 1, data: vec![0xa5; bytes].into(), ..Entry::default() });
     vec![write]
 }
 
-/// The indices of the rounds that were read back; bases say nothing here.
+/// Returns the indices of the replayed rounds.
 fn indices(opened: &OpenedLane) -> Vec<u64> {
     opened.replay.iter().flatten().flat_map(|write| &write.entries).map(|entry| entry.index).collect()
 }
@@ -45,7 +45,7 @@ fn written(count: u64, bytes: usize) -> (Arc<MemoryDisk>, Vec<usize>) {
 }
 
 #[test]
-fn what_was_synced_is_read_back_and_goes_on() {
+fn synced_records_are_replayed_and_appends_continue() {
     let (disk, _) = written(3, 10);
     let mut lane = open(&disk).unwrap();
     assert_eq!(indices(&lane), [1, 2, 3]);
@@ -55,7 +55,7 @@ fn what_was_synced_is_read_back_and_goes_on() {
 }
 
 #[test]
-fn a_file_cut_anywhere_in_the_last_record_loses_that_record_alone() {
+fn truncating_the_last_record_loses_only_that_record() {
     let (disk, ends) = written(3, 40);
     for length in ends[2]..ends[3] {
         let disk = disk.after_kill();
@@ -71,7 +71,7 @@ fn a_file_cut_anywhere_in_the_last_record_loses_that_record_alone() {
 }
 
 #[test]
-fn a_flipped_byte_is_damage_when_a_later_record_shows_that_it_was_durable() {
+fn a_flipped_byte_in_a_durable_record_is_corruption() {
     let (disk, ends) = written(4, 40);
     for offset in 0..ends[4] {
         let disk = disk.after_kill();
@@ -79,12 +79,12 @@ fn a_flipped_byte_is_damage_when_a_later_record_shows_that_it_was_durable() {
         bytes[offset] ^= 0x10;
         disk.write(FIRST, bytes);
         match open(&disk) {
-            Err(Error::Corrupt { offset: told, .. }) => {
-                assert!(told <= offset as u64, "byte {offset} was told as {told}");
+            Err(Error::Corrupt { offset: reported, .. }) => {
+                assert!(reported <= offset as u64, "byte {offset} was reported as {reported}");
                 assert!(offset < ends[3], "byte {offset} is in the last record");
             }
             Ok(lane) => {
-                assert!(offset >= ends[3], "byte {offset} was durable and is not missed");
+                assert!(offset >= ends[3], "damage to durable byte {offset} was not detected");
                 assert_eq!(indices(&lane), [1, 2, 3]);
             }
             // The base of the lane's first segment: the lane is known to be younger than its first checkpoint.
@@ -117,7 +117,7 @@ fn a_tail_that_went_missing_before_a_later_segment_is_damage() {
 }
 
 #[test]
-fn a_segment_whose_base_never_became_whole_was_never_begun() {
+fn a_segment_with_an_incomplete_base_is_discarded() {
     let (disk, _) = written(2, 40);
     let mut lane = open(&disk).unwrap();
     lane.wal.rotate(&round(7, 40)).unwrap();
@@ -134,7 +134,7 @@ fn a_segment_whose_base_never_became_whole_was_never_begun() {
 }
 
 #[test]
-fn a_full_disk_adds_nothing_and_passes() {
+fn a_write_to_a_full_disk_has_no_effect_and_can_be_retried() {
     let (disk, ends) = written(1, 40);
     disk.settings().capacity = Some(disk.read(FIRST).len());
     let mut lane = open(&disk).unwrap();
@@ -164,8 +164,8 @@ fn a_failed_sync_is_never_tried_again() {
     assert!(matches!(lane.wal.rotate(&[]), Err(Error::Poisoned { .. })));
 }
 
-/// The system returned what the failed sync did not write, and the next sync succeeded. Votes and acknowledgements were based on it,
-/// and a power loss took it.
+/// Regression: after a restart, reads returned data that a failed sync had not written, and the next sync succeeded.
+/// Votes and acknowledgements depended on that data, and a power loss destroyed it.
 #[test]
 fn records_of_a_failed_sync_are_durable_after_a_restart() {
     for rotates in [false, true] {
@@ -189,7 +189,7 @@ fn records_of_a_failed_sync_are_durable_after_a_restart() {
 }
 
 #[test]
-fn a_recycled_segment_shows_nothing_of_its_earlier_life() {
+fn a_recycled_segment_replays_no_stale_records() {
     let disk = Arc::new(MemoryDisk::default());
     let mut lane = open(&disk).unwrap();
     for index in 1..=20 {
@@ -219,7 +219,7 @@ enum Step {
     Rotate,
     /// A sync fails, and the process starts again.
     FailedSync,
-    /// The power goes; each byte decides for one sector that was not synced.
+    /// Each flag decides whether one unsynced sector survives.
     PowerLoss(Vec<bool>),
 }
 
@@ -236,10 +236,9 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever part of the unsynced bytes survives: all synced rounds are there, and behind them only rounds that
-    /// were appended, in order, without a gap. No power loss is ever taken for damage.
+    /// Whichever unsynced sectors survive, the replay is a prefix of the appended rounds that includes all synced ones.
     #[test]
-    fn a_power_loss_keeps_what_was_synced_and_is_never_taken_for_damage(
+    fn a_power_loss_keeps_synced_records_and_is_not_corruption(
         steps in prop::collection::vec(step(), 1..60)
     ) {
         let mut disk = Arc::new(MemoryDisk::default());
@@ -272,7 +271,7 @@ proptest! {
                     synced = appended.len();
                 }
                 Step::PowerLoss(choices) => {
-                    // As if the sync had written and the power had gone before it was done.
+                    // Simulates a power loss between the write and the end of the sync.
                     let pending = std::mem::take(&mut lane.wal.pending);
                     lane.wal.file.write_at(lane.wal.end, &pending).unwrap();
                     let mut choices = choices.iter().cycle();
@@ -288,9 +287,8 @@ proptest! {
         }
     }
 
-    /// Any number of damaged bytes: an error, or the rounds from the first on, never anything else.
     #[test]
-    fn damage_never_brings_up_anything_that_was_not_written(
+    fn corruption_yields_an_error_or_a_prefix_of_the_rounds(
         flips in prop::collection::vec((0..600usize, 1..=255u8), 1..6)
     ) {
         let (disk, _) = written(6, 40);
