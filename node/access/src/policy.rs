@@ -41,7 +41,6 @@ pub struct Policy {
 pub struct VersionedPolicy {
     /// Rises with each change; 0: the store has no policy yet. A `PUT` names the version that it replaces.
     pub version: u64,
-    /// The document.
     pub policy: Policy,
 }
 
@@ -86,7 +85,6 @@ pub struct Jwk {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Token {
-    /// The user that it identifies.
     pub user: String,
     /// SHA-256 of the token, in lower-case hexadecimal digits.
     pub sha256: String,
@@ -95,7 +93,7 @@ pub struct Token {
     pub expires_at: Option<i64>,
 }
 
-/// A mistake in a policy.
+/// A validation error in a policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);
@@ -112,7 +110,7 @@ pub(crate) fn hash(token: &[u8]) -> String {
 }
 
 impl Policy {
-    /// Returns the first mistake. The size is not checked.
+    /// Returns the first validation error. The size is not checked.
     pub fn validate(&self) -> Result<(), Invalid> {
         self.validate_settings().map_err(|reason| Invalid(reason.to_owned()))?;
         if self.tokens.len() > MAX_TOKENS || self.service_accounts.keys.len() > MAX_KEYS {
@@ -155,7 +153,7 @@ impl Policy {
         }
     }
 
-    /// As [`Policy::validate`], and checks that this policy can follow one with the step `current`.
+    /// Like [`Policy::validate`], but also checks that this policy can replace a policy at the TLS step `current`.
     pub fn validate_after(&self, current: MemberTlsStep) -> Result<(), Invalid> {
         match current.towards(self.tls.members) {
             next if next == self.tls.members => self.validate(),

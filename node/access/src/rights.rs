@@ -1,4 +1,4 @@
-//! Rules in the form that checks a request quickly: one binary search, whatever the number of rules.
+//! An index of the rules. Checking a request takes one binary search, regardless of the number of rules.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -13,7 +13,7 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// The sum of these grants.
+    /// Returns the union of `grants`.
     pub fn of<'a>(grants: impl IntoIterator<Item = &'a Grant>) -> Self {
         let mut rights = Self::default();
         for grant in grants {
@@ -61,7 +61,8 @@ impl Rights {
     }
 }
 
-/// The rights of all subjects. Those of a subject are computed at its first request, because subjects times grants can be a large number.
+/// The rights of all subjects. A subject's rights are computed at its first request, because the product of subjects
+/// and grants can be large.
 #[derive(Debug, Default)]
 pub struct RuleIndex {
     subjects: HashMap<String, SubjectRules>,

@@ -89,7 +89,7 @@ impl FromStr for Can {
 }
 
 impl Rule {
-    /// Returns the first mistake, with its place.
+    /// Returns the first validation error, with the path of the field.
     pub fn validate(&self) -> Result<(), String> {
         if self.subjects.is_empty() || self.allow.is_empty() {
             return Err("`subjects` and `allow` must each have at least one item".to_owned());
@@ -105,12 +105,12 @@ impl Rule {
 }
 
 impl Subject {
-    /// A user.
+    /// Creates the subject for a static token or a client certificate.
     pub fn user(name: impl Into<String>) -> Self {
         Self { user: Some(name.into()), ..Self::default() }
     }
 
-    /// A ServiceAccount.
+    /// Creates the subject for a Kubernetes ServiceAccount.
     pub fn service_account(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { user: None, service_account: Some(name.into()), namespace: Some(namespace.into()) }
     }
@@ -169,7 +169,7 @@ impl Grant {
         Self { keys: None, locks: None, can: can.to_vec() }
     }
 
-    /// The prefix to which it gives this right. Rights on the store have the empty one.
+    /// Returns the prefix on which this grant gives the right. For rights on the store, the prefix is empty.
     pub fn prefix_for(&self, can: Can) -> Option<&str> {
         let prefix = match (can, &self.keys, &self.locks) {
             (Can::Read | Can::Write, Some(prefix), None) | (Can::Hold | Can::Inspect, None, Some(prefix)) => prefix,
@@ -179,7 +179,7 @@ impl Grant {
         (self.can.contains(&can) || (can == Can::Metrics && self.can.contains(&Can::Admin))).then_some(prefix)
     }
 
-    /// Returns the first mistake.
+    /// Returns the first validation error.
     pub fn validate(&self) -> Result<(), String> {
         if self.can.is_empty() || self.can.iter().any(|can| self.prefix_for(*can).is_none()) {
             let reason = "it must have `keys` with read or write, `locks` with hold or inspect, or neither with admin or metrics";

@@ -1,4 +1,4 @@
-//! Which connections a store accepts.
+//! Settings for TLS and client authentication.
 
 use std::fmt;
 use std::str::FromStr;
@@ -49,7 +49,7 @@ setting! {
     ClientTls {
         /// Only plain HTTP.
         Off,
-        /// Both.
+        /// Plain HTTP and TLS.
         #[default]
         Optional,
         /// Only TLS.
@@ -110,6 +110,6 @@ pub struct MemberSecurity {
     pub expires_at: Option<i64>,
     /// Fingerprints of the CAs that it trusts.
     pub authorities: Vec<String>,
-    /// Why its TLS files are not in use, or that its certificate has expired.
+    /// The reason why its TLS files are not in use, or a notice that its certificate has expired.
     pub problem: Option<String>,
 }

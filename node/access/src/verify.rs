@@ -1,4 +1,4 @@
-//! Verifies tokens without asking another service.
+//! Verifies tokens without calling another service.
 //!
 //! A ServiceAccount token is a JWT (RFC 7519). The trusted key decides the algorithm, never the token. Claims are parsed only after the
 //! signature is verified.
@@ -15,27 +15,27 @@ use crate::rule::SERVICE_ACCOUNT_PREFIX;
 
 /// The token of a deleted pod is valid until it expires.
 const MAX_LIFETIME_S: i64 = 3600;
-/// A member accepts a new token if its clock is behind by up to this much. The expiry has no tolerance: the kubelet renews a token of
-/// one hour 12 minutes before it.
+/// A member accepts a new token if its clock is behind by up to this much. The expiry has no tolerance, because the
+/// kubelet renews a one-hour token 12 minutes before it expires.
 const CLOCK_TOLERANCE_S: i64 = 360;
 const MAX_TOKEN_BYTES: usize = 8192;
 
 /// The subject of a valid token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verified {
-    /// Its name, as rules have it.
+    /// The name used in rules.
     pub subject: String,
     /// First second since 1970 in which the token is no longer valid.
     pub expires_at_s: i64,
 }
 
-/// Why a token is invalid. This is for logs: clients never learn it.
+/// The reason why a token is invalid. It is logged, but never sent to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// It is neither a static token nor a JWT.
     #[error("the token is unknown or malformed")]
     Unknown,
-    /// It was changed, or is of another Kubernetes cluster.
+    /// The token was modified, or belongs to another Kubernetes cluster.
     #[error("the token is not signed by a known key of the API server")]
     Signature,
     /// `iss` is wrong.
@@ -53,7 +53,6 @@ pub enum Rejection {
     /// `nbf` or `iat` is in the future.
     #[error("the token is not valid yet; check the clocks")]
     NotYetValid,
-    /// Its time has passed.
     #[error("the token has expired")]
     Expired,
 }
@@ -69,7 +68,7 @@ pub struct Verifier {
 struct Header {
     alg: String,
     kid: Option<String>,
-    /// Extensions that must be understood. None is.
+    /// Critical extensions. None are supported.
     crit: Option<IgnoredAny>,
 }
 
@@ -96,7 +95,7 @@ impl Verifier {
         Self { tokens: policy.tokens.clone(), service_accounts: policy.service_accounts.clone() }
     }
 
-    /// The subject of a token at this time, in seconds since 1970.
+    /// Returns the subject of a token that is valid at `now_s` (Unix time in seconds).
     pub fn verify(&self, token: &[u8], now_s: i64) -> Result<Verified, Rejection> {
         if !(MIN_TOKEN_BYTES..=MAX_TOKEN_BYTES).contains(&token.len()) {
             return Err(Rejection::Unknown);

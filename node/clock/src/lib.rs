@@ -1,7 +1,7 @@
-//! Time that includes suspension. Everything that decides whether a lease, a promise or a lock still holds uses it.
+//! Time that includes system suspension.
 //!
-//! On Linux, `std::time::Instant` and the timers of Tokio stop while the machine is suspended. A lease that they measure seems to
-//! hold after the resume, although it ended long ago.
+//! On Linux, `std::time::Instant` and Tokio's timers stop while the machine is suspended. A lease measured with them
+//! would look valid after the resume, although it expired long ago.
 //!
 //! ```text
 //!                          suspended
@@ -9,7 +9,11 @@
 //!  std, Tokio       ───────┤        ├─────▶   CLOCK_MONOTONIC: a timer fires too late by the time of the suspension
 //! ```
 //!
-//! It can't detect a pause that a hypervisor hides from the guest: all clocks of the guest stop then.
+//! A pause that a hypervisor hides from the guest can't be detected, because all clocks of the guest stop.
+//!
+//! # Invariants
+//!
+//! No lease, promise not to vote, or lock is measured with a clock that stops while the machine is suspended.
 
 use std::ops::Add;
 use std::sync::LazyLock;
@@ -27,14 +31,14 @@ const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(all(unix, not(any(target_os = "linux", target_os = "android"))))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// How often the two clocks are compared, to detect a suspension.
+/// Interval at which the two clocks are compared to detect a suspension.
 const COMPARE_EVERY: Duration = Duration::from_millis(100);
 /// Shorter suspensions are not reported.
 const SHORTEST_SUSPENSION: Duration = Duration::from_millis(50);
 
-/// Changes after each suspension. One thread compares the clocks for all tasks that wait, however many there are.
+/// Notified after each suspension. A single thread compares the clocks for all waiting tasks.
 static RESUMES: LazyLock<watch::Sender<()>> = LazyLock::new(|| {
-    // Without the thread, tasks wake up late. What they decide with [`BootInstant`] is correct all the same.
+    // Without the thread, tasks wake up late, but decisions based on [`BootInstant`] are still correct.
     let _ = thread::Builder::new().name("clock".to_owned()).spawn(report_resumes);
     watch::Sender::new(())
 });
@@ -49,7 +53,7 @@ impl BootInstant {
         Self(since_start())
     }
 
-    /// Time since then.
+    /// Returns the time since this instant.
     pub fn elapsed(self) -> Duration {
         Self::now().saturating_duration_since(self)
     }
@@ -59,7 +63,7 @@ impl BootInstant {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// This much later; `None` if that is too far away.
+    /// Adds `duration`. Returns `None` on overflow.
     pub fn checked_add(self, duration: Duration) -> Option<Self> {
         self.0.checked_add(duration).map(Self)
     }
@@ -131,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn it_runs_as_fast_as_the_clock_of_the_standard_library() {
+    fn runs_at_the_rate_of_the_std_clock() {
         let (boot, awake) = (BootInstant::now(), Instant::now());
         while awake.elapsed() < Duration::from_millis(20) {
             std::hint::spin_loop();
@@ -141,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_ends_at_its_time_and_one_for_a_resume_does_not_end_without_one() {
+    fn sleep_ends_at_its_deadline_and_reports_no_resume() {
         let until = BootInstant::now() + Duration::from_millis(250);
         let first = block_on(async {
             tokio::select! {
@@ -154,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn times_that_are_too_far_away_are_as_far_as_possible() {
+    fn arithmetic_saturates() {
         let now = BootInstant::now();
         assert!(now.checked_add(Duration::MAX).is_none());
         assert!(now + Duration::MAX > now + Duration::from_secs(1));

@@ -1,6 +1,6 @@
-//! The codec's promises: what is written is read back, and no bytes whatsoever make reading panic or ask for much memory.
+//! Properties of the codec: values round-trip, and no input makes a decoder panic or allocate much memory.
 //!
-//! `ANNULUS_CODEC_CASES` is how many values each property is tried on (default 256).
+//! `ANNULUS_CODEC_CASES` sets the number of cases per property (default 256).
 
 mod values;
 
@@ -24,13 +24,13 @@ use raft::eraftpb::ConfState;
 
 const TABLE: TableId = TableId { group: GroupId::MAP, generation: 1 };
 
-#[allow(clippy::disallowed_methods, reason = "a test asks how long it is to run; the core does not")]
+#[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 fn cases() -> Config {
     let cases = std::env::var("ANNULUS_CODEC_CASES").ok().and_then(|cases| cases.parse().ok());
     Config::with_cases(cases.unwrap_or(256))
 }
 
-/// All the ways in which bytes from elsewhere are read.
+/// Runs every decoder that accepts external input.
 fn read_everything(bytes: &Bytes) {
     let _ = read_payload(bytes.clone(), crc32fast::hash(bytes));
     for version in 1..=wal::VERSION {
@@ -48,7 +48,7 @@ fn read_everything(bytes: &Bytes) {
     }
 }
 
-/// The map group's table with these bytes for an event of its history.
+/// Loads the map group's table with `bytes` as a history event, and then as the map.
 fn read_map_group(bytes: &Bytes) {
     let mut state = MemoryState::default();
     state.put(TABLE, [&b"history/"[..], &7u64.to_be_bytes()].concat().into(), bytes.clone());
@@ -58,7 +58,7 @@ fn read_map_group(bytes: &Bytes) {
     let _ = Machine::load(&state, TABLE);
 }
 
-/// A byte string in which one byte differs, or which ends early, or goes on.
+/// Returns three copies of `bytes`: with a changed byte, truncated, and with an extra byte.
 fn damaged(bytes: &Bytes, place: prop::sample::Index, change: u8) -> Vec<Bytes> {
     let mut flipped = bytes.to_vec();
     let at = place.index(bytes.len());
@@ -72,7 +72,7 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn a_frame_is_read_back_as_it_was_written(items in vec(values::item(), 0..6)) {
+    fn frames_round_trip(items in vec(values::item(), 0..6)) {
         let mut frame = FrameWriter::default();
         prop_assert!(frame.is_empty());
         items.iter().for_each(|item| frame.push(item));
@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn a_wal_record_is_read_back_as_it_was_written(
+    fn wal_records_round_trip(
         groups in vec(values::group_write(), 0..4),
         place: prop::sample::Index,
         change: u8,
@@ -113,14 +113,14 @@ proptest! {
     }
 
     #[test]
-    fn an_entry_is_read_back_as_it_was_written(entry in values::entry(), place: prop::sample::Index, change: u8) {
+    fn entries_round_trip(entry in values::entry(), place: prop::sample::Index, change: u8) {
         let bytes = entry.encode();
         prop_assert_eq!(Entry::decode(bytes.clone()), Ok(entry));
         damaged(&bytes, place, change).iter().for_each(read_everything);
     }
 
     #[test]
-    fn an_entry_of_the_map_group_is_read_back_as_it_was_written(
+    fn map_entries_round_trip(
         entry in values::map_entry(),
         place: prop::sample::Index,
         change: u8,
@@ -130,9 +130,8 @@ proptest! {
         damaged(&bytes, place, change).iter().for_each(read_everything);
     }
 
-    /// Any change that can be read can be applied to any map, or is refused; what comes of it keeps the rules.
     #[test]
-    fn a_change_makes_a_map_that_keeps_the_rules_or_none(map in values::map(), mut change in values::map_change()) {
+    fn any_change_is_rejected_or_produces_a_valid_map(map in values::map(), mut change in values::map_change()) {
         change.base = map.epoch;
         if let Some(next) = change.apply(&map) {
             next.check();
@@ -141,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn a_groups_record_is_read_back_as_it_was_written(
+    fn group_records_round_trip(
         record in values::group_record(),
         place: prop::sample::Index,
         change: u8,
@@ -152,7 +151,7 @@ proptest! {
     }
 
     #[test]
-    fn a_map_is_read_back_as_it_was_written_and_a_damaged_one_keeps_the_rules(
+    fn maps_round_trip_and_decoded_maps_are_always_valid(
         map in values::map(),
         place: prop::sample::Index,
         change: u8,
@@ -163,13 +162,13 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_reading_panic(bytes in vec(any::<u8>(), 0..2048)) {
+    fn random_bytes_never_panic(bytes in vec(any::<u8>(), 0..2048)) {
         read_everything(&bytes.into());
     }
 
-    /// Behind a version and an id that are known, more of the reading is reached.
+    /// A valid version and id let the input reach more of the decoders.
     #[test]
-    fn no_bytes_behind_a_known_beginning_make_reading_panic(
+    fn random_bytes_after_a_valid_prefix_never_panic(
         version in 0u8..3,
         id in 0u8..12,
         group in 0u32..3,
@@ -185,9 +184,9 @@ proptest! {
         read_everything(&writer.finish());
     }
 
-    /// A count or a length says how much would follow; only what is there counts.
+    /// Counts and lengths are checked against the remaining input.
     #[test]
-    fn a_forged_count_asks_for_no_memory(count in 1000u32.., rest in vec(any::<u8>(), 0..999)) {
+    fn a_forged_count_allocates_no_memory(count in 1000u32.., rest in vec(any::<u8>(), 0..999)) {
         let mut writer = Writer::default();
         writer.u32(count);
         writer.raw(&rest);
@@ -199,7 +198,7 @@ proptest! {
     }
 
     #[test]
-    fn a_frame_that_says_it_is_too_long_is_refused_before_it_is_read(length: u32, checksum: u32) {
+    fn an_oversized_frame_is_rejected_by_its_header(length: u32, checksum: u32) {
         let mut header = [0; HEADER_BYTES];
         header[..4].copy_from_slice(&length.to_le_bytes());
         header[4..].copy_from_slice(&checksum.to_le_bytes());
@@ -208,7 +207,7 @@ proptest! {
     }
 }
 
-/// Before groups followed the map, the last chunk of a snapshot told who votes and who learns, and of no epoch.
+/// In the old format, the last chunk of a snapshot lists voters and learners, but has no epoch.
 #[test]
 fn a_chunk_without_an_epoch_is_still_read() {
     let stream = Stream { term: 3, position: LogPosition { index: 40, term: 2 }, attempt: 1 };

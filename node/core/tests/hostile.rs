@@ -1,8 +1,8 @@
-//! A lane among peers that say anything: nothing that comes over a link may make it panic, or contradict itself.
+//! Sends arbitrary peer messages to a lane. The lane must never panic or become inconsistent.
 //!
-//! Messages are drawn from small numbers, so that many of them fit what the lane has. Peers that lie can make a group
-//! lose what it holds, and an entry or a snapshot that is not one stops the lane (with an error); neither is judged
-//! here. `ANNULUS_HOSTILE_CASES` is how many runs there are (default 256).
+//! Messages use small numbers, so that many of them match the lane's state. False messages can make a group lose data,
+//! and a malformed entry or snapshot stops the lane with an error. Neither counts as a failure here.
+//! `ANNULUS_HOSTILE_CASES` sets the number of runs (default 256).
 
 mod values;
 
@@ -26,7 +26,7 @@ use proptest::prelude::*;
 use proptest::test_runner::Config;
 use raft::eraftpb::{ConfState, Entry as LogEntry, Message, MessageType};
 
-#[allow(clippy::disallowed_methods, reason = "a test asks how long it is to run; the core does not")]
+#[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 fn cases() -> Config {
     let cases = std::env::var("ANNULUS_HOSTILE_CASES").ok().and_then(|cases| cases.parse().ok());
     Config::with_cases(cases.unwrap_or(256))
@@ -40,17 +40,17 @@ enum Event {
     Persist(usize),
     Write(u8),
     Read(Consistency),
-    /// The lane is given the map that comes of this command, or that the map group's replica here has.
+    /// The lane adopts the map that results from this command.
     Map(map::Command),
-    /// A command to the map group, or a question.
-    Ask(Operation),
+    /// A command or a query for the map group.
+    MapRequest(Operation),
     Evict(bool),
     Checkpoint,
     EndRound,
     Restart,
 }
 
-/// Mostly small, sometimes as large as can be.
+/// Mostly small numbers, sometimes extreme ones.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![20 => 0u64..7, 1 => Just(u64::MAX), 1 => Just(1 << 61), 1 => any::<u64>()]
 }
@@ -147,7 +147,7 @@ fn peer_message() -> impl Strategy<Value = PeerMessage> {
     (0u32..3, body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body })
 }
 
-/// A report that fits what the map says, more or less.
+/// A report that roughly matches the map.
 fn report() -> impl Strategy<Value = Report> {
     let ids = || vec(1u64..6, 0..5);
     let configuration = (ids(), ids(), vec(1u64..6, 0..2), 0u64..5);
@@ -178,8 +178,8 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Event::Read(Consistency::Quorum)),
         1 => Just(Event::Checkpoint),
         1 => command().prop_map(Event::Map),
-        1 => command().prop_map(|command| Event::Ask(Operation::ChangeMap(Intent { fence: 0, epoch: None, command }))),
-        1 => prop_oneof![Just(Operation::ReadPlan), Just(Operation::ReadHistory { epoch: None })].prop_map(Event::Ask),
+        1 => command().prop_map(|command| Event::MapRequest(Operation::ChangeMap(Intent { fence: 0, epoch: None, command }))),
+        1 => prop_oneof![Just(Operation::ReadPlan), Just(Operation::ReadHistory { epoch: None })].prop_map(Event::MapRequest),
         1 => any::<bool>().prop_map(Event::Evict),
         6 => Just(Event::EndRound),
         1 => Just(Event::Restart),
@@ -220,7 +220,7 @@ fn map(members: u64) -> Map {
         admin_address: format!("m{number}:3"),
     });
     let members: Vec<_> = members.collect();
-    Map::bootstrap(ClusterId([7; 16]), 1, members.len(), members).expect("members that can be")
+    Map::bootstrap(ClusterId([7; 16]), 1, members.len(), members).expect("valid members")
 }
 
 struct Victim {
@@ -272,7 +272,7 @@ impl Victim {
         Ok(())
     }
 
-    /// Somebody else has changed the map: what comes of this command, and of a step of the planner.
+    /// Simulates a map change on another member: applies `command` and one step of the planner.
     fn change(&mut self, command: map::Command) -> Result<(), Error> {
         let (intent, reports) = (Intent { fence: self.map.fence, epoch: None, command }, Reports::default());
         let Ok((mut next, _)) = map::command::next(&self.map, &intent, &reports, self.now) else { return Ok(()) };
@@ -297,7 +297,7 @@ impl Victim {
         self.lane.step(self.now, Input::Request(request))
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), Error> {
+    fn handle(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Peer(from, message) => {
                 let from = MemberId::new(from).expect("not 0");
@@ -338,7 +338,7 @@ impl Victim {
                 Ok(())
             }
             Event::Map(command) => self.change(command),
-            Event::Ask(operation) => self.request(operation),
+            Event::MapRequest(operation) => self.request(operation),
             Event::Evict(evicted) => {
                 self.lane.evict(evicted);
                 Ok(())
@@ -361,10 +361,10 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn nothing_that_a_peer_says_makes_a_lane_panic(members in 1u64..5, events in vec(event(), 0..120)) {
+    fn no_peer_message_makes_a_lane_panic(members in 1u64..5, events in vec(event(), 0..120)) {
         let mut victim = Victim::new(members);
         for event in events {
-            if victim.happen(event).is_err() {
+            if victim.handle(event).is_err() {
                 break;
             }
         }
@@ -372,12 +372,12 @@ proptest! {
 }
 
 #[test]
-fn a_member_that_has_less_than_it_acknowledged_stops_and_says_so() {
+fn a_member_that_lost_acknowledged_entries_stops_with_an_error() {
     let mut victim = Victim::new(3);
     let mut heartbeat = Message { term: 7, commit: 40, ..Message::default() };
     heartbeat.set_msg_type(MessageType::MsgHeartbeat);
     let group = GroupId(1);
     let message = PeerMessage { group, body: Body::Raft { message: heartbeat, stamp: 1 } };
-    let stopped = victim.happen(Event::Peer(2, message));
+    let stopped = victim.handle(Event::Peer(2, message));
     assert_eq!(stopped, Err(Error::Forgotten { group, acknowledged: 40, last: 1 }));
 }

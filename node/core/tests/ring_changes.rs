@@ -1,7 +1,7 @@
-//! Whole changes of a ring: commands over random stores, the planner, and a model of the groups that carries its moves out
-//! (`groups`), with reports that come late, twice, in another order or never, and leaders that act on old maps.
+//! Complete ring changes on random stores: commands, the planner, and a model of the groups that runs the moves.
+//! Reports are delayed, duplicated, reordered or lost, and leaders act on stale maps.
 //!
-//! `ANNULUS_CHANGES_CASES` is how many stores each property is tried on (default 100).
+//! `ANNULUS_CHANGES_CASES` sets the number of stores per property (default 100).
 
 mod groups;
 
@@ -22,13 +22,13 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 const TICK: Duration = Duration::from_millis(100);
-/// Rounds after which a ring that does not settle is given up.
-const MOST_ROUNDS: usize = 3000;
+/// The test fails if the ring has not settled after this number of rounds.
+const MAX_ROUNDS: usize = 3000;
 const ZONES: u64 = 4;
 
-/// What is done to the members.
+/// A membership change.
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     Join {
         zone: u64,
         weight: u32,
@@ -40,7 +40,7 @@ enum Act {
     Drain(Index),
     Undrain(Index),
     Remove(Index),
-    /// Another replication factor.
+    /// Changes the replication factor.
     Resize(usize),
 }
 
@@ -48,18 +48,18 @@ fn weights() -> impl Strategy<Value = u32> {
     prop_oneof![3 => Just(100u32), 1 => Just(200u32), 1 => 1..=1000u32]
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Action> {
     let one = any::<Index>;
     prop_oneof![
-        4 => (0..ZONES, weights()).prop_map(|(zone, weight)| Act::Join { zone, weight }),
-        3 => one().prop_map(Act::Leave),
-        2 => (one(), weights()).prop_map(|(at, weight)| Act::Weight(at, weight)),
-        1 => (one(), 0..ZONES).prop_map(|(at, zone)| Act::Zone(at, zone)),
-        1 => one().prop_map(Act::Address),
-        2 => one().prop_map(Act::Drain),
-        2 => one().prop_map(Act::Undrain),
-        1 => one().prop_map(Act::Remove),
-        3 => (1..=7usize).prop_map(Act::Resize),
+        4 => (0..ZONES, weights()).prop_map(|(zone, weight)| Action::Join { zone, weight }),
+        3 => one().prop_map(Action::Leave),
+        2 => (one(), weights()).prop_map(|(at, weight)| Action::Weight(at, weight)),
+        1 => (one(), 0..ZONES).prop_map(|(at, zone)| Action::Zone(at, zone)),
+        1 => one().prop_map(Action::Address),
+        2 => one().prop_map(Action::Drain),
+        2 => one().prop_map(Action::Undrain),
+        1 => one().prop_map(Action::Remove),
+        3 => (1..=7usize).prop_map(Action::Resize),
     ]
 }
 
@@ -81,18 +81,18 @@ fn member(number: u64, zone: u64, zones: u64, weight: u32) -> Member {
     }
 }
 
-/// The leader of the map group, all groups, and what is on its way to it.
+/// The map group's leader, all groups, and the reports in flight.
 struct Store {
     map: Map,
-    /// What each member has of the map; leaders act on that.
+    /// Each member's copy of the map. Leaders act on their own copy.
     known: BTreeMap<MemberId, Map>,
     groups: Groups,
     reports: Reports,
-    on_their_way: Vec<(MemberId, Report)>,
+    in_flight: Vec<(MemberId, Report)>,
     now: Instant,
     joined: u64,
     zones: u64,
-    /// Voters that came, over all groups.
+    /// Number of voters added, over all partitions.
     moved: usize,
 }
 
@@ -102,89 +102,90 @@ impl Store {
         let known = map.members.iter().map(|member| (member.id, map.clone())).collect();
         let (groups, reports) = (Groups::of(&map), Reports::new(now, TICK));
         let joined = map.members.len() as u64;
-        Self { map, known, groups, reports, on_their_way: Vec::new(), now, joined, zones, moved: 0 }
+        Self { map, known, groups, reports, in_flight: Vec::new(), now, joined, zones, moved: 0 }
     }
 
-    /// The command that comes of an act, if there is one.
-    fn command(&mut self, act: &Act) -> Option<Command> {
+    /// Returns the command for an action, if there is one.
+    fn command(&mut self, act: &Action) -> Option<Command> {
         let stays: Vec<&Member> = self.map.members.iter().filter(|it| it.state != MemberState::Leaving).collect();
         let mut members: Vec<Desired> = stays.iter().map(|member| desired(member)).collect();
         let zone = |zone: u64| if self.zones == 0 { String::new() } else { format!("z{}", zone % self.zones) };
         let any = |at: &Index| at.get(&self.map.members).id;
         match act {
-            Act::Join { zone, weight } => {
+            Action::Join { zone, weight } => {
                 self.joined += 1;
                 members.push(desired(&member(self.joined, *zone, self.zones, *weight)));
             }
-            Act::Leave(at) => drop(members.remove(at.index(members.len()))),
-            Act::Weight(at, weight) => at.get_mut(&mut members).weight = *weight,
-            Act::Zone(at, to) => at.get_mut(&mut members).zone = zone(*to),
-            Act::Address(at) => at.get_mut(&mut members).client_address += "0",
-            Act::Drain(at) => return Some(Command::Drain(any(at))),
-            Act::Undrain(at) => return Some(Command::Undrain(any(at))),
-            Act::Remove(at) => return Some(Command::Remove(any(at))),
-            Act::Resize(factor) => return Some(Command::ReplicationFactor(*factor)),
+            Action::Leave(at) => drop(members.remove(at.index(members.len()))),
+            Action::Weight(at, weight) => at.get_mut(&mut members).weight = *weight,
+            Action::Zone(at, to) => at.get_mut(&mut members).zone = zone(*to),
+            Action::Address(at) => at.get_mut(&mut members).client_address += "0",
+            Action::Drain(at) => return Some(Command::Drain(any(at))),
+            Action::Undrain(at) => return Some(Command::Undrain(any(at))),
+            Action::Remove(at) => return Some(Command::Remove(any(at))),
+            Action::Resize(factor) => return Some(Command::ReplicationFactor(*factor)),
         }
         Some(Command::Members(members)).filter(|_| !stays.is_empty())
     }
 
-    fn ask(&mut self, command: Command) -> Result<bool, command::Refusal> {
+    fn submit(&mut self, command: Command) -> Result<bool, command::Refusal> {
         let intent = Intent { fence: self.map.fence, epoch: None, command };
         let (next, reason) = command::next(&self.map, &intent, &self.reports, self.now)?;
         let changed = self.change(&next, reason);
         let again = command::next(&self.map, &intent, &self.reports, self.now);
         if !matches!(intent.command, Command::Remove(_)) {
-            let (again, reason) = again.expect("what was just asked can be asked again");
-            assert_eq!(Change::between(&self.map, &again, reason, 0), None, "asked again, nothing changes");
+            let (again, reason) = again.expect("an accepted command can be repeated");
+            assert_eq!(Change::between(&self.map, &again, reason, 0), None, "commands are idempotent");
         }
         Ok(changed)
     }
 
     fn change(&mut self, next: &Map, reason: Reason) -> bool {
         let Some(change) = Change::between(&self.map, next, reason, 0) else { return false };
-        let after = change.apply(&self.map).expect("a change that was worked out can be applied");
+        let after = change.apply(&self.map).expect("a computed change applies");
         after.check();
         check_step(&self.map, &after);
-        let came = |(before, after): (&[MemberId], &[MemberId])| after.iter().filter(|id| !before.contains(id)).count();
+        let added =
+            |(before, after): (&[MemberId], &[MemberId])| after.iter().filter(|id| !before.contains(id)).count();
         let groups = after.groups().filter(|group| *group != GroupId::MAP);
         let voters = |map: &Map, group| map.group(group).expect("a group of the map").0.to_vec();
-        self.moved += groups.map(|group| came((&voters(&self.map, group), &voters(&after, group)))).sum::<usize>();
+        self.moved += groups.map(|group| added((&voters(&self.map, group), &voters(&after, group)))).sum::<usize>();
         self.map = after;
         true
     }
 
-    /// Some leaders act on the map that they have, and report; some reports arrive; the planner looks at them.
-    fn round(&mut self, chance: &mut Chance) {
-        self.now = self.now + Duration::from_millis(if chance.is(8) { 2500 } else { 300 });
+    /// Runs one round: some leaders act on their map and report, some reports arrive, and the planner runs.
+    fn round(&mut self, rng: &mut Rng) {
+        self.now = self.now + Duration::from_millis(if rng.one_in(8) { 2500 } else { 300 });
         for member in self.map.members.clone() {
-            if !chance.is(3) {
+            if !rng.one_in(3) {
                 self.known.insert(member.id, self.map.clone());
             }
         }
         for group in self.map.groups().collect::<Vec<_>>() {
             let leader = self.groups.groups[&group].leader;
             let Some(known) = self.known.get(&leader) else { continue };
-            if !chance.is(2) {
+            if !rng.one_in(2) {
                 self.groups.act(group, known);
             }
         }
         for (id, known) in &self.known {
             let led = self.map.groups().map(|group| self.groups.report(group)).filter(|(leader, _)| leader == id);
-            let groups = led.map(|(_, report)| report).filter(|_| !chance.is(4)).collect();
-            self.on_their_way.push((*id, Report { epoch: known.epoch, groups }));
+            let groups = led.map(|(_, report)| report).filter(|_| !rng.one_in(4)).collect();
+            self.in_flight.push((*id, Report { epoch: known.epoch, groups }));
         }
-        while !self.on_their_way.is_empty() && !chance.is(12) {
-            let at = chance.below(self.on_their_way.len());
-            let (from, report) = self.on_their_way[at].clone();
-            if !chance.is(6) {
-                self.on_their_way.swap_remove(at);
+        while !self.in_flight.is_empty() && !rng.one_in(12) {
+            let at = rng.below(self.in_flight.len());
+            let (from, report) = self.in_flight[at].clone();
+            if !rng.one_in(6) {
+                self.in_flight.swap_remove(at);
             }
-            if !chance.is(6) && self.map.member(from).is_some() {
+            if !rng.one_in(6) && self.map.member(from).is_some() {
                 self.reports.take(self.now, from, report);
             }
         }
-        self.on_their_way.truncate(64);
-        if chance.is(40) {
+        self.in_flight.truncate(64);
+        if rng.one_in(40) {
             self.reports = Reports::new(self.now, TICK);
         }
         self.plan();
@@ -203,17 +204,17 @@ impl Store {
         }
     }
 
-    fn settle(&mut self, chance: &mut Chance) {
-        for _ in 0..MOST_ROUNDS {
+    fn settle(&mut self, rng: &mut Rng) {
+        for _ in 0..MAX_ROUNDS {
             if self.map.is_settled() {
                 return;
             }
-            self.round(chance);
+            self.round(rng);
         }
         panic!("the ring does not settle: {:#?}", Plan::of(&self.map, &self.reports, self.now));
     }
 
-    /// What must hold of a ring that has come to rest.
+    /// Checks the invariants of a settled ring.
     fn check_settled(&mut self) {
         let map = &self.map;
         assert!(map.targets.is_empty() && map.moves.is_empty());
@@ -223,9 +224,9 @@ impl Store {
         let sets = |lists: &[Vec<MemberId>]| {
             lists.iter().map(|ids| ids.iter().copied().collect()).collect::<Vec<BTreeSet<_>>>()
         };
-        assert_eq!(sets(&placed.replicas), sets(&held), "everything is where the solver wants it");
+        assert_eq!(sets(&placed.replicas), sets(&held), "replicas match the solver's placement");
         let leaders: Vec<MemberId> = map.assignments.iter().map(|assignment| assignment.leader).collect();
-        assert_eq!(placed.leaders, leaders, "the leaders are those that the solver wants");
+        assert_eq!(placed.leaders, leaders, "leaders match the solver's placement");
         let of = |ids: &[MemberId]| ids.iter().copied().collect::<BTreeSet<_>>();
         assert_eq!(of(&map.map_voters), of(&solver::spread(&candidates, 5)));
         for candidate in &candidates {
@@ -242,11 +243,11 @@ impl Store {
         assert!(planner::next(map, &self.reports, self.now).is_none());
         let mut again = map.clone();
         command::retarget(&mut again);
-        assert_eq!(again, *map, "working the targets out again changes nothing");
+        assert_eq!(again, *map, "recomputing the targets changes nothing");
     }
 }
 
-/// What must hold of every step from one map to the next.
+/// Checks the invariants between two consecutive maps.
 fn check_step(before: &Map, after: &Map) {
     for group in after.groups() {
         let of = |map: &Map| map.group(group).expect("a group of the map").0.iter().copied().collect::<BTreeSet<_>>();
@@ -257,24 +258,25 @@ fn check_step(before: &Map, after: &Map) {
         assert_eq!(target.len(), after.replication_factor);
         assert!(after.is_resizable() || new.len() == after.replication_factor);
         let spread = |ids: &BTreeSet<MemberId>| zones(after, ids);
-        // What a group had done before it heard that something else is wanted may be worse than either.
-        let as_meant = before.wanted(group).is_some_and(|wanted| wanted.voters == new);
-        if old != new && as_meant {
+        // A move that finished before the group saw the new target may use fewer zones than both the old voters and the
+        // target.
+        let as_planned = before.wanted(group).is_some_and(|wanted| wanted.voters == new);
+        if old != new && as_planned {
             let least = spread(&old).min(spread(&target));
             assert!(spread(&new) >= least, "{group}: {old:?} to {new:?} on the way to {target:?} loses a zone");
         }
     }
 }
 
-/// In how many zones these members are.
+/// Counts the distinct zones of these members.
 fn zones(map: &Map, ids: &BTreeSet<MemberId>) -> usize {
     ids.iter().filter_map(|id| map.member(*id)).map(|member| &member.zone).collect::<BTreeSet<_>>().len()
 }
 
-/// Numbers that follow from a seed.
-struct Chance(u64);
+/// A seeded random number generator.
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         self.0 >> 33
@@ -284,8 +286,8 @@ impl Chance {
         (self.next() % end as u64) as usize
     }
 
-    /// Once in so many times.
-    fn is(&mut self, times: u64) -> bool {
+    /// Returns `true` with a probability of 1 / `times`.
+    fn one_in(&mut self, times: u64) -> bool {
         self.next().is_multiple_of(times)
     }
 }
@@ -296,12 +298,12 @@ fn stores() -> impl Strategy<Value = (Map, u64)> {
         let members: Vec<Member> =
             members.into_iter().zip(1..).map(|((zone, weight), number)| member(number, zone, zones, weight)).collect();
         let factor = factor.min(members.len());
-        let map = Map::bootstrap(ClusterId([7; 16]), 1 << power, factor, members).expect("members that can be");
+        let map = Map::bootstrap(ClusterId([7; 16]), 1 << power, factor, members).expect("valid members");
         (Map { level, ..map }, zones)
     })
 }
 
-#[allow(clippy::disallowed_methods, reason = "how many stores are tried is said from outside; the core never asks")]
+#[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 fn config() -> ProptestConfig {
     let cases = std::env::var("ANNULUS_CHANGES_CASES")
         .map_or(100, |cases| cases.parse().expect("ANNULUS_CHANGES_CASES is a number of cases"));
@@ -312,57 +314,56 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn whatever_is_asked_in_the_middle_of_whatever_the_ring_settles_where_the_solver_wants_it(
+    fn overlapping_commands_settle_at_the_solvers_placement(
         (map, zones) in stores(),
         acts in vec((act(), 0usize..60), 0..8),
         seed: u64,
     ) {
-        let mut chance = Chance(seed);
+        let mut rng = Rng(seed);
         let mut store = Store::new(map, zones);
         for (act, rounds) in acts {
             if let Some(command) = store.command(&act) {
-                let _ = store.ask(command);
+                let _ = store.submit(command);
             }
             for _ in 0..rounds {
-                store.round(&mut chance);
+                store.round(&mut rng);
             }
         }
-        store.settle(&mut chance);
+        store.settle(&mut rng);
         for _ in 0..20 {
-            store.round(&mut chance);
+            store.round(&mut rng);
         }
         store.check_settled();
     }
 
-    /// However far a join has come, taking it back undoes what was done and no more.
     #[test]
-    fn a_join_that_is_taken_back_moves_no_more_than_it_had_moved((map, zones) in stores(), rounds in 0usize..200, seed: u64) {
-        let mut chance = Chance(seed);
+    fn cancelling_a_join_undoes_only_its_own_moves((map, zones) in stores(), rounds in 0usize..200, seed: u64) {
+        let mut rng = Rng(seed);
         let mut store = Store::new(map, zones);
-        let at_first: Vec<BTreeSet<MemberId>> = store.groups.groups.values().map(|it| it.voters.clone()).collect();
+        let initial_voters: Vec<BTreeSet<MemberId>> = store.groups.groups.values().map(|it| it.voters.clone()).collect();
         let before: Vec<Desired> = store.map.members.iter().map(desired).collect();
-        let join = store.command(&Act::Join { zone: seed % ZONES, weight: 100 }).expect("somebody joins");
-        while store.ask(join.clone()).is_err() {
-            // The store is still being made.
-            store.round(&mut chance);
+        let join = store.command(&Action::Join { zone: seed % ZONES, weight: 100 }).expect("a join command");
+        while store.submit(join.clone()).is_err() {
+            // The store is still starting.
+            store.round(&mut rng);
         }
         for _ in 0..rounds {
-            store.round(&mut chance);
+            store.round(&mut rng);
         }
-        while store.ask(Command::Members(before.clone())).is_err() {
-            // Some leader was not heard of: nobody may leave its group now.
-            store.round(&mut chance);
+        while store.submit(Command::Members(before.clone())).is_err() {
+            // A leader has not reported yet, so no member may leave its group.
+            store.round(&mut rng);
         }
         let joiner = MemberId::new(store.joined).expect("counted from 1");
-        // What has switched already, or does before its leader hears of it, is first recorded, then undone.
-        let before_and_now = at_first.iter().zip(store.groups.groups.values()).skip(1);
+        // Voters that were swapped before their leader saw the cancellation are first recorded, then swapped back.
+        let before_and_now = initial_voters.iter().zip(store.groups.groups.values()).skip(1);
         let switched: usize = before_and_now.map(|(before, now)| now.voters.difference(before).count()).sum();
         let under_way = store.map.moves.len();
         let switched = switched + under_way;
         let moved = store.moved;
-        store.settle(&mut chance);
+        store.settle(&mut rng);
         store.check_settled();
         prop_assert!(store.map.member(joiner).is_none());
-        prop_assert!(store.moved - moved <= 2 * switched, "{} had moved, then {} did", switched, store.moved - moved);
+        prop_assert!(store.moved - moved <= 2 * switched, "{} moves before the cancellation, {} after it", switched, store.moved - moved);
     }
 }

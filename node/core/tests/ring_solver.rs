@@ -1,6 +1,6 @@
-//! The placement solver against a solver written apart: no change of the ring moves more replicas than it must.
+//! Compares the placement solver with an independent one: no ring change moves more replicas than necessary.
 //!
-//! `ANNULUS_RING_CASES` is how many random rings each property is tried on (default 200).
+//! `ANNULUS_RING_CASES` sets the number of random rings per property (default 200).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ fn candidate(id: u64, zone: u64, weight: u32) -> Candidate {
     Candidate { id: MemberId::new(id).expect("ids begin at 1"), zone: format!("zone-{zone}"), weight }
 }
 
-/// Equal members, put into the zones in turn.
+/// Returns members of equal weight, assigned to zones round-robin.
 fn equal_members(count: u64, zones: u64) -> Vec<Candidate> {
     (1..=count).map(|id| candidate(id, id % zones, 100)).collect()
 }
@@ -25,20 +25,20 @@ fn bootstrap(partitions: usize, candidates: &[Candidate], replication_factor: us
     place(&vec![Vec::new(); partitions], candidates, replication_factor)
 }
 
-/// How many replicas are with members that did not hold them before.
+/// Counts the replicas on members that did not hold them before.
 fn moves(before: &[Vec<MemberId>], after: &[Vec<MemberId>]) -> usize {
     let pairs = before.iter().zip(after);
     pairs.map(|(before, after)| after.iter().filter(|member| !before.contains(member)).count()).sum()
 }
 
-/// How often each member is named.
+/// Counts the occurrences of each member.
 fn counts<'a>(members: impl Iterator<Item = &'a MemberId>) -> BTreeMap<MemberId, usize> {
     let mut counts = BTreeMap::new();
     members.for_each(|member| *counts.entry(*member).or_default() += 1);
     counts
 }
 
-/// How many members each zone has.
+/// Counts the members of each zone.
 fn zone_sizes(candidates: &[Candidate]) -> BTreeMap<&str, usize> {
     let mut sizes = BTreeMap::new();
     candidates.iter().for_each(|candidate| *sizes.entry(candidate.zone.as_str()).or_default() += 1);
@@ -55,7 +55,7 @@ fn most_per_zone(candidates: &[Candidate], replication_factor: usize) -> usize {
     (1..).find(|most| room(*most) >= replication_factor).expect("RF <= candidates")
 }
 
-/// The rules, counted anew from the answer alone.
+/// Checks the placement rules independently of the solver.
 fn check(placement: &Placement, candidates: &[Candidate], replication_factor: usize) {
     placement.check(candidates, replication_factor);
     let zone_of: BTreeMap<MemberId, &str> =
@@ -75,8 +75,8 @@ fn check(placement: &Placement, candidates: &[Candidate], replication_factor: us
     }
 }
 
-/// The fewest replicas that must move to give everyone as many as `after` does, by successive shortest paths
-/// (Bellman and Ford) in the plain graph: source, partitions, zones in partitions, members, sink.
+/// Returns the minimum number of moves that gives each member as many replicas as in `after`. Uses successive shortest
+/// paths (Bellman-Ford) on the full graph: source, partitions, zones per partition, members, sink.
 fn fewest_moves(
     before: &[Vec<MemberId>],
     after: &[Vec<MemberId>],
@@ -112,7 +112,7 @@ fn fewest_moves(
 }
 
 struct Flow {
-    /// Where each edge goes, its room and its cost; an edge and its reverse are neighbours (number ^ 1).
+    /// Target, capacity and cost of each edge. The reverse of edge `n` is edge `n ^ 1`.
     edges: Vec<(usize, usize, i64)>,
     out: Vec<Vec<usize>>,
 }
@@ -122,14 +122,14 @@ impl Flow {
         Self { edges: Vec::new(), out: vec![Vec::new(); nodes] }
     }
 
-    fn edge(&mut self, from: usize, to: usize, room: usize, cost: i64) {
+    fn edge(&mut self, from: usize, to: usize, capacity: usize, cost: i64) {
         self.out[from].push(self.edges.len());
-        self.edges.push((to, room, cost));
+        self.edges.push((to, capacity, cost));
         self.out[to].push(self.edges.len());
         self.edges.push((from, 0, -cost));
     }
 
-    /// The largest flow and its least cost.
+    /// Returns the maximum flow and its minimum cost.
     fn run(&mut self, source: usize, sink: usize) -> (usize, i64) {
         let (mut amount, mut total) = (0, 0);
         while let Some((distance, path)) = self.shortest_path(source, sink) {
@@ -152,8 +152,8 @@ impl Flow {
         while let Some(node) = queue.pop_front() {
             queued[node] = false;
             for edge in &self.out[node] {
-                let (to, room, cost) = self.edges[*edge];
-                if room > 0 && distance[node] + cost < distance[to] {
+                let (to, capacity, cost) = self.edges[*edge];
+                if capacity > 0 && distance[node] + cost < distance[to] {
                     distance[to] = distance[node] + cost;
                     reached_by[to] = Some(*edge);
                     if !std::mem::replace(&mut queued[to], true) {
@@ -182,7 +182,7 @@ enum Change {
 }
 
 impl Change {
-    /// The members after the change. Nobody leaves when no more members are left than there are copies.
+    /// Returns the members after the change. Their number never drops below the replication factor.
     fn apply(&self, members: &[Candidate], replication_factor: usize) -> Vec<Candidate> {
         let mut members = members.to_vec();
         match self {
@@ -224,7 +224,7 @@ fn rings() -> impl Strategy<Value = (usize, Vec<Candidate>, usize)> {
     })
 }
 
-#[allow(clippy::disallowed_methods, reason = "how many rings are tried is said from outside; the core never asks")]
+#[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 fn config() -> ProptestConfig {
     let cases = std::env::var("ANNULUS_RING_CASES")
         .map_or(200, |cases| cases.parse().expect("ANNULUS_RING_CASES is a number of cases"));
@@ -235,7 +235,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn every_join_leave_weight_or_zone_change_moves_as_few_replicas_as_can_be(
+    fn every_change_moves_the_minimum_number_of_replicas(
         (partitions, members, replication_factor) in rings(),
         changes in proptest::collection::vec(changes(), 1..=3),
     ) {
@@ -252,17 +252,17 @@ proptest! {
         }
     }
 
-    /// Equal members in zones that can take as much as they ask: one of them comes, goes, or changes its zone, and replicas
-    /// and leaders are spread to within one; exactly, if they divide.
+    /// With equal weights and no overfull zone, the members' replica and leader counts differ by at most one after a
+    /// join, a leave or a zone change. They are equal if the total divides evenly.
     #[test]
-    fn after_any_single_change_equal_members_hold_and_lead_the_same_to_within_one(
+    fn equal_members_stay_balanced_after_any_single_change(
         power in 3..=7u32, count in 2..=24u64, zones in 1..=6u64, replication_factor in 1..=5usize, change in changes(),
     ) {
         let members = equal_members(count, zones);
         let replication_factor = replication_factor.min(members.len());
         let change = match change {
             Change::Join { .. } => Change::Join { zone: (count + 1) % zones, weight: 100 },
-            // The weight of all members is another: as if nothing had changed.
+            // Weights must stay equal, so this changes nothing.
             Change::Weight(at, _) => Change::Weight(at, 100),
             Change::Zone(at, zone) => Change::Zone(at, zone % zones),
             leave => leave,
@@ -289,7 +289,7 @@ proptest! {
     }
 
     #[test]
-    fn another_set_of_members_or_number_of_copies_moves_as_few_replicas_as_can_be(
+    fn a_new_member_set_or_replication_factor_moves_the_minimum(
         (partitions, members, replication_factor) in rings(),
         (_, others, other_factor) in rings(),
     ) {
@@ -308,12 +308,12 @@ proptest! {
     }
 
     #[test]
-    fn equal_members_hold_and_lead_the_same_to_within_one(
+    fn equal_members_are_balanced_to_within_one(
         power in 0..=7u32, count in 1..=40u64, zones in 1..=8u64, replication_factor in 1..=7usize,
     ) {
         let members = equal_members(count, zones);
         let replication_factor = replication_factor.min(members.len());
-        // A zone with more members than its copies of each partition are worth can't hold as much as its members ask.
+        // An overfull zone can't give its members their fair share, because of the limit on replicas per zone.
         let most = most_per_zone(&members, replication_factor);
         let crowded = zone_sizes(&members).values().any(|size| size * replication_factor > most * members.len());
         if crowded {
@@ -332,7 +332,7 @@ proptest! {
 }
 
 #[test]
-fn the_tenth_of_nine_members_takes_its_share_and_nothing_else_moves() {
+fn a_tenth_member_takes_its_share_and_nothing_else_moves() {
     let members = equal_members(10, 1);
     let before = bootstrap(1024, &members[..9], 3);
     let after = place(&before.replicas, &members, 3);
@@ -346,7 +346,7 @@ fn the_tenth_of_nine_members_takes_its_share_and_nothing_else_moves() {
 }
 
 #[test]
-fn a_zone_for_each_copy_stays_full_when_its_members_go_and_come() {
+fn each_zone_keeps_one_replica_when_members_leave_and_rejoin() {
     let members = equal_members(9, 3);
     let mut placement = bootstrap(128, &members, 3);
     for leaving in &members {
@@ -361,25 +361,25 @@ fn a_zone_for_each_copy_stays_full_when_its_members_go_and_come() {
     }
 }
 
-/// Prints how long it took, and fails when that is more than this; with debug assertions only when it is far from that.
-#[allow(clippy::disallowed_methods, reason = "a time is what is tested here; the core never looks at the clock")]
-fn timed_within(bar: Duration, what: &str, work: impl FnOnce() -> Placement) -> Placement {
+/// Prints the duration of `work`, and fails if it exceeds `limit`. With debug assertions, the limit is 2 s.
+#[allow(clippy::disallowed_methods, reason = "only the test reads the clock, not the core")]
+fn timed_within(limit: Duration, what: &str, work: impl FnOnce() -> Placement) -> Placement {
     let start = Instant::now();
     let placement = work();
     let elapsed = start.elapsed();
     println!("{what}: {elapsed:?}");
-    let bar = if cfg!(debug_assertions) { Duration::from_secs(2) } else { bar };
-    assert!(elapsed < bar, "{what} took {elapsed:?}");
+    let limit = if cfg!(debug_assertions) { Duration::from_secs(2) } else { limit };
+    assert!(elapsed < limit, "{what} took {elapsed:?}");
     placement
 }
 
-/// Within 100 ms, which is what a ring of ten zones may take.
+/// Applies the time limit for a ring with ten zones, 100 ms.
 fn timed(what: &str, work: impl FnOnce() -> Placement) -> Placement {
     timed_within(Duration::from_millis(100), what, work)
 }
 
 #[test]
-fn a_thousand_members_and_4096_partitions_are_placed_at_once() {
+fn a_thousand_members_and_4096_partitions_are_placed_quickly() {
     let members = equal_members(1000, 10);
     let first = timed("bootstrap", || bootstrap(4096, &members[..999], 3));
     check(&first, &members[..999], 3);
@@ -397,8 +397,8 @@ fn a_thousand_members_and_4096_partitions_are_placed_at_once() {
     let rezoned = timed("ten zones become five", || place(&joined.replicas, &halved, 3));
     check(&rezoned, &halved, 3);
     for zones in [1, 3, 1000] {
-        let bar = Duration::from_millis(500);
-        timed_within(bar, &format!("bootstrap with zones: {zones}"), || {
+        let limit = Duration::from_millis(500);
+        timed_within(limit, &format!("bootstrap with zones: {zones}"), || {
             bootstrap(4096, &equal_members(1000, zones), 3)
         });
     }

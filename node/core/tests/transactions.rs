@@ -1,8 +1,8 @@
-//! Transactions against bare partition machines: everything between them is at the mercy of chance. Questions and answers
-//! come late, twice, out of order or not at all, coordinators vanish, and partitions come back from their records.
+//! Transactions on bare partition state machines, with random faults. Requests and replies are delayed, duplicated,
+//! reordered or lost, coordinators crash, and partitions reload from their records.
 //!
-//! Every transaction moves money between accounts and leaves its mark in each of them, so that what it was said to have
-//! done can be held against what it did. `ANNULUS_TXN_SEEDS` is how many seeds are tried (default 300).
+//! Each transaction moves money between accounts and leaves a mark in both, so that its reported outcome can be
+//! compared with its effect. `ANNULUS_TXN_SEEDS` sets the number of seeds (default 300).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,12 @@ use bytes::Bytes;
 
 const PARTITIONS: u32 = 3;
 const ACCOUNTS: u64 = 6;
-const OPENING: u64 = 100;
+const OPENING_BALANCE: u64 = 100;
 
 /// xorshift64*.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn draw(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -92,21 +92,21 @@ impl Group {
         self.partition = Partition::load(&self.state, table).expect("it can be read back");
     }
 
-    /// `None`: a leader would let it wait.
+    /// Returns `None` if a leader would block the request.
     fn answer(&mut self, clock_ms: u64, operation: &Operation) -> Option<Reply> {
         match operation {
             Operation::Txn(command) => match self.apply(clock_ms, partition::Command::Txn(command.clone())) {
                 Applied::Txn(applied) => Some(Reply::Txn(applied.outcome)),
-                other => panic!("{other:?} came of a transaction"),
+                other => panic!("unexpected result of a transaction: {other:?}"),
             },
             Operation::GetMany { keys, .. } => {
                 if keys.iter().any(|key| self.partition.hides(key).is_some()) {
                     return None;
                 }
                 let found = self.partition.get_many(&self.state, keys).expect("it can be read");
-                Some(Reply::Many(found.expect("it is little")))
+                Some(Reply::Many(found.expect("the values are small")))
             }
-            other => panic!("nobody asks {other:?} here"),
+            other => panic!("unexpected operation {other:?}"),
         }
     }
 }
@@ -117,52 +117,52 @@ enum Agent {
     Audit { snapshot: Snapshot, then: Option<u64> },
 }
 
-enum Letter {
+enum Packet {
     Ask(u64, Ask),
     Reply(u64, u32, Reply),
     Wake(u64),
 }
 
-/// What a client was told of a transaction.
+/// The outcome of a transaction, as reported to its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Learned {
-    Nothing,
+enum Reported {
+    Undetermined,
     Done,
     NotDone,
 }
 
 struct World {
-    dice: Dice,
+    rng: Rng,
     groups: BTreeMap<PartitionId, Group>,
     agents: BTreeMap<u64, Agent>,
-    letters: Vec<Letter>,
+    in_flight: Vec<Packet>,
     names: u64,
     clock_ms: u64,
-    told: BTreeMap<u64, (Learned, [u64; 2])>,
-    /// How many still try each.
+    reported: BTreeMap<u64, (Reported, [u64; 2])>,
+    /// For each transaction, the number of coordinators that have not reported a failure.
     trying: BTreeMap<u64, u32>,
     audits: u64,
-    /// Whether messages are lost and coordinators vanish.
-    is_bad: bool,
+    /// Whether messages are lost and coordinators crash.
+    has_faults: bool,
 }
 
 impl World {
     fn new(seed: u64) -> Self {
         let groups = (0..PARTITIONS).map(|id| (PartitionId(id), Group::new(PartitionId(id)))).collect();
         let mut world = Self {
-            dice: Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
+            rng: Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
             groups,
             agents: BTreeMap::new(),
-            letters: Vec::new(),
+            in_flight: Vec::new(),
             names: 0,
             clock_ms: 1,
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             trying: BTreeMap::new(),
             audits: 0,
-            is_bad: true,
+            has_faults: true,
         };
         for number in 0..ACCOUNTS {
-            let value = Account { balance: OPENING, marks: Vec::new() }.write();
+            let value = Account { balance: OPENING_BALANCE, marks: Vec::new() }.write();
             let change = partition::Change::Put { value, ttl_ms: None };
             let condition = partition::Condition::Always;
             let write = partition::Write {
@@ -173,7 +173,7 @@ impl World {
                 age_ms: 0,
                 fence: None,
             };
-            let group = world.groups.get_mut(&partition_of(account(number).bytes())).expect("all are there");
+            let group = world.groups.get_mut(&partition_of(account(number).bytes())).expect("the partition exists");
             group.apply(0, partition::Command::Write(write));
         }
         world
@@ -192,13 +192,13 @@ impl World {
 
     fn send(&mut self, name: u64, asks: Vec<Ask>, wakes: bool) {
         for ask in asks {
-            if self.is_bad && self.dice.one_in(30) {
-                self.letters.push(Letter::Ask(name, ask.clone()));
+            if self.has_faults && self.rng.one_in(30) {
+                self.in_flight.push(Packet::Ask(name, ask.clone()));
             }
-            self.letters.push(Letter::Ask(name, ask));
+            self.in_flight.push(Packet::Ask(name, ask));
         }
         if wakes {
-            self.letters.push(Letter::Wake(name));
+            self.in_flight.push(Packet::Wake(name));
         }
     }
 
@@ -207,11 +207,11 @@ impl World {
         self.add(snapshot, |snapshot| Agent::Audit { snapshot, then });
     }
 
-    /// Moves some money, as whoever has just seen these accounts would.
+    /// Starts a transfer, based on this snapshot of the accounts.
     fn transfer(&mut self, accounts: &[(u64, Account)], mark: u64) {
-        let from = self.dice.below(ACCOUNTS);
-        let to = (from + 1 + self.dice.below(ACCOUNTS - 1)) % ACCOUNTS;
-        let amount = self.dice.below(20);
+        let from = self.rng.below(ACCOUNTS);
+        let to = (from + 1 + self.rng.below(ACCOUNTS - 1)) % ACCOUNTS;
+        let amount = self.rng.below(20);
         let (mut conditions, mut then) = (Vec::new(), Vec::new());
         for (number, sign) in [(from, false), (to, true)] {
             let (version, mut account_now) = accounts[number as usize].clone();
@@ -221,69 +221,69 @@ impl World {
             conditions.push(Condition { key: account(number), check: Check::Version(version) });
             then.push(Action::Put { key: account(number), value: account_now.write(), ttl_ms: None });
         }
-        let otherwise = if self.dice.one_in(3) { vec![Action::Get { key: account(from) }] } else { Vec::new() };
-        let name = if self.dice.one_in(2) { format!("t-{mark}") } else { format!("~{mark:032x}") };
+        let otherwise = if self.rng.one_in(3) { vec![Action::Get { key: account(from) }] } else { Vec::new() };
+        let name = if self.rng.one_in(2) { format!("t-{mark}") } else { format!("~{mark:032x}") };
         let name = Name::new(name.into()).expect("a short name");
         let transaction = Transaction { name, conditions, locks: Vec::new(), then, otherwise, fence: None };
-        self.told.insert(mark, (Learned::Nothing, [from, to]));
-        // A client may have the same transaction tried by two at once.
-        let twice = !transaction.name.is_made_up() && self.dice.one_in(4);
+        self.reported.insert(mark, (Reported::Undetermined, [from, to]));
+        // A client may send the same transaction to two coordinators at once.
+        let twice = !transaction.name.is_made_up() && self.rng.one_in(4);
         let tries = 1 + u32::from(twice);
         self.trying.insert(mark, tries);
         for _ in 0..tries {
-            let (number, priority) = (self.dice.draw(), self.clock_ms);
+            let (number, priority) = (self.rng.draw(), self.clock_ms);
             let coordinator = Coordinator::new(transaction.clone(), partition_of, number, priority);
             let coordinator = if number % 3 == 0 { coordinator.look_first() } else { coordinator };
             self.add(coordinator, |coordinator| Agent::Transfer { coordinator, mark });
         }
     }
 
-    fn deliver(&mut self, letter: Letter) {
-        match letter {
-            Letter::Ask(name, ask) => {
+    fn deliver(&mut self, packet: Packet) {
+        match packet {
+            Packet::Ask(name, ask) => {
                 let partition = GroupId::partition(ask.group).expect("a partition");
                 let clock_ms = self.clock_ms;
-                let group = self.groups.get_mut(&partition).expect("all are there");
+                let group = self.groups.get_mut(&partition).expect("the partition exists");
                 match group.answer(clock_ms, &ask.operation) {
-                    Some(reply) if self.is_bad && self.dice.one_in(25) => {
+                    Some(reply) if self.has_faults && self.rng.one_in(25) => {
                         drop(reply);
-                        self.letters.push(Letter::Reply(
+                        self.in_flight.push(Packet::Reply(
                             name,
                             ask.number,
                             Reply::OutcomeUnknown(UnknownCause::NoReply),
                         ));
                     }
-                    Some(reply) => self.letters.push(Letter::Reply(name, ask.number, reply)),
-                    None => self.letters.push(Letter::Ask(name, ask)),
+                    Some(reply) => self.in_flight.push(Packet::Reply(name, ask.number, reply)),
+                    None => self.in_flight.push(Packet::Ask(name, ask)),
                 }
             }
-            Letter::Reply(name, number, reply) => self.step(name, Some((number, reply))),
-            Letter::Wake(name) => self.step(name, None),
+            Packet::Reply(name, number, reply) => self.step(name, Some((number, reply))),
+            Packet::Wake(name) => self.step(name, None),
         }
     }
 
-    fn step(&mut self, name: u64, heard: Option<(u32, Reply)>) {
+    fn step(&mut self, name: u64, received: Option<(u32, Reply)>) {
         let Some(agent) = self.agents.remove(&name) else { return };
-        fn turn<M: Machine>(machine: &mut M, heard: Option<(u32, Reply)>) -> Turn<M::Answer> {
-            match heard {
+        fn turn<M: Machine>(machine: &mut M, received: Option<(u32, Reply)>) -> Turn<M::Answer> {
+            match received {
                 Some((number, reply)) => machine.hear(number, reply),
                 None => machine.wake(),
             }
         }
         let (asks, wakes, is_over, agent) = match agent {
             Agent::Transfer { mut coordinator, mark } => {
-                let turn = turn(&mut coordinator, heard);
+                let turn = turn(&mut coordinator, received);
                 if let Some(answer) = turn.answer {
-                    self.answered(mark, &answer);
+                    self.record_outcome(mark, &answer);
                 }
                 (turn.asks, turn.wake_in.is_some(), turn.is_over, Agent::Transfer { coordinator, mark })
             }
             Agent::Recovery(mut recovery) => {
-                let turn = turn(&mut recovery, heard);
+                let turn = turn(&mut recovery, received);
                 (turn.asks, turn.wake_in.is_some(), turn.is_over, Agent::Recovery(recovery))
             }
             Agent::Audit { mut snapshot, then } => {
-                let turn = turn(&mut snapshot, heard);
+                let turn = turn(&mut snapshot, received);
                 if let Some(seen) = turn.answer {
                     self.audited(seen, then);
                 }
@@ -296,12 +296,12 @@ impl World {
         self.send(name, asks, wakes);
     }
 
-    /// The time of a transfer is over.
+    /// Times out a transfer.
     fn give_up(&mut self, name: u64) {
         let Some(Agent::Transfer { coordinator, mark }) = self.agents.get_mut(&name) else { return };
         let (turn, mark) = (coordinator.give_up(), *mark);
         if let Some(answer) = turn.answer {
-            self.answered(mark, &answer);
+            self.record_outcome(mark, &answer);
         }
         if turn.is_over {
             self.agents.remove(&name);
@@ -309,18 +309,18 @@ impl World {
         self.send(name, turn.asks, turn.wake_in.is_some());
     }
 
-    fn answered(&mut self, mark: u64, answer: &Answer) {
-        let told = match answer {
-            Answer::Committed { then: true, .. } => Learned::Done,
-            Answer::Committed { then: false, .. } | Answer::Failed(_) => Learned::NotDone,
-            Answer::Unknown(_) => Learned::Nothing,
+    fn record_outcome(&mut self, mark: u64, answer: &Answer) {
+        let reported = match answer {
+            Answer::Committed { then: true, .. } => Reported::Done,
+            Answer::Committed { then: false, .. } | Answer::Failed(_) => Reported::NotDone,
+            Answer::Unknown(_) => Reported::Undetermined,
         };
-        let known = self.told.get_mut(&mark).expect("it was begun");
-        let trying = self.trying.get_mut(&mark).expect("it was begun");
-        *trying -= u32::from(told == Learned::NotDone);
-        // That one has not done it does not mean that another, who tries it still, will not.
-        if told == Learned::Done || *trying == 0 {
-            known.0 = if known.0 == Learned::Done { Learned::Done } else { told };
+        let known = self.reported.get_mut(&mark).expect("the transfer was started");
+        let trying = self.trying.get_mut(&mark).expect("the transfer was started");
+        *trying -= u32::from(reported == Reported::NotDone);
+        // After one coordinator fails, another may still commit the transaction.
+        if reported == Reported::Done || *trying == 0 {
+            known.0 = if known.0 == Reported::Done { Reported::Done } else { reported };
         }
     }
 
@@ -328,10 +328,12 @@ impl World {
         let Seen::Items(items) = seen else { return };
         let accounts: Vec<_> = items
             .into_iter()
-            .map(|item| item.map(|item| (item.version, Account::read(&item.value))).expect("no account goes away"))
+            .map(|item| {
+                item.map(|item| (item.version, Account::read(&item.value))).expect("accounts are never deleted")
+            })
             .collect();
         let total = accounts.iter().fold(0u64, |total, (_, account)| total.wrapping_add(account.balance));
-        assert_eq!(total, ACCOUNTS * OPENING, "no money is made or lost: {accounts:?}");
+        assert_eq!(total, ACCOUNTS * OPENING_BALANCE, "the total balance is constant: {accounts:?}");
         self.audits += 1;
         if let Some(mark) = then {
             self.transfer(&accounts, mark);
@@ -351,46 +353,46 @@ impl World {
     fn run(&mut self, transfers: u64) {
         let mut begun = 0;
         while begun < transfers {
-            self.clock_ms += self.dice.below(20);
-            if self.agents.len() < 6 || self.dice.one_in(20) {
+            self.clock_ms += self.rng.below(20);
+            if self.agents.len() < 6 || self.rng.one_in(20) {
                 begun += 1;
                 self.audit(Some(begun));
             }
-            for _ in 0..self.dice.below(8) {
-                if !self.letters.is_empty() {
-                    let at = self.dice.below(self.letters.len() as u64) as usize;
-                    let letter = self.letters.swap_remove(at);
-                    self.deliver(letter);
+            for _ in 0..self.rng.below(8) {
+                if !self.in_flight.is_empty() {
+                    let at = self.rng.below(self.in_flight.len() as u64) as usize;
+                    let packet = self.in_flight.swap_remove(at);
+                    self.deliver(packet);
                 }
             }
-            if self.dice.one_in(40) && !self.agents.is_empty() {
-                let at = self.dice.below(self.agents.len() as u64) as usize;
-                let name = *self.agents.keys().nth(at).expect("it is one of them");
+            if self.rng.one_in(40) && !self.agents.is_empty() {
+                let at = self.rng.below(self.agents.len() as u64) as usize;
+                let name = *self.agents.keys().nth(at).expect("the index is in range");
                 self.agents.remove(&name);
             }
-            if self.dice.one_in(15) && !self.agents.is_empty() {
-                let at = self.dice.below(self.agents.len() as u64) as usize;
-                self.give_up(*self.agents.keys().nth(at).expect("it is one of them"));
+            if self.rng.one_in(15) && !self.agents.is_empty() {
+                let at = self.rng.below(self.agents.len() as u64) as usize;
+                self.give_up(*self.agents.keys().nth(at).expect("the index is in range"));
             }
-            if self.dice.one_in(30) {
-                let id = PartitionId(self.dice.below(u64::from(PARTITIONS)) as u32);
-                self.groups.get_mut(&id).expect("all are there").reload(id);
+            if self.rng.one_in(30) {
+                let id = PartitionId(self.rng.below(u64::from(PARTITIONS)) as u32);
+                self.groups.get_mut(&id).expect("the partition exists").reload(id);
             }
-            if self.dice.one_in(10) {
+            if self.rng.one_in(10) {
                 self.sweep();
             }
         }
     }
 
-    /// Nothing bad happens any more: everything that was begun comes to an end.
+    /// Stops the faults, and runs until all transactions have ended.
     fn settle(&mut self) {
-        self.is_bad = false;
+        self.has_faults = false;
         for _ in 0..20 {
             let mut steps = 0;
-            while !self.letters.is_empty() {
-                let at = self.dice.below(self.letters.len() as u64) as usize;
-                let letter = self.letters.swap_remove(at);
-                self.deliver(letter);
+            while !self.in_flight.is_empty() {
+                let at = self.rng.below(self.in_flight.len() as u64) as usize;
+                let packet = self.in_flight.swap_remove(at);
+                self.deliver(packet);
                 steps += 1;
                 if steps > 20_000 {
                     break;
@@ -398,47 +400,47 @@ impl World {
             }
             self.clock_ms += 1500;
             self.sweep();
-            if self.letters.is_empty() {
+            if self.in_flight.is_empty() {
                 break;
             }
         }
         for (id, group) in &self.groups {
-            assert_eq!(group.partition.open_count(), 0, "{id}: nothing is held for ever");
+            assert_eq!(group.partition.open_count(), 0, "{id}: no transaction stays open");
         }
     }
 
-    fn judge(&mut self) {
+    fn verify(&mut self) {
         let before = self.audits;
         self.audit(None);
         self.settle();
-        assert!(self.audits > before, "with nobody in the way the accounts can be read");
+        assert!(self.audits > before, "the accounts can be read when there are no conflicts");
         let mut marks: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for number in 0..ACCOUNTS {
             let key = account(number);
             let group = &self.groups[&partition_of(key.bytes())];
-            let item = group.partition.get(&group.state, &key).expect("it can be read").expect("it is there");
+            let item = group.partition.get(&group.state, &key).expect("it can be read").expect("the account exists");
             let account = Account::read(&item.value);
             let unique: BTreeSet<_> = account.marks.iter().collect();
             assert_eq!(unique.len(), account.marks.len(), "nothing is done twice: {account:?}");
             account.marks.iter().for_each(|mark| marks.entry(*mark).or_default().push(number));
         }
-        for (mark, (told, accounts)) in &self.told {
+        for (mark, (reported, accounts)) in &self.reported {
             let mut expected = accounts.to_vec();
             expected.sort_unstable();
             let found = marks.get(mark).cloned().unwrap_or_default();
             assert!(found.is_empty() || found == expected, "{mark} is half done: {found:?} of {expected:?}");
-            match told {
-                Learned::Done => assert_eq!(found, expected, "{mark} was said to be done"),
-                Learned::NotDone => assert!(found.is_empty(), "{mark} was said not to be done"),
-                Learned::Nothing => {}
+            match reported {
+                Reported::Done => assert_eq!(found, expected, "{mark} was reported as committed"),
+                Reported::NotDone => assert!(found.is_empty(), "{mark} was reported as not committed"),
+                Reported::Undetermined => {}
             }
         }
-        self.judge_decisions();
+        self.check_decisions();
     }
 
-    /// No two partitions were told different things of the same attempt, and no transaction was committed twice.
-    fn judge_decisions(&self) {
-        for mark in self.told.keys() {
+    /// Checks that all partitions have the same decision for an attempt, and that no transaction was committed twice.
+    fn check_decisions(&self) {
+        for mark in self.reported.keys() {
             let mut decisions = BTreeMap::<(u64, u32), BTreeSet<String>>::new();
             for name in [format!("t-{mark}"), format!("~{mark:032x}")] {
                 let name = Name::new(name.into()).expect("a short name");
@@ -450,20 +452,23 @@ impl World {
                     }
                 }
             }
-            assert!(decisions.values().all(|said| said.len() == 1), "{mark} was decided differently: {decisions:?}");
-            let committed = decisions.values().filter(|said| !said.contains(&format!("{:?}", Decision::Abort)));
+            assert!(
+                decisions.values().all(|distinct| distinct.len() == 1),
+                "{mark} was decided differently: {decisions:?}"
+            );
+            let committed = decisions.values().filter(|distinct| !distinct.contains(&format!("{:?}", Decision::Abort)));
             assert!(committed.count() <= 1, "{mark} was committed twice: {decisions:?}");
         }
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "a test asks how long it is to run; the core does not")]
+#[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 fn seeds() -> u64 {
     std::env::var("ANNULUS_TXN_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(300)
 }
 
 #[test]
-fn money_is_neither_made_nor_lost_and_every_answer_is_kept() {
+fn transfers_preserve_the_total_and_match_their_reported_outcome() {
     let (mut done, mut audits) = (0, 0);
     let seeds = seeds();
     for seed in 1..=seeds {
@@ -471,8 +476,8 @@ fn money_is_neither_made_nor_lost_and_every_answer_is_kept() {
             let mut world = World::new(seed);
             world.run(40);
             world.settle();
-            world.judge();
-            (world.told.values().filter(|(told, _)| *told == Learned::Done).count(), world.audits)
+            world.verify();
+            (world.reported.values().filter(|(reported, _)| *reported == Reported::Done).count(), world.audits)
         });
         match result {
             Ok((some_done, some_audits)) => {
@@ -486,5 +491,5 @@ fn money_is_neither_made_nor_lost_and_every_answer_is_kept() {
         }
     }
     let expected = seeds as usize * 2;
-    assert!(done > expected && audits > seeds * 5, "too little has happened: {done} done, {audits} audits");
+    assert!(done > expected && audits > seeds * 5, "too little coverage: {done} commits, {audits} audits");
 }

@@ -1,6 +1,6 @@
-//! What clients and servers both need for connections: names of hosts, and the limit on open files.
+//! Host name resolution and the open file limit, for clients and servers.
 //!
-//! A crate of its own, so that a client does not depend on the HTTP server.
+//! This is a separate crate so that clients do not depend on the HTTP server.
 
 pub mod names;
 pub mod open_files;

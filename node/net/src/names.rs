@@ -1,13 +1,18 @@
-//! Resolves names of hosts, again for each connection: a pod keeps its name and changes its address.
+//! Resolves host names.
 //!
-//! The system's resolver blocks a thread, and takes half a minute if no name server responds. Callers give up earlier and try again.
-//! To limit the number of blocked threads, callers that need the same name share one lookup, and there is a limit on lookups at the
-//! same time. Results are not cached.
+//! The system's resolver blocks a thread, and takes half a minute if no name server responds. Callers time out earlier
+//! and retry. To bound the number of blocked threads, callers that need the same name share one lookup, and concurrent
+//! lookups are limited.
 //!
 //! ```text
-//!   resolve("a:1") ─┬─▶ no lookup is running: a place, a blocking thread ─▶ getaddrinfo ─▶ all callers that wait
-//!   resolve("a:1") ─┘   one is running: wait for it                          └▶ removed before its result is published
+//!   resolve("a:1") ─┬─▶ no lookup is running: permit, a blocking thread ─▶ getaddrinfo ─▶ all callers that wait
+//!   resolve("a:1") ─┘   one is running: wait for it                         └▶ removed before its result is published
 //! ```
+//!
+//! # Invariants
+//!
+//! No address is cached. Each connection resolves the name again, because pods keep their names and change their
+//! addresses.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -23,8 +28,8 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-/// Lookups at the same time. A Tokio runtime has 512 threads for blocking work, and other tasks need some of them.
-const PLACES: usize = 128;
+/// Limit on concurrent lookups. A Tokio runtime has 512 threads for blocking work, and other tasks need some of them.
+const MAX_LOOKUPS: usize = 128;
 
 /// The result of a lookup. Several callers get the same error, so it is text.
 type Found = Result<Vec<SocketAddr>, String>;
@@ -33,7 +38,7 @@ type Lookup = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 /// The lookups of this process.
 static NAMES: LazyLock<Names> =
-    LazyLock::new(|| Names::new(PLACES, |address| Ok(address.to_socket_addrs()?.collect())));
+    LazyLock::new(|| Names::new(MAX_LOOKUPS, |address| Ok(address.to_socket_addrs()?.collect())));
 
 /// Connects to a `host:port` at its current address.
 pub async fn connect(address: &str, within: Duration) -> io::Result<TcpStream> {
@@ -83,13 +88,13 @@ impl tower_service::Service<Name> for Resolver {
 /// Running lookups.
 struct Names {
     running: Arc<Mutex<HashMap<String, watch::Receiver<Option<Found>>>>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     look_up: Lookup,
 }
 
 impl Names {
-    fn new(places: usize, look_up: Lookup) -> Self {
-        Self { running: Arc::default(), places: Arc::new(Semaphore::new(places)), look_up }
+    fn new(permits: usize, look_up: Lookup) -> Self {
+        Self { running: Arc::default(), permits: Arc::new(Semaphore::new(permits)), look_up }
     }
 
     /// The addresses of a `host:port`. Can take as long as the system's resolver: the caller needs a timeout.
@@ -101,7 +106,7 @@ impl Names {
             if let Some(lookup) = self.running(address) {
                 break lookup;
             }
-            let place = Arc::clone(&self.places).acquire_owned().await.map_err(io::Error::other)?;
+            let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(io::Error::other)?;
             let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
             if running.contains_key(address) {
                 continue;
@@ -119,7 +124,7 @@ impl Names {
                 // Before the result is published: later callers need a new lookup.
                 running.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
                 sender.send_replace(Some(found));
-                drop(place);
+                drop(permit);
             });
             break receiver;
         };
@@ -144,7 +149,7 @@ mod tests {
 
     /// More than a quick lookup needs.
     const SOON: Duration = Duration::from_millis(50);
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     fn block_on<T>(test: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test)
@@ -168,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_that_hangs_uses_one_place_and_no_thread_of_the_runtime() {
+    fn a_hanging_lookup_uses_one_permit_and_does_not_block_the_runtime() {
         static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
         type Gate = (Mutex<SyncSender<()>>, Mutex<Receiver<()>>);
         static GATE: LazyLock<Gate> = LazyLock::new(|| {
@@ -178,7 +183,7 @@ mod tests {
         let hanging: Lookup = |address| {
             if address == "hangs:1" {
                 LOOKUPS.fetch_add(1, Ordering::Relaxed);
-                GATE.1.lock().unwrap().recv_timeout(PATIENCE).map_err(io::Error::other)?;
+                GATE.1.lock().unwrap().recv_timeout(TIMEOUT).map_err(io::Error::other)?;
             }
             Ok(vec![SocketAddr::from(([10, 0, 0, 1], 1))])
         };
@@ -187,8 +192,8 @@ mod tests {
             for _ in 0..5 {
                 assert!(timeout(SOON, names.resolve("hangs:1")).await.is_err());
             }
-            // The other place stays free.
-            assert!(timeout(PATIENCE, names.resolve("fine:1")).await.unwrap().is_ok());
+            // The other permit stays free.
+            assert!(timeout(TIMEOUT, names.resolve("fine:1")).await.unwrap().is_ok());
             let waiting = async { tokio::join!(names.resolve("hangs:1"), names.resolve("hangs:1")) };
             let open = async { GATE.0.lock().unwrap().send(()).unwrap() };
             let ((one, other), ()) = tokio::join!(waiting, open);
@@ -200,13 +205,13 @@ mod tests {
     #[test]
     fn an_unknown_name_is_reported_and_a_known_one_is_connected_to() {
         block_on(async {
-            let error = connect("nobody.invalid:1", PATIENCE).await.unwrap_err();
-            assert!(error.to_string().contains("`nobody.invalid:1` is not found: "), "{error}");
+            let error = connect("missing.invalid:1", TIMEOUT).await.unwrap_err();
+            assert!(error.to_string().contains("`missing.invalid:1` is not found: "), "{error}");
             assert!(!error.to_string().contains("failed to lookup"), "{error}");
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let port = listener.local_addr().unwrap().port();
-            connect(&format!("localhost:{port}"), PATIENCE).await.unwrap();
-            assert!(connect("no port", PATIENCE).await.is_err());
+            connect(&format!("localhost:{port}"), TIMEOUT).await.unwrap();
+            assert!(connect("no port", TIMEOUT).await.is_err());
         });
     }
 }

@@ -35,20 +35,19 @@ mod unix {
         limit()
     }
 
-    /// How many files the process can have open.
+    /// Returns the soft limit on open files.
     pub fn limit() -> usize {
         getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX))
     }
 }
 
-/// How many files the process can have open. Windows has no such limit.
+/// Returns `usize::MAX`, because Windows has no limit on open files.
 #[cfg(not(unix))]
 pub fn limit() -> usize {
     usize::MAX
 }
 
-/// The reason of an operation that failed because the process or the machine has too many open files. `None` if it failed for another
-/// reason.
+/// Returns an explanation if `error` was caused by too many open files in the process or on the machine.
 pub fn exhausted(error: &(dyn Error + 'static)) -> Option<String> {
     let causes = std::iter::successors(Some(error), |&error| error.source());
     let code = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()?.raw_os_error()).last()?;
@@ -84,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lack_of_descriptors_is_reported_as_one_however_deep_it_is() {
+    fn descriptor_exhaustion_is_found_in_nested_errors() {
         let reason = |code| exhausted(&Outer(io::Error::from_raw_os_error(code)));
         assert!(reason(24).unwrap().contains(&format!("can have {}", limit())));
         assert!(reason(23).unwrap().contains("on this machine"));

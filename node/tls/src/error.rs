@@ -6,13 +6,12 @@ use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 
 use crate::certificate::time_text;
 
-/// Why certificates or keys can't be used. No error contains a key.
+/// An unusable certificate or key. The error never contains key material.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file} can't be used: {reason}")]
 pub struct Error {
     /// The path in backticks, or another description of the source.
     pub file: String,
-    /// The cause.
     pub reason: String,
 }
 

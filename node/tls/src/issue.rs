@@ -19,13 +19,12 @@ pub const BACKDATED_S: i64 = 600;
 /// A certificate and its key, both in PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pair {
-    /// The certificate.
     pub certificate: String,
     /// Its key, in PKCS #8.
     pub key: String,
 }
 
-/// Why a certificate could not be created.
+/// A failure to create a certificate.
 #[derive(Debug, thiserror::Error)]
 #[error("a certificate can't be created: {0}")]
 pub struct Error(String);
@@ -33,9 +32,7 @@ pub struct Error(String);
 /// The time in which a certificate is valid, in seconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// The start.
     pub not_before_s: i64,
-    /// The end.
     pub not_after_s: i64,
 }
 

@@ -1,7 +1,7 @@
 //! Both sides of a member's connections.
 //!
-//! Members authenticate each other by one DNS name in their certificates, the member name. Addresses can't serve for that: they change, and a
-//! connection's source has no name.
+//! Members authenticate each other by one DNS name in their certificates, the member name. Addresses would not work,
+//! because they change, and the source of a connection has no name.
 
 use std::io;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub struct InUse {
     pub certificate: Certificate,
     /// The trusted CAs.
     pub authorities: Vec<Certificate>,
-    /// Why the files are not in use, or that the certificate has expired.
+    /// The reason why the files are not in use, or a notice that the certificate has expired.
     pub problem: Option<String>,
 }
 

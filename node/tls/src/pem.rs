@@ -54,7 +54,7 @@ impl Pem {
                 }
             }
         }
-        // Editors of Windows add a byte order mark.
+        // Windows editors add a byte order mark.
         if content.bytes.starts_with(b"\xEF\xBB\xBF") {
             content.bytes.drain(..3);
         }

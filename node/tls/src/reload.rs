@@ -42,7 +42,7 @@ impl<T> Reloading<T> {
         Arc::clone(&self.checked().value)
     }
 
-    /// Why the current files are not in use.
+    /// Returns the error that prevents the use of the current files.
     pub(crate) fn error(&self) -> Option<Error> {
         self.checked().error.clone()
     }

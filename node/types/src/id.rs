@@ -4,7 +4,7 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::str::FromStr;
 
-/// A text that should have been an id and is not.
+/// A string is not a valid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not {what}")]
 pub struct ParseError {
@@ -29,17 +29,17 @@ pub struct GroupId(pub u32);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionId(pub u32);
 
-/// Names one request between a lane and its shell. Unique among the requests that the lane has not answered yet.
+/// Identifies a request between a lane and its caller. Unique among the lane's pending requests.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct RequestId(pub u64);
 
 impl MemberId {
-    /// The id with this number; `None` for 0, which Raft reserves for "nobody".
+    /// Returns `None` for 0, which Raft reserves for "no member".
     pub fn new(number: u64) -> Option<Self> {
         NonZeroU64::new(number).map(Self)
     }
 
-    /// The number that Raft knows this member by.
+    /// Returns the member's Raft peer id.
     pub fn get(self) -> u64 {
         self.0.get()
     }
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_read_back_as_they_are_written() {
+    fn ids_round_trip() {
         let cluster = ClusterId(*b"\x00\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c\x0d\x0e\xff");
         assert_eq!(cluster.to_string(), "00010203-0405-0607-0809-0a0b0c0d0eff");
         assert_eq!(cluster.to_string().parse(), Ok(cluster));

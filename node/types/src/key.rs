@@ -1,4 +1,4 @@
-//! Keys, and the limits of what is stored under them.
+//! Keys, and the limits on keys and values.
 
 use bytes::Bytes;
 
@@ -6,15 +6,15 @@ use bytes::Bytes;
 pub const MAX_KEY_BYTES: usize = 4096;
 /// Largest value that any configuration may allow, in bytes; the default limit is [`DEFAULT_MAX_VALUE_BYTES`].
 pub const MAX_VALUE_BYTES: usize = 8 * 1024 * 1024;
-/// Largest value unless the configuration says otherwise, in bytes.
+/// Default limit on the size of a value, in bytes.
 pub const DEFAULT_MAX_VALUE_BYTES: usize = 1024 * 1024;
 /// Longest `Idempotency-Key`, in bytes.
 pub const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
-/// Most keys that one scan page of one partition holds.
+/// Maximum number of keys in one scan page of one partition.
 pub const MAX_SCAN_KEYS: u32 = 1000;
-/// Most keys whose remaining time one request can change.
+/// Maximum number of keys in one touch request.
 pub const MAX_TOUCHED: usize = 256;
-/// Largest JSON of such a request, in bytes: the longest keys, each byte written as `\u00XX`.
+/// Largest JSON body of a touch request, in bytes: the longest keys, each byte written as `\u00XX`.
 pub const MAX_TOUCH_BODY_BYTES: usize = MAX_TOUCHED * (6 * MAX_KEY_BYTES + 64) + 64;
 /// Longest time to live: 10 years, in milliseconds. The shortest is one millisecond.
 pub const MAX_TTL_MS: u64 = 10 * 365 * 24 * 3600 * 1000;
@@ -23,19 +23,17 @@ pub const MAX_TTL_MS: u64 = 10 * 365 * 24 * 3600 * 1000;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key(Bytes);
 
-/// Why bytes are not a key.
+/// A key has an invalid length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// No bytes at all.
     #[error("the key is empty; a key has 1 to {MAX_KEY_BYTES} bytes")]
     Empty,
-    /// Too many bytes.
     #[error("the key has {0} bytes; a key has 1 to {MAX_KEY_BYTES} bytes")]
     TooLong(usize),
 }
 
 impl Key {
-    /// The key with these bytes.
+    /// Creates a key after checking its length.
     pub fn new(bytes: Bytes) -> Result<Self, KeyError> {
         match bytes.len() {
             0 => Err(KeyError::Empty),
@@ -50,12 +48,12 @@ impl Key {
     }
 }
 
-/// Which replicas may answer a read.
+/// The consistency level of a read, which determines the replicas that may serve it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Consistency {
     /// The leader, under its lease; without a lease like `Quorum`.
     Linearizable,
-    /// The leader, after a quorum has confirmed that it still is. Assumes nothing about clocks.
+    /// The leader, after a quorum has confirmed that it still leads. Assumes nothing about clocks.
     Quorum,
     /// Any replica, from what it has applied so far.
     Stale,

@@ -1,7 +1,6 @@
 //! Ids, names and limits that members, clients, sidecars and the operator share.
 //!
-//! Types with limits check them when a value is created. This crate does no I/O and knows no byte
-//! forms.
+//! Types with limits check them when a value is created. This crate has no I/O and no binary encodings.
 
 pub mod id;
 pub mod key;

@@ -1,16 +1,16 @@
 //! States of members, and the limits of a store.
 
-/// Most members a map can hold.
+/// Maximum number of members in a map.
 pub const MAX_MEMBERS: usize = 1000;
-/// Most partitions a ring can be cut into. The fewest is 1; always a power of two.
+/// Maximum number of partitions. The number is always a power of two, at least 1.
 pub const MAX_PARTITIONS: u32 = 4096;
-/// Most copies of a partition.
+/// Maximum number of replicas of a partition.
 pub const MAX_REPLICATION_FACTOR: usize = 7;
 
 /// Number of replicas with which a partition survives the loss of any one member.
 const ENOUGH_REPLICAS: usize = 3;
 
-/// What a store risks whose partitions have fewer replicas than its members allow, and what to do. `None`: they have enough.
+/// Returns a warning with a remedy if the store has fewer than three replicas, but enough members for three.
 ///
 /// `holders` is the number of members that can hold replicas: those that neither leave nor drain.
 pub fn replica_advice(replication_factor: usize, holders: usize) -> Option<String> {
@@ -26,16 +26,16 @@ pub fn replica_advice(replication_factor: usize, holders: usize) -> Option<Strin
     ))
 }
 
-/// Where a member is in its life.
+/// The life cycle state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberState {
     /// It receives its first replicas.
     Joining,
     /// It holds replicas.
     Active,
-    /// Its replicas move away; then it is no member any more.
+    /// Its replicas move to other members, and then it is removed.
     Leaving,
-    /// Its replicas move away; it stays a member.
+    /// Its replicas move to other members, but it stays a member.
     Draining,
 }
 

@@ -1,4 +1,4 @@
-//! The partition of a key: the first 8 bytes of its SHA-256, as a position on a ring that is cut into equal arcs.
+//! The partition of a key: the first 8 bytes of its SHA-256, as a position on a ring that is divided into equal arcs.
 
 use sha2::{Digest, Sha256};
 
@@ -12,7 +12,7 @@ pub fn position(key: &[u8]) -> u64 {
 /// The partition of a key. `partitions` is a power of two.
 pub fn partition_of(key: &[u8], partitions: u32) -> PartitionId {
     assert!(partitions.is_power_of_two(), "partitions must be a power of two");
-    // Shifting by 64 is not allowed, and with one partition there is nothing to tell apart.
+    // With one partition, the shift by 64 overflows, and the result is partition 0.
     let partition = position(key).checked_shr(64 - partitions.trailing_zeros()).unwrap_or(0);
     PartitionId(u32::try_from(partition).expect("fewer than 2^32 partitions"))
 }

@@ -6,26 +6,27 @@ use bytes::Bytes;
 pub const MAX_NAME_BYTES: usize = 64;
 /// Separates a name from its scope. Clients can't send it.
 const SCOPE_MARK: u8 = b'@';
-/// Most operations and conditions of one transaction.
+/// Maximum number of operations and conditions in one transaction.
 pub const MAX_OPERATIONS: usize = 128;
-/// Most bytes of the keys and values of one transaction.
+/// Maximum total size of the keys and values in one transaction.
 pub const MAX_BYTES: usize = 1024 * 1024;
 /// Largest JSON of a transaction, in bytes. JSON can take 6 bytes for one (`\u0001`), and each operation has field names, white space,
 /// and possibly the name of a lock.
 pub const MAX_BODY_BYTES: usize = 6 * MAX_BYTES + MAX_OPERATIONS * 4096;
 
-/// The name of a transaction: 1 to [`MAX_NAME_BYTES`] bytes, letters, digits, `-`, `_`, `.` and `~`. One that a client gives
-/// does not begin with `~`. Inside the store, `@` and a scope can follow, so that each subject has its own names.
+/// The name (id) of a transaction: 1 to [`MAX_NAME_BYTES`] ASCII letters, digits, `-`, `_`, `.` and `~`. Names that
+/// clients choose do not start with `~`. Inside the store, `@` and a scope can follow, so that each subject has its own
+/// names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Name(Bytes);
 
-/// Why bytes are not the name of a transaction.
+/// A transaction name has an invalid length or character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the id of a transaction has 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_`, `.` or `~`")]
 pub struct NameError;
 
 impl Name {
-    /// The name with these bytes.
+    /// Creates a name after checking its length and characters.
     pub fn new(bytes: Bytes) -> Result<Self, NameError> {
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(byte);
         let fits = (1..=MAX_NAME_BYTES).contains(&bytes.len()) && bytes.iter().all(is_plain);
@@ -56,8 +57,8 @@ impl Name {
     }
 
     /// A random name: `~` and 32 hexadecimal digits.
-    pub fn made_up(chance: u128) -> Self {
-        Self(format!("~{chance:032x}").into())
+    pub fn made_up(random: u128) -> Self {
+        Self(format!("~{random:032x}").into())
     }
 
     /// Whether the name was generated for one request. Only its sender retries that transaction.

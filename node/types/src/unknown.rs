@@ -1,8 +1,8 @@
-//! Why the outcome of a write is unknown.
+//! Causes of unknown write outcomes.
 
 use std::fmt;
 
-/// Why the outcome of a write is unknown.
+/// The reason why a write may or may not have been applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UnknownCause {
     /// The member that proposed the write no longer leads the group, and did not learn the outcome before the deadline.

@@ -1,4 +1,4 @@
-//! The form of a policy, and its mistakes.
+//! The policy format and its validation.
 
 use annulus_access::{MemberTlsStep, Policy, Tls};
 use serde_json::{Value, json};
@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 const STORED: &str = include_str!("../fixtures/policy-1.json");
 
 #[test]
-fn the_stored_form_stays() {
+fn stored_format_is_stable() {
     let policy: Policy = serde_json::from_str(STORED).unwrap();
     assert_eq!(policy.validate(), Ok(()));
     assert_eq!(serde_json::to_string(&policy).unwrap(), STORED.trim());
 }
 
 #[test]
-fn mistakes_are_reported_with_their_place() {
+fn errors_name_the_invalid_field() {
     let token = |user| json!({"user": user, "sha256": "ab".repeat(32)});
     for (place, value, expected) in [
         ("/tls/members", json!("Connect"), "would bypass the rules"),

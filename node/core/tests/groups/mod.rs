@@ -1,5 +1,5 @@
-//! A model of the groups of a store: what the leader of each would do about its configuration, and what it reports. It
-//! is written apart from the core's own (`replica::configure`), after what the map's documentation says of a move.
+//! A model of a store's groups: the configuration changes and reports of each leader. It follows the map's
+//! documentation of a move, and is independent of `replica::configure`.
 
 #![allow(dead_code, reason = "each test uses some of it")]
 
@@ -10,7 +10,7 @@ use annulus_core::map::{GroupReport, Map};
 use annulus_core::replica::Configuration;
 use raft::eraftpb::ConfState;
 
-/// How one group stands.
+/// The leader and configuration of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     pub leader: MemberId,
@@ -30,76 +30,82 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// The groups as a first map makes them.
+    /// Creates the groups of an initial map.
     pub fn of(map: &Map) -> Self {
-        let made = |group: GroupId| {
+        let create = |group: GroupId| {
             let (voters, leader) = map.group(group).expect("a group of the map");
             let voters = voters.iter().copied().collect();
             let (outgoing, learners) = (BTreeSet::new(), BTreeSet::new());
             (group, Group { leader, term: 2, voters, outgoing, learners, epoch: map.epoch })
         };
-        Self { groups: map.groups().map(made).collect() }
+        Self { groups: map.groups().map(create).collect() }
     }
 
-    /// The leader of a group takes one step towards what this map says. Returns whether there was one to take.
+    /// Takes one step towards the group's configuration in `map`. Returns `false` if there is nothing to do.
     pub fn act(&mut self, group: GroupId, map: &Map) -> bool {
         let Some(wanted) = map.wanted(group) else { return false };
-        let it = self.groups.get_mut(&group).expect("a group of the store");
-        let epoch = map.epoch.max(it.epoch);
-        if !it.outgoing.is_empty() {
-            if !it.voters.contains(&it.leader) {
-                return it.hand_over(None);
+        let current = self.groups.get_mut(&group).expect("a group of the store");
+        let epoch = map.epoch.max(current.epoch);
+        if !current.outgoing.is_empty() {
+            if !current.voters.contains(&current.leader) {
+                return current.hand_over(None);
             }
-            it.outgoing.clear();
-            it.epoch = epoch;
+            current.outgoing.clear();
+            current.epoch = epoch;
             return true;
         }
-        if map.epoch < it.epoch {
+        if map.epoch < current.epoch {
             return false;
         }
-        let under_way = wanted.moving.filter(|moving| !moving.cancelled && it.voters == wanted.before);
-        let stray = it.learners.iter().copied().find(|id| under_way.is_none_or(|moving| moving.add != Some(*id)));
+        let active_move = wanted.moving.filter(|moving| !moving.cancelled && current.voters == wanted.before);
+        let stray =
+            current.learners.iter().copied().find(|id| active_move.is_none_or(|moving| moving.add != Some(*id)));
         if let Some(stray) = stray {
-            it.learners.remove(&stray);
-        } else if let Some(moving) = under_way {
+            current.learners.remove(&stray);
+        } else if let Some(moving) = active_move {
             match moving.add {
-                Some(add) if !it.learners.contains(&add) => it.learners.extend([add]),
-                _ if moving.remove == Some(it.leader) && it.voters.len() > 1 => return it.hand_over(moving.remove),
+                Some(add) if !current.learners.contains(&add) => current.learners.extend([add]),
+                _ if moving.remove == Some(current.leader) && current.voters.len() > 1 => {
+                    return current.hand_over(moving.remove);
+                }
                 add => {
                     if add.is_some() && moving.remove.is_some() {
-                        it.outgoing = it.voters.clone();
+                        current.outgoing = current.voters.clone();
                     }
-                    it.learners.retain(|id| Some(*id) != add);
-                    it.voters.extend(add);
-                    it.voters.retain(|id| Some(*id) != moving.remove);
+                    current.learners.retain(|id| Some(*id) != add);
+                    current.voters.extend(add);
+                    current.voters.retain(|id| Some(*id) != moving.remove);
                 }
             }
-        } else if wanted.moving.is_none_or(|moving| moving.epoch <= it.epoch) {
+        } else if wanted.moving.is_none_or(|moving| moving.epoch <= current.epoch) {
             return false;
         }
-        it.epoch = epoch;
+        current.epoch = epoch;
         true
     }
 
-    /// What the leader of a group says of it.
+    /// Returns the group's leader and its report.
     pub fn report(&self, group: GroupId) -> (MemberId, GroupReport) {
-        let it = &self.groups[&group];
+        let current = &self.groups[&group];
         let ids = |ids: &BTreeSet<MemberId>| ids.iter().map(|id| id.get()).collect::<Vec<_>>();
         let state = ConfState {
-            voters: ids(&it.voters),
-            voters_outgoing: ids(&it.outgoing),
-            learners: ids(&it.learners),
+            voters: ids(&current.voters),
+            voters_outgoing: ids(&current.outgoing),
+            learners: ids(&current.learners),
             ..ConfState::default()
         };
-        let configuration = Configuration { state, epoch: it.epoch };
-        (it.leader, GroupReport { group, term: it.term, configuration, behind: Vec::new(), bytes: 1000, sent: None })
+        let configuration = Configuration { state, epoch: current.epoch };
+        (
+            current.leader,
+            GroupReport { group, term: current.term, configuration, behind: Vec::new(), bytes: 1000, sent: None },
+        )
     }
 }
 
 impl Group {
-    fn hand_over(&mut self, going: Option<MemberId>) -> bool {
-        let heir = self.voters.iter().copied().find(|id| Some(*id) != going && *id != self.leader);
-        self.leader = heir.expect("somebody else votes, too");
+    fn hand_over(&mut self, leaving: Option<MemberId>) -> bool {
+        let successor = self.voters.iter().copied().find(|id| Some(*id) != leaving && *id != self.leader);
+        self.leader = successor.expect("another voter");
         self.term += 1;
         true
     }

@@ -1,4 +1,4 @@
-//! The words of a command.
+//! Parses the arguments of script commands.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub struct Arguments<'a> {
 pub type Result<T> = std::result::Result<T, String>;
 
 impl<'a> Arguments<'a> {
-    /// Takes a line apart.
+    /// Splits a line into the command and its arguments.
     pub fn new(line: &'a str) -> (&'a str, Self) {
         let mut words = line.split_whitespace();
         let command = words.next().unwrap_or_default();
@@ -31,7 +31,7 @@ impl<'a> Arguments<'a> {
         self.words.next()
     }
 
-    /// The next word, which must be there.
+    /// Returns the next word, or an error if it is missing.
     pub fn need(&mut self, what: &str) -> Result<&'a str> {
         self.word().ok_or_else(|| format!("{what} is missing"))
     }
@@ -64,12 +64,12 @@ impl<'a> Arguments<'a> {
         member(self.need("a member")?)
     }
 
-    /// Nothing may be left.
+    /// Fails if any word or option is unused.
     pub fn end(mut self) -> Result<()> {
         match (self.words.next(), self.options.first()) {
             (None, None) => Ok(()),
-            (Some(word), _) => Err(format!("`{word}` is left over")),
-            (_, Some((option, _))) => Err(format!("there is no option `{option}` here")),
+            (Some(word), _) => Err(format!("unexpected word `{word}`")),
+            (_, Some((option, _))) => Err(format!("unknown option `{option}`")),
         }
     }
 
@@ -103,7 +103,7 @@ impl<'a> Arguments<'a> {
             None => Condition::Always,
             Some("absent") => Condition::Absent,
             Some("exists") => Condition::Exists,
-            Some(version) => Condition::Version(version.parse().map_err(|_| format!("`{version}` is no version"))?),
+            Some(version) => Condition::Version(version.parse().map_err(|_| format!("`{version}` is not a version"))?),
         };
         let idempotency_key = self.option("name").map(|name| Bytes::copy_from_slice(name.as_bytes()));
         let fence = self.option("fence").map(fence).transpose()?;
@@ -119,7 +119,7 @@ impl<'a> Arguments<'a> {
     /// `acquire LOCK OWNER [mode=shared] [ttl=D] [wait=D] [request=N] [for=TEXT] | renew LOCK TOKEN [ttl=D] |
     /// release LOCK TOKEN | leave LOCK TOKEN ASKED | disconnect LOCK TOKEN ASKED`.
     pub fn lock(&mut self) -> Result<lock::Command> {
-        let verb = self.need("what to do with the lock")?;
+        let verb = self.need("a lock command")?;
         let name = lock_name(self.need("a lock")?)?;
         let mut time = |name: &str, default: &str| {
             let text = self.option(name).unwrap_or(default);
@@ -137,7 +137,7 @@ impl<'a> Arguments<'a> {
                 let mode = match self.option("mode") {
                     None => lock::Mode::Exclusive,
                     Some("shared") => lock::Mode::Shared,
-                    Some(other) => return Err(format!("`{other}` is no mode")),
+                    Some(other) => return Err(format!("`{other}` is not a mode")),
                 };
                 lock::Command::Acquire(lock::Acquire { name, owner, request, description, mode, ttl_ms, wait_ms })
             }
@@ -147,13 +147,13 @@ impl<'a> Arguments<'a> {
             "disconnect" => {
                 lock::Command::Disconnect { name, token: self.number("a token")?, asked: self.number("an index")? }
             }
-            other => return Err(format!("nobody can `{other}` a lock")),
+            other => return Err(format!("unknown lock command `{other}`")),
         })
     }
 
-    /// What is asked of a partition for a transaction: see `partition`.
+    /// Parses a transaction command. See `partition` for the syntax.
     pub fn txn(&mut self) -> Result<txn::Command> {
-        let verb = self.need("what to do")?;
+        let verb = self.need("a transaction command")?;
         let id = txn_id(self.need("an attempt")?)?;
         let digest = [7; 32];
         Ok(match verb {
@@ -183,7 +183,7 @@ impl<'a> Arguments<'a> {
                             "then" => txn::Decision::Then,
                             "else" => txn::Decision::Otherwise,
                             "abort" => txn::Decision::Abort,
-                            other => return Err(format!("`{other}` is no decision")),
+                            other => return Err(format!("`{other}` is not a decision")),
                         };
                         match verb {
                             "decide" => txn::FinishStep::Decide { id, decision, results: None },
@@ -193,7 +193,7 @@ impl<'a> Arguments<'a> {
                 };
                 txn::Command::Finish(vec![step])
             }
-            other => return Err(format!("nobody can `{other}` a transaction")),
+            other => return Err(format!("unknown transaction command `{other}`")),
         })
     }
 
@@ -214,11 +214,11 @@ impl<'a> Arguments<'a> {
                     part.conditions.push(txn::Condition { key: key(of)?, check: txn::Check::Value(bytes(value)?) });
                 }
                 ["if", of, version] => {
-                    let version = version.parse().map_err(|_| format!("`{version}` is no version"))?;
+                    let version = version.parse().map_err(|_| format!("`{version}` is not a version"))?;
                     part.conditions.push(txn::Condition { key: key(of)?, check: txn::Check::Version(version) });
                 }
                 ["lock", name, token] => {
-                    let token = token.parse().map_err(|_| format!("`{token}` is no token"))?;
+                    let token = token.parse().map_err(|_| format!("`{token}` is not a token"))?;
                     part.locks.push(txn::LockHeld { lock: lock_name(name)?, token });
                 }
                 ["put", of, value] => {
@@ -232,7 +232,7 @@ impl<'a> Arguments<'a> {
                 ["delete", of] => branch.push(txn::Action::Delete { key: key(of)? }),
                 ["get", of] => branch.push(txn::Action::Get { key: key(of)? }),
                 ["fence", name, token] => part.fence = Some(fence(&format!("{name}:{token}"))?),
-                _ => return Err(format!("`{word}` is no part of a transaction")),
+                _ => return Err(format!("`{word}` is not a part of a transaction")),
             }
         }
         Ok(part)
@@ -265,17 +265,17 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// `LOCK:TOKEN`, or `LOCK:TOKEN?` if its partition has not said that it is held.
+/// `LOCK:TOKEN`, or `LOCK:TOKEN?` if the lock's partition has not confirmed that the token holds it.
 fn fence(text: &str) -> Result<Fence> {
-    let (lock, token) = text.split_once(':').ok_or_else(|| format!("`{text}` is no fence such as job:7"))?;
+    let (lock, token) = text.split_once(':').ok_or_else(|| format!("`{text}` is not a fence such as job:7"))?;
     let (token, is_held) = token.strip_suffix('?').map_or((token, true), |token| (token, false));
-    let token = token.parse().map_err(|_| format!("`{token}` is no token"))?;
+    let token = token.parse().map_err(|_| format!("`{token}` is not a token"))?;
     Ok(Fence { lock: lock_name(lock)?, token, is_held })
 }
 
 /// `NAME/COORDINATOR.ATTEMPT`.
 fn txn_id(text: &str) -> Result<txn::Id> {
-    let wrong = || format!("`{text}` is no attempt such as t1/1.0");
+    let wrong = || format!("`{text}` is not an attempt such as t1/1.0");
     let (name, rest) = text.split_once('/').ok_or_else(wrong)?;
     let (coordinator, attempt) = rest.split_once('.').ok_or_else(wrong)?;
     let name = txn::Name::new(Bytes::copy_from_slice(name.as_bytes())).map_err(|error| error.to_string())?;
@@ -289,10 +289,10 @@ fn lock_name(text: &str) -> Result<lock::Name> {
 
 /// `1`, `2`, …
 pub fn member(text: &str) -> Result<MemberId> {
-    text.parse().ok().and_then(MemberId::new).ok_or_else(|| format!("`{text}` is no member"))
+    text.parse().ok().and_then(MemberId::new).ok_or_else(|| format!("`{text}` is not a member"))
 }
 
-/// `1,2,3`; `none` and the empty text are nobody.
+/// `1,2,3`. Both `none` and the empty string are the empty list.
 pub fn members(text: &str) -> Result<Vec<MemberId>> {
     text.split(',').filter(|word| !word.is_empty() && *word != "none").map(member).collect()
 }
@@ -324,7 +324,7 @@ pub fn duration(text: &str) -> Result<Duration> {
     }
 }
 
-/// A text as it stands, or `x*300`: as often as the number says.
+/// Literal text, or `x*300` for `x` repeated 300 times.
 fn bytes(text: &str) -> Result<Bytes> {
     let Some((unit, times)) = text.split_once('*') else { return Ok(Bytes::copy_from_slice(text.as_bytes())) };
     let times = times.parse().map_err(|_| format!("`{times}` is not a number"))?;

@@ -1,4 +1,4 @@
-//! A member's disk: what is durable, and what was handed to it and is not yet.
+//! A simulated disk that syncs only on command.
 
 use std::collections::VecDeque;
 
@@ -7,12 +7,12 @@ use annulus_core::lane::{Durable, GroupWrite, Writes};
 use annulus_core::state::MemoryState;
 use annulus_core::wal::{self, read_groups, write_groups};
 
-/// What is durable, and what is not yet.
+/// A member's durable data and pending writes.
 #[derive(Default)]
 pub struct Disk {
     /// The state of the last checkpoint.
     pub state: MemoryState,
-    /// Durable records of the WAL, from the segment that the checkpoint needs on.
+    /// Durable WAL records, starting at the segment that the checkpoint needs.
     pub wal: Vec<Vec<GroupWrite>>,
     waiting: VecDeque<Waiting>,
     checkpoint: Option<Checkpoint>,
@@ -23,14 +23,14 @@ enum Waiting {
     Base(Vec<GroupWrite>),
 }
 
-/// A checkpoint under way: the frozen state, and where in the WAL its base is once that is durable.
+/// A checkpoint in progress: the frozen state, and the WAL position of its base once that is durable.
 struct Checkpoint {
     frozen: MemoryState,
     base_at: Option<usize>,
 }
 
 impl Disk {
-    /// Takes a round's writes.
+    /// Queues a round's writes.
     pub fn write(&mut self, writes: Writes) {
         self.waiting.push_back(Waiting::Round(writes));
     }
@@ -41,7 +41,7 @@ impl Disk {
         self.checkpoint = Some(Checkpoint { frozen, base_at: None });
     }
 
-    /// How many records are not durable.
+    /// Returns the number of records that are not durable yet.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -63,37 +63,37 @@ impl Disk {
         }
     }
 
-    /// The frozen state becomes the state. The base must be durable by then: the state is never ahead of the WAL.
+    /// Commits the frozen state. The base must be durable first, so that the state is never ahead of the WAL.
     pub fn finish_checkpoint(&mut self) -> Result<(), String> {
         match &self.checkpoint {
             Some(Checkpoint { frozen, base_at: Some(_) }) => self.state = frozen.clone(),
             Some(_) => return Err("the base is not durable yet".to_owned()),
-            None => return Err("there is no checkpoint under way".to_owned()),
+            None => return Err("there is no checkpoint in progress".to_owned()),
         }
         Ok(())
     }
 
-    /// The WAL before the base is dropped.
+    /// Drops the WAL before the base.
     pub fn drop_wal(&mut self) -> Result<(), String> {
-        let checkpoint = self.checkpoint.take().ok_or("there is no checkpoint under way")?;
+        let checkpoint = self.checkpoint.take().ok_or("there is no checkpoint in progress")?;
         self.wal.drain(..checkpoint.base_at.ok_or("the base is not durable yet")?);
         Ok(())
     }
 
-    /// The power goes.
+    /// Discards everything that is not durable.
     pub fn lose_power(&mut self) {
         self.waiting.clear();
         self.checkpoint = None;
     }
 }
 
-/// What comes back when these writes are read from the disk.
+/// Encodes and decodes the writes, as a restart would.
 fn reread(groups: &[GroupWrite]) -> Vec<GroupWrite> {
     let mut writer = Writer::default();
     write_groups(&mut writer, groups);
     let bytes = writer.finish();
     assert!(Reader::new(bytes.clone(), "WAL record").remaining() > 0);
-    let read = read_groups(bytes, wal::VERSION).expect("what was written can be read");
+    let read = read_groups(bytes, wal::VERSION).expect("the record round-trips");
     assert_eq!(read, groups);
     read
 }

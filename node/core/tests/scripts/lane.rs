@@ -1,51 +1,51 @@
-//! Some members, each with one lane, a disk that is told when to sync, and a network that is told what to deliver. No
-//! time passes but what a script says, and each member has a clock of its own.
+//! Scripts for several members with one lane each. The script decides when disks sync, which messages are delivered,
+//! and when time passes. Each member has its own clock.
 //!
 //! ```text
 //! members 3 partitions=1 [map=yes] [timeout=1s] [needed=BYTES]    a store that was never started; member 1 should lead p0, 2 p1, …
-//! members 4 … factor=3 zones=0 map=yes     the same as the solver places it; without `factor` everybody holds everything
+//! members 4 … factor=3 zones=0 map=yes     placed by the solver; without `factor`, every member holds every partition
 //! members 4 … factor=3 level=2             the same in a store of this format level
-//!     `needed=BYTES`: so much of its logs a leader keeps for followers that lag, if that is more than what everybody keeps
-//! start N                            one more process, which has nothing and is in no map
-//! bootstrap [N…]                     makes the replicas of the first map
+//!     `needed=BYTES`: log bytes that a leader keeps for lagging followers, if more than every replica keeps
+//! start N                            starts an empty process that is not in the map
+//! bootstrap [N…]                     creates the replicas of the first map
 //! put N KEY VALUE [if=…] [ttl=D] [name=N] [within=D]     delete N KEY …       a request to member N
 //! get N KEY [linearizable|quorum|stale] [within=D]       scan N [PREFIX] …    read-map N [linearizable|…]
 //!     `times=3`: three such requests in one round
 //! lock N acquire LOCK OWNER [mode=shared] [ttl=D] [wait=D] [request=N] [within=D]     lock N renew|release LOCK TOKEN
-//! read-lock N LOCK [linearizable|…]      cancel N LOCK R      nobody waits for the answer to request R any more
+//! read-lock N LOCK [linearizable|…]      cancel N LOCK R      the client of request R disconnects
 //! txn N P prepare|decide|… ID …       to the leader of pP: see `partition`      get-many N P KEY…      txns N P
 //! put-map N                          a write to the map group
 //! change N WHAT [fence=F] [epoch=E] [within=D]     a command to the map group, through member N. WHAT is one of:
 //!     members 1,2,4 [zones=0] [weight=3:50]     drain M     undrain M     remove M
-//! plan N     history N     map-at N EPOCH     what the map group's leader knows, asked of member N
+//! plan N     history N     map-at N EPOCH     queries to the map group, through member N
 //! policy N VERSION [TEXT] [base=B] [fence=F]      reads the policy with this copy; with `base`, replaces that version
 //! map N                              the map that member N has
 //! gossip N                           sends the map of N to all others
 //! forget-map N                       a member that is down has only the first map left
-//! groups                             who votes and who learns, by each leader
+//! groups                             voters and learners, according to each leader
 //! wipe N                             a member that is down loses its disk, and its map
-//! evict N yes|no                     it takes no leadership, or does again
-//! fill N COUNT BYTES                 puts keys fill-0, fill-1, … of so many bytes, each its own round, and stabilizes
+//! evict N yes|no                     the member refuses leadership, or accepts it again
+//! fill N COUNT BYTES                 puts keys fill-0, fill-1, … with values of BYTES, one per round, and stabilizes
 //! deliver 1->2 [COUNT]               up to COUNT messages of a link, in one round
-//! drop 1->2 [COUNT]    copy 1->2     loses messages; sends the first one once more, last
-//! network                            what is on its way
+//! drop 1->2 [COUNT]    copy 1->2     drops messages; appends a duplicate of the first one
+//! network                            messages in flight
 //! persist N [COUNT]                  up to COUNT writes become durable
 //! stabilize                          delivers and persists until nothing is left
 //! cut N | cut 1->2     heal          links that lose everything
-//! lose p0              heal          all that is said from now on in a group is lost
-//! tick N|all D                       the clock moves on by D, tick by tick
-//! pause N D                          the clock moves on by D, and nothing hears of it
-//! wake N                             one tick that makes up for a pause
+//! lose p0              heal          drops all further messages of a group
+//! tick N|all D                       advances the clock by D, tick by tick
+//! pause N D                          advances the clock by D without ticks
+//! wake N                             one tick that catches up after a pause
 //! run D                              ticks of all members, each followed by a stabilize
-//! campaign N                         ticks until the member stands for election
+//! campaign N                         ticks until the member starts an election
 //! crash N              restart N     loses what is not durable; starts from the rest
 //! checkpoint N [begin|finish|drop]   all of it, or one step
 //! pressure N none|writes|entries     disk-full N yes|no       unreachable N M
-//! prefer N                           the map now says that N should lead all partitions
-//! survey                             what the members that are up have of each group
+//! prefer N                           makes N the preferred leader of all partitions
+//! survey                             the copies of each group on running members
 //! recover [reaches=1,2]              a recovery without the members that are down; its plan reaches only these
 //! status                             each replica
-//! quiet                loud          only replies and leaders are told; or messages and writes, too
+//! quiet                loud          traces only replies and leaders; or also messages and writes
 //! ```
 
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ use annulus_core::map::{Assignment, Command, Intent, Map};
 use annulus_core::partition::{Consistency, lock};
 
 use crate::arguments::{Arguments, Result, duration};
-use crate::world::{Letter, World};
+use crate::world::{Packet, World};
 use crate::{map, recovery, script, trace};
 
 #[derive(Default)]
@@ -106,10 +106,10 @@ impl script::Player for Player {
 
 /// Three members with one partition.
 pub fn three_members() -> World {
-    members(&mut Arguments::new("members 3").1).expect("that can be")
+    members(&mut Arguments::new("members 3").1).expect("valid arguments")
 }
 
-/// Every member holds every partition; they lead in turn.
+/// Creates a store. Without `factor`, every member holds every partition, and leaders are assigned round-robin.
 pub fn members(arguments: &mut Arguments) -> Result<World> {
     let count: u64 = arguments.number("a number of members")?;
     let partitions: u64 = arguments.option("partitions").unwrap_or("1").parse().map_err(|_| "not a number")?;
@@ -169,7 +169,7 @@ pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Resu
         "bootstrap" => {
             let mut numbers = Vec::new();
             while let Some(word) = arguments.word() {
-                numbers.push(word.parse().map_err(|_| format!("`{word}` is no member"))?);
+                numbers.push(word.parse().map_err(|_| format!("`{word}` is not a member"))?);
             }
             for number in if numbers.is_empty() { world.numbers() } else { numbers } {
                 world.bootstrap(number);
@@ -224,7 +224,7 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
             world.end_round(number);
         }
         "pressure" | "disk-full" => {
-            let how = arguments.need("how much")?;
+            let how = arguments.need("a level")?;
             let lane = world.members.get_mut(&number).and_then(|member| member.lane.as_mut()).ok_or("it is down")?;
             match (command, how) {
                 ("disk-full", _) => lane.set_disk_full(how == "yes"),
@@ -242,7 +242,7 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
 
 fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<()> {
     let number: u64 = arguments.number("a member")?;
-    let patience = arguments.option("within").map_or(Ok(Duration::from_secs(5)), duration)?;
+    let timeout = arguments.option("within").map_or(Ok(Duration::from_secs(5)), duration)?;
     let times: u32 = arguments.option_number("times")?.unwrap_or(1);
     let mut lock_wait = Duration::ZERO;
     let (group, operation) = match command {
@@ -258,8 +258,8 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
         }
         "lock" => {
             let command = arguments.lock()?;
-            if let lock::Command::Acquire(wish) = &command {
-                lock_wait = Duration::from_millis(wish.wait_ms);
+            if let lock::Command::Acquire(acquire) = &command {
+                lock_wait = Duration::from_millis(acquire.wait_ms);
             }
             (world.map.partition_of(command.name().bytes()).group(), Operation::Lock(command))
         }
@@ -287,7 +287,7 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
         _ => (GroupId::MAP, Operation::ReadMap { consistency: consistency(arguments.word())? }),
     };
     let operations = (0..times).map(|_| operation.clone());
-    world.requests(number, group, operations, patience + lock_wait).ok_or_else(|| "it is down".to_owned())
+    world.requests(number, group, operations, timeout + lock_wait).ok_or_else(|| "it is down".to_owned())
 }
 
 /// `VERSION [TEXT]` reads with this copy. With `base=B [fence=F]`, it replaces version B.
@@ -314,7 +314,7 @@ pub fn intent(arguments: &mut Arguments) -> Result<Intent> {
                 let is = |name: &str| name.parse() == Ok(id.get());
                 let mut one = map::desired(id.get(), zones);
                 if let Some((_, weight)) = weight.filter(|(name, _)| is(name)) {
-                    one.weight = weight.parse().map_err(|_| format!("`{weight}` is no weight"))?;
+                    one.weight = weight.parse().map_err(|_| format!("`{weight}` is not a weight"))?;
                 }
                 if let Some((_, zone)) = zone.filter(|(name, _)| is(name)) {
                     one.zone = zone.to_owned();
@@ -404,7 +404,7 @@ fn links(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<
             queue.drain(..most);
         }
         "copy" => {
-            let first = queue.front().cloned().ok_or("nothing is on its way there")?;
+            let first = queue.front().cloned().ok_or("no message is in flight on this link")?;
             queue.push_back(first);
         }
         _ => {
@@ -420,7 +420,7 @@ fn time(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<(
     let who = if command == "run" { "all" } else { arguments.need("a member")? };
     let numbers = match who {
         "all" => world.numbers(),
-        number => vec![number.parse().map_err(|_| format!("`{number}` is no member"))?],
+        number => vec![number.parse().map_err(|_| format!("`{number}` is not a member"))?],
     };
     match command {
         "wake" => numbers.into_iter().for_each(|number| world.pass(number, Duration::ZERO, true)),
@@ -453,18 +453,22 @@ fn time(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<(
 fn campaign(world: &mut World, number: u64) -> Result<()> {
     let tick = world.tick();
     let quiet = std::mem::replace(&mut world.quiet, false);
-    let mut told = Vec::new();
+    let mut traced = Vec::new();
     for _ in 0..40 {
         world.pass(number, tick, true);
         let lines = world.take_trace();
-        let stands = lines.iter().any(|line| line.contains("pre-vote "));
-        told.extend(lines.into_iter().filter(|line| !quiet || line.contains(" is led by ")));
-        if stands {
+        let is_candidate = lines.iter().any(|line| line.contains("pre-vote "));
+        traced.extend(lines.into_iter().filter(|line| !quiet || line.contains(" is led by ")));
+        if is_candidate {
             break;
         }
     }
     world.quiet = quiet;
-    if told.is_empty() && !quiet { Err("it does not stand for election".to_owned()) } else { world.retell(told) }
+    if traced.is_empty() && !quiet {
+        Err("the member did not start an election".to_owned())
+    } else {
+        world.extend_trace(traced)
+    }
 }
 
 fn status(world: &World) -> Vec<String> {
@@ -478,7 +482,7 @@ fn status(world: &World) -> Vec<String> {
             let role = match replica.leader() {
                 _ if replica.leads() => "leads".to_owned(),
                 Some(leader) => format!("follows {}", leader.get()),
-                None => "follows nobody".to_owned(),
+                None => "has no leader".to_owned(),
             };
             lines.push(format!(
                 "{number}: {} {role} in t{}, generation {}, log to {}, committed {}, applied {}",
@@ -496,13 +500,13 @@ fn status(world: &World) -> Vec<String> {
 
 fn network(world: &World) -> Vec<String> {
     let links = world.links.iter();
-    links.flat_map(|((from, to), queue)| queue.iter().map(move |m| format!("{from}->{to} {}", letter(m)))).collect()
+    links.flat_map(|((from, to), queue)| queue.iter().map(move |m| format!("{from}->{to} {}", packet(m)))).collect()
 }
 
-fn letter(letter: &Letter) -> String {
-    match letter {
-        Letter::Peer(message) => trace::message(message),
-        Letter::Map(map) => Map::decode(map.clone()).map_or_else(|e| e.to_string(), |map| format!("map {}", map.epoch)),
+fn packet(packet: &Packet) -> String {
+    match packet {
+        Packet::Peer(message) => trace::message(message),
+        Packet::Map(map) => Map::decode(map.clone()).map_or_else(|e| e.to_string(), |map| format!("map {}", map.epoch)),
     }
 }
 

@@ -1,15 +1,15 @@
-//! Scripts with golden traces: each machine is driven by commands, and what it does is recorded below them.
+//! Golden trace tests. Commands drive a state machine, and its output is recorded below them.
 //!
 //! ```text
-//! # Why this script is there.
-//! put a 1            commands, one a line
+//! # The purpose of this script.
+//! put a 1            commands, one per line
 //! ----
-//! 2: written…        what came of them, up to an empty line
+//! 2: written…        their output, up to an empty line
 //! ```
 //!
-//! Every `tests/scripts/KIND/*.txt` is played. `ANNULUS_REWRITE=1 cargo test -p annulus-core --test scripts` records
-//! what comes of the commands now: read the difference before it is committed. The kinds: `partition` (see
-//! [`partition`]), `lane` (see [`lane`]) and `map` (see [`map`]).
+//! The tests run every `tests/scripts/KIND/*.txt`, where the kinds are [`partition`], [`lane`] and [`map`].
+//! `ANNULUS_REWRITE=1 cargo test -p annulus-core --test scripts` records the current output. Review the diff before you
+//! commit it.
 
 mod arguments;
 mod disk;

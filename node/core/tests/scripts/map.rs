@@ -1,24 +1,24 @@
-//! The map: the first one of a store, what commands and the planner make of it, and how groups follow.
+//! Scripts for the map: bootstrap, commands, the planner, and groups that follow the map.
 //!
 //! ```text
 //! bootstrap members=5 zones=3 partitions=8 factor=3 [level=2]
-//! members              who they are
-//! assignments          who holds each partition, the preferred leader first
-//! group map|p0         the voters of a group, and who should lead it
+//! members              lists the members
+//! assignments          replicas and preferred leader of each partition
+//! group map|p0         the voters of a group, and its preferred leader
 //! holds N              the groups of member N
-//! find KEY             the partition that a key lies in
-//! map                  all that is moving, and where to
+//! find KEY             the partition of a key
+//! map                  assignments, targets and moves
 //! change WHAT…         a command to the map group (see `lane`): its refusal, or the reason of the change
 //! pass D               time passes
 //! hear N [epoch=E]     a report of member N, which leads nothing; of all members: `hear all`
 //! report p0 [voters=1,2,3] [outgoing=1,2,4] [learns=4] [epoch=E] [term=T] [leader=N] [behind=3] [sent=BYTES]
-//!                      a report of a group's leader; what is not given is as the group stands
+//!                      a report of a group's leader; omitted options default to the group's state
 //! lead p0 N            the group has another leader
 //! act p0|all [STALE]   the leaders take a step by the newest map, or by the one of epoch STALE
 //! step                 the planner's step, if there is one
-//! plan                 what is about to happen
-//! settle               everybody acts, reports and plans until nothing is left to be done
-//! listen               nothing was heard so far, as for a new leader of the map group
+//! plan                 planned moves and their gates
+//! settle               repeats act, hear and step until nothing changes
+//! listen               forgets all reports, as for a new leader of the map group
 //! history              map-at E
 //! ```
 
@@ -38,8 +38,8 @@ use crate::groups::Groups;
 use crate::trace::ids;
 use crate::{lane, script, trace};
 
-/// Steps after which a ring that does not settle is given up.
-const MOST_STEPS: usize = 1000;
+/// The test fails if the ring has not settled after this number of steps.
+const MAX_STEPS: usize = 1000;
 const TICK: Duration = Duration::from_millis(100);
 const TABLE: TableId = TableId { group: GroupId::MAP, generation: 1 };
 
@@ -105,38 +105,38 @@ impl Store {
         for (key, value) in Machine::first_records(&map) {
             state.put(TABLE, key, value);
         }
-        let machine = Machine::load(&state, TABLE).expect("records that were just made");
+        let machine = Machine::load(&state, TABLE).expect("valid initial records");
         let now = Instant(1_000_000_000);
         let (groups, reports) = (Groups::of(&map), Reports::new(now, TICK));
         Self { maps: vec![map.clone()], map, machine, state, groups, reports, now }
     }
 
-    /// Replicates what makes `next` of the map, and tells why.
+    /// Applies the change that turns the map into `next`. Returns its trace line.
     fn change(&mut self, next: &Map, reason: Reason) -> String {
-        let told = trace::reason(&reason);
+        let summary = trace::reason(&reason);
         let Some(change) = Change::between(&self.map, next, reason, 0) else {
-            return format!("nothing changes ({told})");
+            return format!("nothing changes ({summary})");
         };
         let changed = self.machine.apply(&mut self.state, &change).expect("a state in memory");
         assert_eq!(changed.expect("a change of this map").epoch, self.map.epoch + 1);
         self.machine.check(&self.state).expect("a state in memory");
         let map = Map::clone(self.machine.map().expect("just applied"));
-        assert_eq!(map, Map { epoch: self.map.epoch + 1, ..next.clone() }, "the change makes what was worked out");
+        assert_eq!(map, Map { epoch: self.map.epoch + 1, ..next.clone() }, "the change produces the planned map");
         assert_eq!(Map::decode(map.encode()), Ok(map.clone()));
         self.map = map.clone();
         self.maps.push(map);
-        format!("map {}: {told}", self.map.epoch)
+        format!("map {}: {summary}", self.map.epoch)
     }
 
-    fn hear(&mut self, from: MemberId, epoch: u64, groups: Vec<GroupReport>) {
+    fn receive_report(&mut self, from: MemberId, epoch: u64, groups: Vec<GroupReport>) {
         self.reports.take(self.now, from, Report { epoch, groups });
     }
 
-    fn hear_all(&mut self) {
+    fn receive_all_reports(&mut self) {
         for id in self.map.members.iter().map(|member| member.id).collect::<Vec<_>>() {
             let led = self.map.groups().map(|group| self.groups.report(group)).filter(|(leader, _)| *leader == id);
             let led = led.map(|(_, report)| report).collect();
-            self.hear(id, self.map.epoch, led);
+            self.receive_report(id, self.map.epoch, led);
         }
     }
 
@@ -160,7 +160,7 @@ impl Store {
         if let Some(given) = arguments.option("leader") {
             leader = arguments::member(given)?;
         }
-        self.hear(leader, self.map.epoch, vec![report]);
+        self.receive_report(leader, self.map.epoch, vec![report]);
         Ok(())
     }
 
@@ -172,13 +172,13 @@ impl Store {
             Some(epoch) => self.maps.iter().find(|map| map.epoch == epoch).ok_or("there was no such map")?.clone(),
         };
         let groups: Vec<GroupId> = if who == "all" { map.groups().collect() } else { vec![group(who)] };
-        let mut told = Vec::new();
+        let mut lines = Vec::new();
         for group in groups {
             if self.groups.act(group, &map) {
-                told.push(self.show(group));
+                lines.push(self.show(group));
             }
         }
-        Ok(told)
+        Ok(lines)
     }
 
     fn show(&self, group: GroupId) -> String {
@@ -192,22 +192,22 @@ impl Store {
     }
 
     fn settle(&mut self) -> Vec<String> {
-        let mut told = Vec::new();
-        for _ in 0..MOST_STEPS {
+        let mut lines = Vec::new();
+        for _ in 0..MAX_STEPS {
             self.now = self.now + Duration::from_secs(1);
             let map = self.map.clone();
             let acted = map.groups().filter(|group| self.groups.act(*group, &map)).count();
-            self.hear_all();
+            self.receive_all_reports();
             let stepped = self.step();
             if acted == 0 && stepped.is_none() && self.reports.is_informed(self.now) {
-                return told;
+                return lines;
             }
-            told.extend(stepped);
+            lines.extend(stepped);
         }
         panic!("the ring does not settle");
     }
 
-    fn look(&self, command: &str, arguments: &mut Arguments) -> Result<Vec<String>> {
+    fn query(&self, command: &str, arguments: &mut Arguments) -> Result<Vec<String>> {
         let map = &self.map;
         Ok(match command {
             "members" => map.members.iter().map(|m| format!("{} {} {}", m.id, m.name, m.zone)).collect(),
@@ -233,7 +233,7 @@ impl Store {
             "map-at" => {
                 let epoch = arguments.number("an epoch")?;
                 match self.machine.map_at(&self.state, epoch).map_err(|error| error.to_string())? {
-                    None => vec!["that map is not known any more".to_owned()],
+                    None => vec!["that map is no longer kept".to_owned()],
                     Some(bytes) => trace::lines_of(&Map::decode(bytes).map_err(|error| error.to_string())?),
                 }
             }
@@ -246,9 +246,9 @@ impl script::Player for Player {
     fn play(&mut self, line: &str) -> Result<Vec<String>> {
         let (command, mut arguments) = Arguments::new(line);
         if command == "bootstrap" {
-            let made = bootstrap(&mut arguments);
+            let created = bootstrap(&mut arguments);
             arguments.end()?;
-            return Ok(match made {
+            return Ok(match created {
                 Err(error) => vec![error],
                 Ok(map) => {
                     map.check();
@@ -274,10 +274,10 @@ impl script::Player for Player {
             }
             "hear" => {
                 match arguments.need("a member, or all")? {
-                    "all" => store.hear_all(),
+                    "all" => store.receive_all_reports(),
                     name => {
                         let epoch = arguments.option_number("epoch")?.unwrap_or(store.map.epoch);
-                        store.hear(arguments::member(name)?, epoch, Vec::new());
+                        store.receive_report(arguments::member(name)?, epoch, Vec::new());
                     }
                 }
                 Vec::new()
@@ -296,7 +296,7 @@ impl script::Player for Player {
                 store.reports = Reports::new(store.now, TICK);
                 Vec::new()
             }
-            _ => store.look(command, &mut arguments)?,
+            _ => store.query(command, &mut arguments)?,
         };
         arguments.end()?;
         Ok(output)

@@ -1,9 +1,9 @@
-//! One partition's machine over a state in memory. Every command becomes an entry, goes through its byte form, and is
-//! applied at the next index.
+//! Scripts for one partition's state machine, with its state in memory. Each command is encoded as an entry and applied
+//! at the next index.
 //!
 //! ```text
 //! put KEY VALUE [if=absent|exists|VERSION] [ttl=D|keep] [name=N] [fence=LOCK:TOKEN]      delete KEY [if=…] …      expire
-//! touch KEY [ttl=D]    a new remaining time      rules first|second: those of the entries from here on (at first: first)
+//! touch KEY [ttl=D]    a new remaining time      rules first|second: the rules of later entries (default: first)
 //! lock acquire LOCK OWNER [mode=shared] [ttl=D] [wait=D] [request=N]      lock renew LOCK TOKEN [ttl=D]
 //! lock release LOCK TOKEN      lock leave LOCK TOKEN ASKED      extend      locks [PREFIX] [after=LOCK] [limit=N]
 //! lock disconnect LOCK TOKEN ASKED      lead INDEX: a new leader, whose first entry has this index
@@ -14,10 +14,10 @@
 //! crowd LOCK N [mode=shared]   N owners ask for a lock, and wait
 //! clock D              the clock that the entries carry from here on (it may go back, as a new leader's does)
 //! get KEY              scan [PREFIX] [after=KEY] [limit=N] [values=no]
-//! configure EPOCH STEP…          an entry that changes who votes: nothing to the machine
+//! configure EPOCH STEP…          a configuration entry, which the state machine ignores
 //! many N [ttl=D] [name=yes] [fence=TOKEN]  puts keys many-0, many-1, …, each with a name or a lock of its own
-//! records              how many records there are of each kind, and what the machine knows
-//! reload               the machine anew from its records
+//! records              record counts by kind, the clock, the next expiry and the size
+//! reload               reloads the state machine from its records
 //! ```
 
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ impl Player {
 
     fn txn(&mut self, command: txn::Command) -> Vec<String> {
         let Applied::Txn(done) = self.apply(Command::Txn(command)) else { panic!("it has an outcome") };
-        let released = if !done.released.is_empty() { ", lets go" } else { "" };
+        let released = if !done.released.is_empty() { ", releases holds" } else { "" };
         vec![format!("{}: {}{released}", self.index, txn_outcome(&done.outcome))]
     }
 
@@ -171,13 +171,13 @@ impl Player {
     }
 }
 
-/// What an entry did, and what became of those that waited.
+/// Returns the trace line of an entry, followed by the lock waits that it ended.
 fn with_settled(first: String, gone: &[lock::WaitEnd]) -> Vec<String> {
     let lines: Vec<_> = std::iter::once(first).chain(gone.iter().map(settled)).collect();
     clipped(lines, 4)
 }
 
-/// The first lines and the last two, if they are many.
+/// Shortens a long list to its first lines and the last two.
 fn clipped(mut lines: Vec<String>, first: usize) -> Vec<String> {
     if lines.len() > 2 * first {
         let left_out = lines.len() - first - 2;
@@ -200,7 +200,7 @@ impl script::Player for Player {
             }
             "many" => self.many(&mut arguments)?,
             "expire" => {
-                let Applied::Expired(gone) = self.apply(Command::Expire) else { panic!("it lets go") };
+                let Applied::Expired(gone) = self.apply(Command::Expire) else { panic!("expected an expiry") };
                 let first = format!("{}: clock {}ms", self.index, self.partition.clock_ms());
                 with_settled(first, &gone)
             }

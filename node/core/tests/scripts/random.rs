@@ -1,8 +1,10 @@
-//! Random schedules of the same members that the scripts drive: whatever is delivered, lost, repeated, synced or not,
-//! whoever crashes or stands still, reads see what was acknowledged before they were asked, what was refused never
-//! happens, and in the end all members hold the same. Time passes for all members alike, though not all hear of it.
+//! Random schedules for the members of the lane scripts, with lost and duplicated messages, delayed syncs, crashes and
+//! pauses. All clocks advance together, but a member may miss ticks.
 //!
-//! `ANNULUS_SCHEDULES` is how many are tried (default 64). The simulator of the whole node goes much further.
+//! Reads must see all writes acknowledged before they started, rejected writes must never be applied, and all members
+//! must converge.
+//!
+//! `ANNULUS_SCHEDULES` sets the number of schedules (default 64). The simulator in `tests/` covers much more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -27,13 +29,14 @@ const LARGE: usize = 1_500_000;
 
 #[derive(Debug, Clone)]
 enum Event {
-    /// So many tenths of a second pass; bit `n` says whether member `n` hears of it, and tick by tick or at once.
+    /// Advances time. Fields: tenths of a second, a bit mask of the members that tick, and whether they tick only once
+    /// at the end.
     Time(u8, u8, bool),
     Deliver(u64, u64, usize),
     Drop(u64, u64, usize),
     Copy(u64, u64),
     Persist(u64, usize),
-    /// Everything that is on its way arrives, and everything becomes durable, but for this member.
+    /// Delivers all messages and syncs all disks, except for this member.
     SettleWithout(u64),
     Put(u64),
     PutLarge(u64),
@@ -44,7 +47,7 @@ enum Event {
     Cut(u64),
     Heal,
     Prefer(u64),
-    /// This member stands still while the others go on without it and write; then it gets so many messages, and is read.
+    /// Pauses this member while the others continue and write. Then delivers a few messages to it, and reads from it.
     Overtake(u64, u8, usize),
 }
 
@@ -52,11 +55,11 @@ fn event() -> impl Strategy<Value = Event> {
     let one = || 1u64..4;
     let link = || (one(), one());
     prop_oneof![
-        8 => (1u8..13, any::<u8>(), any::<bool>()).prop_map(|(tenths, who, at_once)| Event::Time(tenths, who, at_once)),
-        10 => (link(), 1usize..4).prop_map(|((from, to), most)| Event::Deliver(from, to, most)),
-        2 => (link(), 1usize..3).prop_map(|((from, to), most)| Event::Drop(from, to, most)),
+        8 => (1u8..13, any::<u8>(), any::<bool>()).prop_map(|(tenths, mask, at_once)| Event::Time(tenths, mask, at_once)),
+        10 => (link(), 1usize..4).prop_map(|((from, to), limit)| Event::Deliver(from, to, limit)),
+        2 => (link(), 1usize..3).prop_map(|((from, to), limit)| Event::Drop(from, to, limit)),
         2 => link().prop_map(|(from, to)| Event::Copy(from, to)),
-        6 => (one(), 1usize..4).prop_map(|(member, most)| Event::Persist(member, most)),
+        6 => (one(), 1usize..4).prop_map(|(member, limit)| Event::Persist(member, limit)),
         8 => (0u64..4).prop_map(Event::SettleWithout),
         8 => one().prop_map(Event::Put),
         2 => one().prop_map(Event::PutLarge),
@@ -68,48 +71,48 @@ fn event() -> impl Strategy<Value = Event> {
         1 => one().prop_map(Event::Cut),
         2 => Just(Event::Heal),
         1 => one().prop_map(Event::Prefer),
-        3 => (one(), 1u8..25, 0usize..3).prop_map(|(member, tenths, most)| Event::Overtake(member, tenths, most)),
+        3 => (one(), 1u8..25, 0usize..3).prop_map(|(member, tenths, limit)| Event::Overtake(member, tenths, limit)),
     ]
 }
 
-/// What clients asked and were told about one register.
+/// Requests and responses for one register.
 #[derive(Default)]
 struct History {
-    /// The version that every later answer must show or pass.
+    /// The minimum version of every later response.
     floor: u64,
-    /// For each request that waits, the floor when it was asked.
-    asked: BTreeMap<u64, u64>,
-    /// What was written under each version.
+    /// The floor at the start of each pending request.
+    pending: BTreeMap<u64, u64>,
+    /// The value of each version.
     values: BTreeMap<u64, Bytes>,
     refused: BTreeSet<Bytes>,
     writes: BTreeMap<u64, Bytes>,
 }
 
 impl History {
-    fn answered(&mut self, request: u64, reply: &Reply) {
-        let floor = self.asked.remove(&request).expect("each request is answered once");
+    fn record_reply(&mut self, request: u64, reply: &Reply) {
+        let floor = self.pending.remove(&request).expect("each request is answered once");
         match reply {
             Reply::Write(Outcome::Written { version, .. }) => {
                 assert!(*version > floor, "request {request}: version {version} after {floor} was seen");
                 let value = self.writes[&request].clone();
-                self.saw(*version, value);
+                self.observe(*version, value);
             }
             Reply::Get(item) => {
                 let version = item.as_ref().map_or(0, |item| item.version);
                 assert!(version >= floor, "request {request} read version {version} after {floor} was seen");
                 if let Some(item) = item {
-                    self.saw(version, item.value.clone());
+                    self.observe(version, item.value.clone());
                 }
             }
             Reply::Refused(Refusal::TimedOut) | Reply::OutcomeUnknown(_) => {}
             Reply::Refused(_) => self.refused.extend(self.writes.get(&request).cloned()),
-            other => panic!("request {request} was answered {other:?}"),
+            other => panic!("unexpected reply to request {request}: {other:?}"),
         }
     }
 
-    fn saw(&mut self, version: u64, value: Bytes) {
+    fn observe(&mut self, version: u64, value: Bytes) {
         self.floor = self.floor.max(version);
-        assert!(!self.refused.contains(&value), "what was refused never happens");
+        assert!(!self.refused.contains(&value), "a rejected write is never applied");
         let known = self.values.entry(version).or_insert_with(|| value.clone());
         assert_eq!(*known, value, "version {version} is one value");
     }
@@ -122,14 +125,14 @@ struct Run {
 }
 
 impl Run {
-    fn ask(&mut self, member: u64, operation: Operation) {
+    fn send(&mut self, member: u64, operation: Operation) {
         self.requests += 1;
-        self.history.asked.insert(self.requests, self.history.floor);
+        self.history.pending.insert(self.requests, self.history.floor);
         if let Operation::Write(Write { change: Change::Put { value, .. }, .. }) = &operation {
             self.history.writes.insert(self.requests, value.clone());
         }
         if self.world.request(member, GROUP, operation, Duration::from_secs(3)).is_none() {
-            self.history.asked.remove(&self.requests);
+            self.history.pending.remove(&self.requests);
         }
     }
 
@@ -137,7 +140,7 @@ impl Run {
         let mut value = format!("{} ", self.requests + 1).into_bytes();
         value.resize(value.len().max(bytes), b'.');
         let change = Change::Put { value: value.into(), ttl_ms: None };
-        self.ask(
+        self.send(
             member,
             Operation::Write(Write {
                 key: key(),
@@ -150,24 +153,24 @@ impl Run {
         );
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let world = &mut self.world;
         match event {
-            Event::Time(tenths, who, at_once) => self.pass(tenths, who, at_once),
-            Event::Deliver(from, to, most) => drop(world.deliver(from, to, most)),
-            Event::Drop(from, to, most) => {
+            Event::Time(tenths, mask, at_once) => self.pass(tenths, mask, at_once),
+            Event::Deliver(from, to, limit) => drop(world.deliver(from, to, limit)),
+            Event::Drop(from, to, limit) => {
                 let link = world.links.entry((from, to)).or_default();
-                link.drain(..most.min(link.len()));
+                link.drain(..limit.min(link.len()));
             }
             Event::Copy(from, to) => {
                 let link = world.links.entry((from, to)).or_default();
                 link.extend(link.front().cloned());
             }
-            Event::Persist(member, most) => drop(world.persist(member, most)),
+            Event::Persist(member, limit) => drop(world.persist(member, limit)),
             Event::SettleWithout(member) => world.stabilize_without(Some(member)),
             Event::Put(member) => self.put(member, 0),
             Event::PutLarge(member) => self.put(member, LARGE),
-            Event::Get(member, consistency) => self.ask(member, Operation::Get { key: key(), consistency }),
+            Event::Get(member, consistency) => self.send(member, Operation::Get { key: key(), consistency }),
             Event::Checkpoint(member, 0) => world.begin_checkpoint(member),
             Event::Checkpoint(member, step) => {
                 if let Some(member) = world.members.get_mut(&member) {
@@ -187,69 +190,69 @@ impl Run {
             }
             Event::Cut(member) => world.isolate(member),
             Event::Heal => world.cut.clear(),
-            Event::Overtake(member, tenths, most) => self.overtake(member, tenths, most),
+            Event::Overtake(member, tenths, limit) => self.overtake(member, tenths, limit),
             Event::Prefer(member) => world.prefer(MemberId::new(member).expect("not 0")),
         }
         for (request, reply) in std::mem::take(&mut self.world.replies) {
-            self.history.answered(request, &reply);
+            self.history.record_reply(request, &reply);
         }
         self.world.take_trace();
     }
 
-    fn overtake(&mut self, member: u64, tenths: u8, most: usize) {
+    fn overtake(&mut self, member: u64, tenths: u8, limit: usize) {
         for _ in 0..tenths {
-            self.happen(Event::Time(1, !(1 << member), false));
-            self.happen(Event::SettleWithout(member));
+            self.handle(Event::Time(1, !(1 << member), false));
+            self.handle(Event::SettleWithout(member));
         }
         let others: Vec<u64> = self.world.numbers().into_iter().filter(|other| *other != member).collect();
         for other in &others {
-            self.happen(Event::Put(*other));
-            self.happen(Event::SettleWithout(member));
+            self.handle(Event::Put(*other));
+            self.handle(Event::SettleWithout(member));
         }
         for other in others {
-            self.happen(Event::Deliver(other, member, most));
+            self.handle(Event::Deliver(other, member, limit));
         }
-        self.happen(Event::Get(member, Consistency::Linearizable));
+        self.handle(Event::Get(member, Consistency::Linearizable));
     }
 
-    fn pass(&mut self, tenths: u8, who: u8, at_once: bool) {
+    fn pass(&mut self, tenths: u8, mask: u8, at_once: bool) {
         let tick = self.world.tick();
         for _ in 0..tenths {
             for member in self.world.numbers() {
-                let hears = who & (1 << member) != 0 && !at_once;
-                self.world.pass(member, tick, hears);
+                let ticks = mask & (1 << member) != 0 && !at_once;
+                self.world.pass(member, tick, ticks);
             }
         }
         for member in self.world.numbers() {
-            if who & (1 << member) != 0 && at_once {
+            if mask & (1 << member) != 0 && at_once {
                 self.world.pass(member, Duration::ZERO, true);
             }
         }
     }
 
-    /// All is well for a while: everybody is up, and everybody holds the same.
+    /// Ends all faults, and checks that the members converge.
     fn end(mut self) {
-        self.happen(Event::Heal);
+        self.handle(Event::Heal);
         for member in self.world.numbers() {
-            self.happen(Event::Restart(member));
+            self.handle(Event::Restart(member));
         }
         for _ in 0..150 {
-            self.happen(Event::Time(1, u8::MAX, false));
-            self.happen(Event::SettleWithout(0));
+            self.handle(Event::Time(1, u8::MAX, false));
+            self.handle(Event::SettleWithout(0));
         }
         for member in self.world.numbers() {
             self.put(member, 0);
-            self.happen(Event::SettleWithout(0));
-            self.happen(Event::Time(4, u8::MAX, false));
-            self.happen(Event::SettleWithout(0));
+            self.handle(Event::SettleWithout(0));
+            self.handle(Event::Time(4, u8::MAX, false));
+            self.handle(Event::SettleWithout(0));
         }
         let states: Vec<_> = self
             .world
             .members
             .values()
             .map(|member| {
-                let lane = member.lane.as_ref().expect("everybody is up");
-                let replica = lane.replica(GROUP).expect("everybody has the partition");
+                let lane = member.lane.as_ref().expect("all members are up");
+                let replica = lane.replica(GROUP).expect("all members have the partition");
                 let mut records = Vec::new();
                 let mut visit = |key: &[u8], value: &[u8]| {
                     records.push((key.to_vec(), value.to_vec()));
@@ -259,10 +262,10 @@ impl Run {
                 (replica.applied(), replica.term(), records)
             })
             .collect();
-        assert!(states.iter().all(|state| *state == states[0]), "all members hold the same");
+        assert!(states.iter().all(|state| *state == states[0]), "all members have the same state");
         let (applied, term, _) = states[0];
         assert_eq!(applied.term, term, "there is a leader, and it commits");
-        assert!(self.history.asked.is_empty() || self.history.asked.keys().all(|request| *request < self.requests));
+        assert!(self.history.pending.is_empty() || self.history.pending.keys().all(|request| *request < self.requests));
     }
 }
 
@@ -270,7 +273,7 @@ fn key() -> Key {
     Key::new(Bytes::from_static(b"register")).expect("not empty")
 }
 
-#[allow(clippy::disallowed_methods, reason = "a test asks how long it is to run; the core does not")]
+#[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 pub fn cases() -> Config {
     let cases = std::env::var("ANNULUS_SCHEDULES").ok().and_then(|cases| cases.parse().ok());
     Config { failure_persistence: None, ..Config::with_cases(cases.unwrap_or(64)) }
@@ -280,13 +283,13 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn reads_see_what_was_acknowledged_and_members_agree_in_the_end(events in vec(event(), 0..300)) {
+    fn reads_see_acknowledged_writes_and_members_converge(events in vec(event(), 0..300)) {
         let mut world = three_members();
         world.quiet = true;
         world.numbers().into_iter().for_each(|member| world.bootstrap(member));
         world.stabilize();
         let mut run = Run { world, history: History::default(), requests: 0 };
-        events.into_iter().for_each(|event| run.happen(event));
+        events.into_iter().for_each(|event| run.handle(event));
         run.end();
     }
 }

@@ -60,7 +60,7 @@ impl Run {
     }
 
     /// Sends a request to all members, of which the leader accepts it. Returns the replies after this many hops.
-    fn ask(&mut self, verb: &str, rest: &str, hops: u8) -> Vec<Reply> {
+    fn broadcast(&mut self, verb: &str, rest: &str, hops: u8) -> Vec<Reply> {
         let earlier = self.world.requests;
         self.up().into_iter().for_each(|member| self.line(&format!("{verb} {member} {rest}")));
         for _ in 0..hops {
@@ -77,19 +77,20 @@ impl Run {
     fn put(&mut self, hops: u8) -> Option<u64> {
         self.keys += 1;
         let key = format!("key-{}", self.keys);
-        let version = self.ask("put", &format!("{key} value"), hops).into_iter().find_map(|reply| match reply {
-            Reply::Write(Outcome::Written { version, .. }) => Some(version),
-            _ => None,
-        })?;
+        let version =
+            self.broadcast("put", &format!("{key} value"), hops).into_iter().find_map(|reply| match reply {
+                Reply::Write(Outcome::Written { version, .. }) => Some(version),
+                _ => None,
+            })?;
         self.written.insert(key, version);
         Some(version)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Line(line) => self.line(&line),
             Event::Put(hops) => drop(self.put(hops)),
-            Event::Change(command, hops) => drop(self.ask("change", &command, hops)),
+            Event::Change(command, hops) => drop(self.broadcast("change", &command, hops)),
             Event::Restart(member) => {
                 self.world.crash(member);
                 self.world.restart(member);
@@ -97,7 +98,7 @@ impl Run {
         }
     }
 
-    /// The first attempt. Each member gets as far as its number in `progress` says.
+    /// Runs the first attempt. `progress` selects the step at which each member stops.
     fn attempt(&mut self, progress: &[u8]) {
         let (plan, surveys) = recovery::pause(&mut self.world);
         let group = |key: &str| plan.map.partition_of(key.as_bytes()).group();
@@ -114,7 +115,7 @@ impl Run {
                 _ => {}
             }
             if *progress <= 5 {
-                self.happen(Event::Restart(id.get()));
+                self.handle(Event::Restart(id.get()));
             }
         }
     }
@@ -134,9 +135,9 @@ impl Run {
             assert!(self.put(6).is_some_and(|version| version > JUMP), "every partition accepts writes");
         }
         for (key, version) in self.written.clone() {
-            let replies = self.ask("get", &key, 6);
-            let is_there = |reply: &Reply| matches!(reply, Reply::Get(Some(item)) if item.version >= version);
-            assert!(replies.iter().any(is_there), "{key} had version {version}: {replies:?}");
+            let replies = self.broadcast("get", &key, 6);
+            let is_present = |reply: &Reply| matches!(reply, Reply::Get(Some(item)) if item.version >= version);
+            assert!(replies.iter().any(is_present), "{key} had version {version}: {replies:?}");
         }
         self.line("run 1s");
         for group in map.groups() {
@@ -162,7 +163,7 @@ proptest! {
     #![proptest_config(random::cases())]
 
     #[test]
-    fn a_recovery_loses_no_more_than_it_reports(
+    fn a_recovery_loses_only_what_it_reports(
         events in vec(event(), 0..40),
         lost in btree_set(1..=MEMBERS, 1..5),
         progress in vec(0u8..12, 5),
@@ -170,13 +171,13 @@ proptest! {
         let world = lane::members(&mut Arguments::new("members 5 partitions=4 factor=3 level=3 map=yes").1).unwrap();
         let mut run = Run { world, written: BTreeMap::new(), keys: 0 };
         ["quiet", "bootstrap", "run 2s"].into_iter().for_each(|line| run.line(line));
-        events.into_iter().for_each(|event| run.happen(event));
+        events.into_iter().for_each(|event| run.handle(event));
         lost.iter().for_each(|member| run.world.crash(*member));
         run.line("heal");
         run.attempt(&progress);
         if run.world.members.values().any(|member| member.phase != Phase::Normal) {
             run.line("run 3s");
-            (0..6).for_each(|_| run.happen(Event::Put(6)));
+            (0..6).for_each(|_| run.handle(Event::Put(6)));
             let (plan, surveys) = recovery::pause(&mut run.world);
             surveys.into_keys().for_each(|id| recovery::finish(&mut run.world, id, &plan));
         }
@@ -184,7 +185,7 @@ proptest! {
         run.settle();
         assert!(lost.iter().all(|member| run.world.members[member].phase == Phase::GivenUp));
         run.check();
-        run.up().into_iter().for_each(|member| run.happen(Event::Restart(member)));
+        run.up().into_iter().for_each(|member| run.handle(Event::Restart(member)));
         run.settle();
         run.check();
     }

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What plays the commands of one script.
+/// Runs the commands of one script.
 pub trait Player {
-    /// Does what one line says; returns what came of it, a line each.
+    /// Runs one command and returns its output lines.
     fn play(&mut self, command: &str) -> Result<Vec<String>, String>;
 }
 
@@ -30,10 +30,10 @@ pub fn play_folder(kind: &str, new_player: impl Fn() -> Box<dyn Player>) {
             wrong.push(format!("{name}\n{}", first_difference(&recorded, &played)));
         }
     }
-    assert!(wrong.is_empty(), "what came of the commands is not what is recorded\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "the output differs from the recorded trace\n{}", wrong.join("\n"));
 }
 
-#[allow(clippy::disallowed_methods, reason = "a test asks whether it is to rewrite its scripts; the core does not")]
+#[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 fn rewrites() -> bool {
     std::env::var_os("ANNULUS_REWRITE").is_some()
 }
@@ -47,13 +47,13 @@ fn scripts(kind: &str) -> Vec<PathBuf> {
     files
 }
 
-/// The script with its commands played anew.
+/// Runs the script, and returns its text with the current output.
 fn play(name: &str, recorded: &str, player: &mut dyn Player) -> String {
     let mut played = String::new();
     let mut output = Vec::new();
     let mut lines = recorded.lines().enumerate();
     while let Some((number, line)) = lines.next() {
-        writeln!(played, "{line}").expect("a text takes a line");
+        writeln!(played, "{line}").expect("writing to a String succeeds");
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
         }
@@ -64,7 +64,7 @@ fn play(name: &str, recorded: &str, player: &mut dyn Player) -> String {
             continue;
         }
         for line in output.drain(..) {
-            writeln!(played, "{}", line.trim_end()).expect("a text takes a line");
+            writeln!(played, "{}", line.trim_end()).expect("writing to a String succeeds");
         }
         let _ = lines.by_ref().find(|(_, line)| line.is_empty());
         played.push('\n');
@@ -82,11 +82,11 @@ fn first_difference(recorded: &str, played: &str) -> String {
     let from = same.saturating_sub(12);
     let mut shown = String::new();
     for line in &played[from..same] {
-        writeln!(shown, "    {line}").expect("a text takes a line");
+        writeln!(shown, "    {line}").expect("writing to a String succeeds");
     }
     for (sign, lines) in [('-', &recorded), ('+', &played)] {
         for line in lines.iter().skip(same).take(8) {
-            writeln!(shown, "  {sign} {line}").expect("a text takes a line");
+            writeln!(shown, "  {sign} {line}").expect("writing to a String succeeds");
         }
     }
     shown

@@ -1,4 +1,4 @@
-//! How things are written in a trace. A log position is `index/term`, a term `t2`, a partition `p0`.
+//! Formats values for traces. A log position is `index/term`, a term `t2`, a partition `p0`.
 
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Changed, GroupWrite, LogPosition, Refusal, Reply};
@@ -12,7 +12,7 @@ use annulus_core::replica::{Configuration, Configure, Step};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry as LogEntry, Message, MessageType};
 
-/// Bytes: as text when they are short.
+/// Formats short byte strings as text, and long ones as their length.
 pub fn show(bytes: &[u8]) -> String {
     if bytes.len() > 24 { format!("<{} bytes>", bytes.len()) } else { bytes.escape_ascii().to_string() }
 }
@@ -47,11 +47,11 @@ pub fn lock_outcome(outcome: &lock::Outcome) -> String {
         lock::Outcome::Queued { token, .. } => format!("waits, token {token}"),
         lock::Outcome::Held { by, waiting } => format!("held by {}, {waiting} wait", holder(by)),
         lock::Outcome::Full => "full".to_owned(),
-        lock::Outcome::RequestConflict => "the request's name is taken".to_owned(),
+        lock::Outcome::RequestConflict => "idempotency conflict".to_owned(),
         lock::Outcome::Renewed { valid_ms } => format!("renewed, valid {valid_ms}ms"),
         lock::Outcome::Released => "released".to_owned(),
         lock::Outcome::Pinned => "pinned by a transaction".to_owned(),
-        lock::Outcome::NotHeld { by: None } => "not held, nor by anybody".to_owned(),
+        lock::Outcome::NotHeld { by: None } => "not held, the lock is free".to_owned(),
         lock::Outcome::NotHeld { by: Some(by) } => format!("not held, but by {}", holder(by)),
     }
 }
@@ -66,7 +66,7 @@ pub fn txn_outcome(outcome: &txn::Outcome) -> String {
         }
         txn::Outcome::ConditionFailed => "a condition does not hold".to_owned(),
         txn::Outcome::Blocked { by, waits } => {
-            format!("blocked by {}, {}", id(&by.id), if *waits { "waits" } else { "gives way" })
+            format!("blocked by {}, {}", id(&by.id), if *waits { "waits" } else { "yields" })
         }
         txn::Outcome::Finished(finished) => {
             format!("{} is finished: {:?}, decided at {:?}", id(&finished.id), finished.decision, finished.participants)
@@ -125,7 +125,7 @@ pub fn txn_view(view: &txn::View) -> String {
 
 pub fn lock_command(command: &lock::Command) -> String {
     match command {
-        lock::Command::Acquire(wish) => format!("{} acquires {}", show(&wish.owner), show(wish.name.bytes())),
+        lock::Command::Acquire(acquire) => format!("{} acquires {}", show(&acquire.owner), show(acquire.name.bytes())),
         lock::Command::Renew { name, token, .. } => format!("renew {} {token}", show(name.bytes())),
         lock::Command::Release { name, token } => format!("release {} {token}", show(name.bytes())),
         lock::Command::Leave { name, token, asked } => format!("leave {} {token} asked {asked}", show(name.bytes())),
@@ -140,7 +140,7 @@ pub fn settled(settled: &lock::WaitEnd) -> String {
         lock::WaitEnd::Granted { token, deadline_ms } => format!("  token {token} is granted until {deadline_ms}ms"),
         lock::WaitEnd::Gone { token, held: None } => format!("  token {token} left the queue"),
         lock::WaitEnd::Gone { token, held: Some((by, waiting)) } => {
-            format!("  token {token} has waited long enough, held by {}, {waiting} wait", holder(by))
+            format!("  token {token} timed out, held by {}, {waiting} wait", holder(by))
         }
     }
 }
@@ -185,7 +185,7 @@ pub fn reply(reply: &Reply) -> String {
                 None => "absent".to_owned(),
                 Some(item) => format!("{} version {}", show(&item.value), item.version),
             });
-            format!("{}; {deletions} went away", each.collect::<Vec<_>>().join(", "))
+            format!("{}; {deletions} deletions", each.collect::<Vec<_>>().join(", "))
         }
         Reply::KnownTxn(known) => {
             let each = known.iter().map(|known| match known {
@@ -195,7 +195,7 @@ pub fn reply(reply: &Reply) -> String {
             format!("known: {}", each.collect::<Vec<_>>().join(", "))
         }
         Reply::Txns(views) => views.iter().map(txn_view).collect::<Vec<_>>().join("; "),
-        Reply::LockView(view) => view.as_ref().map_or("nobody is at it".to_owned(), |view| lock_view(view).join("; ")),
+        Reply::LockView(view) => view.as_ref().map_or("the lock is free".to_owned(), |view| lock_view(view).join("; ")),
         Reply::Locks { locks, more } => {
             let end = if *more { "more" } else { "end" }.to_owned();
             locks.iter().flat_map(lock_view).chain([end]).collect::<Vec<_>>().join("; ")
@@ -213,7 +213,7 @@ pub fn reply(reply: &Reply) -> String {
             format!("policy {} `{}`", record.stamp().version, record.document().escape_ascii())
         }
         Reply::PolicyReplaced(outcome) => format!("{outcome:?}"),
-        Reply::PastMap(None) => "that map is not known any more".to_owned(),
+        Reply::PastMap(None) => "that map is no longer kept".to_owned(),
         Reply::PastMap(Some(bytes)) => match Map::decode(bytes.clone()) {
             Ok(map) => lines_of(&map).join("; "),
             Err(error) => error.to_string(),
@@ -231,12 +231,12 @@ pub fn position(position: LogPosition) -> String {
 
 pub fn message(message: &PeerMessage) -> String {
     let what = match &message.body {
-        Body::Raft { message: said, stamp } => raft(message.group, said, *stamp),
+        Body::Raft { message: inner, stamp } => raft(message.group, inner, *stamp),
         Body::Chunk(part) => chunk(part),
         Body::ChunkAck { stream, next } => {
             format!("chunk-ok of {} #{} next {next}", position(stream.position), stream.attempt)
         }
-        Body::Report(told) => report(told),
+        Body::Report(status) => report(status),
     };
     format!("{} {what}", message.group)
 }
@@ -348,7 +348,7 @@ pub fn ids(ids: &[MemberId]) -> String {
 }
 
 fn optional(id: Option<MemberId>) -> String {
-    id.map_or("nobody".to_owned(), |id| id.get().to_string())
+    id.map_or("none".to_owned(), |id| id.get().to_string())
 }
 
 /// A step of a group's configuration.
@@ -356,8 +356,8 @@ pub fn step(configure: Configure) -> String {
     let what = match configure.step {
         Step::Fence => "fence".to_owned(),
         Step::AddLearner(id) => format!("{} learns", id.get()),
-        Step::RemoveLearner(id) => format!("{} learns no more", id.get()),
-        Step::Swap { add, remove } => format!("{} votes for {}", optional(add), optional(remove)),
+        Step::RemoveLearner(id) => format!("{} stops learning", id.get()),
+        Step::Swap { add, remove } => format!("swap {} for {}", optional(add), optional(remove)),
         Step::LeaveJoint => "leave joint".to_owned(),
     };
     format!("configure {what} @{}", configure.epoch)
@@ -382,12 +382,12 @@ fn state(state: &ConfState) -> String {
     shown
 }
 
-/// `{1 2 3} + 4 learns @5`: voters, learners, and the epoch of the map that they are of.
+/// `{1 2 3} + 4 learns @5`: voters, learners, and the epoch of their map.
 pub fn configuration(configuration: &Configuration) -> String {
     format!("{} @{}", state(&configuration.state), configuration.epoch)
 }
 
-/// A report: how each group stands.
+/// Formats a report with the state of each group.
 pub fn report(report: &Report) -> String {
     let groups = report.groups.iter().map(|group| {
         let behind = if group.behind.is_empty() { String::new() } else { format!(", behind {}", ids(&group.behind)) };
@@ -400,14 +400,14 @@ pub fn report(report: &Report) -> String {
 pub fn reason(reason: &Reason) -> String {
     match reason {
         Reason::Bootstrap => "bootstrap".to_owned(),
-        Reason::Members(told) => format!("members: {told}"),
+        Reason::Members(detail) => format!("members: {detail}"),
         Reason::Drain(name) => format!("drain {name}"),
         Reason::Undrain(name) => format!("undrain {name}"),
         Reason::Remove(name) => format!("remove {name}"),
         Reason::Level(level) => format!("format level {level}"),
         Reason::Moves { started, finished, cancelled, message } => {
-            let told = if message.is_empty() { String::new() } else { format!(", {message}") };
-            format!("moves: {started} began, {finished} ended, {cancelled} cancelled{told}")
+            let detail = if message.is_empty() { String::new() } else { format!(", {message}") };
+            format!("moves: {started} began, {finished} ended, {cancelled} cancelled{detail}")
         }
     }
 }
@@ -459,25 +459,25 @@ pub fn plan(plan: &Plan) -> Vec<String> {
     let mut lines = vec![format!("plan @{}: {left} moves left, {under_way} under way{settled}", plan.epoch)];
     lines.extend(plan.moves.iter().map(planned));
     lines.extend(plan.members.iter().map(|heard| {
-        let ago = heard.ago_ms.map_or("never heard of".to_owned(), |ago| format!("heard of {ago}ms ago"));
+        let ago = heard.ago_ms.map_or("never reported".to_owned(), |ago| format!("reported {ago}ms ago"));
         format!("{} {ago} @{}, leads {}", heard.member.get(), heard.epoch, heard.leads)
     }));
     lines
 }
 
-/// A map, a line for each thing that is moving or passing.
+/// Formats a map, with a line for each group and for each member that is not active.
 pub fn lines_of(map: &Map) -> Vec<String> {
     let settled = if map.is_settled() { ", settled" } else { "" };
     let fence = if map.fence == 0 { String::new() } else { format!(", fence {}", map.fence) };
     let mut lines = vec![format!("map {}{fence}{settled}", map.epoch)];
-    let passing = map.members.iter().filter(|member| member.state != MemberState::Active);
-    lines.extend(passing.map(|member| format!("{} {} is {:?}", member.id.get(), member.name, member.state)));
+    let inactive = map.members.iter().filter(|member| member.state != MemberState::Active);
+    lines.extend(inactive.map(|member| format!("{} {} is {:?}", member.id.get(), member.name, member.state)));
     let group = |group: GroupId| map.moves.get(&group).map_or(String::new(), |it| format!("; moving {}", moving(it)));
     let target =
-        if map.map_voters == map.map_target { String::new() } else { format!("; to be {}", ids(&map.map_target)) };
+        if map.map_voters == map.map_target { String::new() } else { format!("; target {}", ids(&map.map_target)) };
     lines.push(format!("map: {}{target}{}", ids(&map.map_voters), group(GroupId::MAP)));
     for (at, held) in (0..).map(annulus_core::id::PartitionId).zip(&map.assignments) {
-        let target = map.targets.get(&at).map_or(String::new(), |target| format!("; to be {}", assignment(target)));
+        let target = map.targets.get(&at).map_or(String::new(), |target| format!("; target {}", assignment(target)));
         lines.push(format!("{at}: {}{target}{}", assignment(held), group(at.group())));
     }
     lines

@@ -1,4 +1,4 @@
-//! Members, each one a lane over a state in memory, with an explicit clock, disk and network.
+//! Simulated members, each with one lane, in-memory state, and an explicit clock, disk and network.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,46 +18,46 @@ use bytes::Bytes;
 use crate::disk::Disk;
 use crate::trace;
 
-/// Rounds after which a world that does not come to rest is given up.
-const MOST_ROUNDS: usize = 10_000;
+/// The test fails if the members are not idle after this number of rounds.
+const MAX_ROUNDS: usize = 10_000;
 
-/// One member.
+/// A simulated member. `lane` is `None` while it is down.
 pub struct Member {
-    /// Its clock, apart from all others'.
+    /// Independent of the other members' clocks.
     pub now: Instant,
     pub lane: Option<Lane<MemoryState>>,
     pub disk: Disk,
-    /// The newest map that it has, durably; whoever restarts begins with it.
+    /// Its newest durable map, which it uses after a restart.
     pub map: Option<Arc<Map>>,
     pub phase: Phase,
     pub settings: Settings,
 }
 
-/// What is on its way between two members.
+/// A message in flight between two members.
 #[derive(Clone)]
-pub enum Letter {
+pub enum Packet {
     /// From replica to replica.
     Peer(PeerMessage),
     /// The sender's map.
     Map(Bytes),
 }
 
-/// All of them.
+/// All members, and the network between them.
 pub struct World {
     pub members: BTreeMap<u64, Member>,
     /// The first map of the store.
     pub map: Arc<Map>,
     /// Whether the map group takes part.
     pub with_map: bool,
-    /// Messages on their way, by sender and receiver.
-    pub links: BTreeMap<(u64, u64), VecDeque<Letter>>,
+    /// Messages in flight, by sender and receiver.
+    pub links: BTreeMap<(u64, u64), VecDeque<Packet>>,
     /// Links that lose everything.
     pub cut: BTreeSet<(u64, u64)>,
     /// Groups whose messages are all lost.
     pub lost: BTreeSet<GroupId>,
-    /// Whether only replies and changes of leaders are told.
+    /// Whether only replies and changes of leaders are traced.
     pub quiet: bool,
-    /// Answers since they were last taken, by request.
+    /// Replies that were not taken yet, with their request numbers.
     pub replies: Vec<(u64, Reply)>,
     /// Number of the last request.
     pub requests: u64,
@@ -86,11 +86,11 @@ impl World {
         world
     }
 
-    /// A process that has nothing yet.
+    /// Starts a member with an empty disk.
     pub fn start(&mut self, member: MemberId, election_timeout: Duration, log_budget: LogBudget) {
         let max_uncommitted_bytes = 64 * 1024 * 1024;
         let settings = Settings { member, seed: 7, election_timeout, max_uncommitted_bytes, log_budget };
-        // Far apart, so that comparing clocks of two members would show.
+        // Clocks are far apart, to expose code that compares the clocks of two members.
         let passed = self.members.values().next().map_or(0, |first| first.now.0 - 1_000_000_000);
         let now = Instant(member.get() * 1_000_000_000 + passed);
         let member = Member { now, lane: None, disk: Disk::default(), map: None, phase: Phase::Normal, settings };
@@ -99,13 +99,13 @@ impl World {
         self.restart(number);
     }
 
-    /// What happened since this was asked last.
+    /// Returns the trace since the last call.
     pub fn take_trace(&mut self) -> Vec<String> {
         std::mem::take(&mut self.trace)
     }
 
-    /// Puts these lines back.
-    pub fn retell(&mut self, lines: Vec<String>) -> Result<(), String> {
+    /// Appends lines to the trace.
+    pub fn extend_trace(&mut self, lines: Vec<String>) -> Result<(), String> {
         self.trace.extend(lines);
         Ok(())
     }
@@ -115,7 +115,7 @@ impl World {
         self.members.keys().copied().collect()
     }
 
-    fn tell(&mut self, loud: bool, line: impl FnOnce() -> String) {
+    fn log(&mut self, loud: bool, line: impl FnOnce() -> String) {
         if !loud || !self.quiet {
             self.trace.push(line());
         }
@@ -124,46 +124,46 @@ impl World {
     /// Steps the lane of a member that is up; `None` when it is down.
     pub fn step(&mut self, number: u64, input: Input) -> Option<()> {
         let member = self.members.get_mut(&number)?;
-        member.lane.as_mut()?.step(member.now, input).expect("the lane goes on");
+        member.lane.as_mut()?.step(member.now, input).expect("the lane does not fail");
         Some(())
     }
 
     /// Ends a member's round.
     pub fn end_round(&mut self, number: u64) {
         let Some(Member { now, lane: Some(lane), .. }) = self.members.get_mut(&number) else { return };
-        let mut output = lane.take_output(*now).expect("the lane goes on");
+        let mut output = lane.take_output(*now).expect("the lane does not fail");
         output.sends.extend(lane.send_snapshots(*now).expect("the state can be read"));
         lane.check().expect("the state can be read");
-        self.take(number, output);
+        self.dispatch(number, output);
     }
 
-    fn take(&mut self, number: u64, output: Output) {
+    fn dispatch(&mut self, number: u64, output: Output) {
         let Output { sends, replies, writes, leaders, map, outdated: _, abandoned } = output;
         for change in leaders {
-            let leader = change.leader.map_or("nobody".to_owned(), |leader| leader.get().to_string());
-            self.tell(false, || format!("{number}: {} is led by {leader} in t{}", change.group, change.term));
+            let leader = change.leader.map_or("none".to_owned(), |leader| leader.get().to_string());
+            self.log(false, || format!("{number}: {} is led by {leader} in t{}", change.group, change.term));
         }
         if let Some(writes) = writes {
             for group in writes.groups() {
-                self.tell(true, || format!("{number} writes {}", trace::write(group)));
+                self.log(true, || format!("{number} writes {}", trace::write(group)));
             }
             self.members.get_mut(&number).expect("it has just written").disk.write(writes);
         }
         let with_map = self.with_map;
         for (to, message) in sends.into_iter().filter(|(_, message)| with_map || message.group != GroupId::MAP) {
-            let is_there = self.members.contains_key(&to.get()) && !self.lost.contains(&message.group);
-            let is_cut = self.cut.contains(&(number, to.get())) || !is_there;
+            let is_reachable = self.members.contains_key(&to.get()) && !self.lost.contains(&message.group);
+            let is_cut = self.cut.contains(&(number, to.get())) || !is_reachable;
             let lost = if is_cut { " (lost)" } else { "" };
-            self.tell(true, || format!("{number}->{} {}{lost}", to.get(), trace::message(&message)));
+            self.log(true, || format!("{number}->{} {}{lost}", to.get(), trace::message(&message)));
             if !is_cut {
-                self.links.entry((number, to.get())).or_default().push_back(reread(Letter::Peer(message)));
+                self.links.entry((number, to.get())).or_default().push_back(reread(Packet::Peer(message)));
             }
         }
         for (group, pointer) in abandoned {
-            self.tell(false, || format!("{number} finds {} abandoned in {group}", trace::id(&pointer.id)));
+            self.log(false, || format!("{number} finds {} abandoned in {group}", trace::id(&pointer.id)));
         }
         for (request, reply) in replies {
-            self.tell(false, || format!("{number} answers {}: {}", request.0, trace::reply(&reply)));
+            self.log(false, || format!("{number} answers {}: {}", request.0, trace::reply(&reply)));
             self.replies.push((request.0, reply));
         }
         if let Some(map) = map {
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    /// A member keeps a map that it has heard of, if it is newer, and acts on it.
+    /// Stores the map on a member and applies it, if it is newer than the member's own.
     pub fn adopt(&mut self, number: u64, map: Arc<Map>) {
         let with_map = self.with_map;
         let Some(member) = self.members.get_mut(&number) else { return };
@@ -193,34 +193,34 @@ impl World {
         member.map = Some(Arc::clone(&map));
         let mine = |group: GroupId| with_map || group.partition().is_some();
         lane.adopt(&map, mine, member.now).expect("a map can be used");
-        self.tell(true, || format!("{number} has map {}", map.epoch));
+        self.log(true, || format!("{number} has map {}", map.epoch));
         self.end_round(number);
     }
 
-    /// A member sends its map to all others.
+    /// Sends a member's map to all other members.
     pub fn gossip(&mut self, number: u64) {
         let Some(map) = self.members.get(&number).and_then(|member| member.map.clone()) else { return };
         for to in self.numbers().into_iter().filter(|to| *to != number) {
             if !self.cut.contains(&(number, to)) {
-                self.links.entry((number, to)).or_default().push_back(reread(Letter::Map(map.encode())));
+                self.links.entry((number, to)).or_default().push_back(reread(Packet::Map(map.encode())));
             }
         }
     }
 
-    /// Asks a member something; the request's number is counted from 1.
-    pub fn request(&mut self, number: u64, group: GroupId, operation: Operation, patience: Duration) -> Option<()> {
-        self.requests(number, group, [operation], patience)
+    /// Sends a request to a member. Requests are numbered from 1.
+    pub fn request(&mut self, number: u64, group: GroupId, operation: Operation, timeout: Duration) -> Option<()> {
+        self.requests(number, group, [operation], timeout)
     }
 
-    /// Asks a member several things in one round.
+    /// Sends several requests to a member in one round.
     pub fn requests(
         &mut self,
         number: u64,
         group: GroupId,
         operations: impl IntoIterator<Item = Operation>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<()> {
-        let deadline = self.members.get(&number)?.now + patience;
+        let deadline = self.members.get(&number)?.now + timeout;
         for operation in operations {
             self.requests += 1;
             let request = Request { id: RequestId(self.requests), group, deadline, operation };
@@ -230,7 +230,7 @@ impl World {
         Some(())
     }
 
-    /// Makes the replicas of the first map on one member.
+    /// Creates the replicas of the first map on one member.
     pub fn bootstrap(&mut self, number: u64) {
         let Some(Member { now, lane: Some(lane), map, .. }) = self.members.get_mut(&number) else { return };
         let with_map = self.with_map;
@@ -241,16 +241,16 @@ impl World {
     }
 
     /// Delivers up to this many messages of a link, in one round.
-    pub fn deliver(&mut self, from: u64, to: u64, most: usize) -> usize {
+    pub fn deliver(&mut self, from: u64, to: u64, limit: usize) -> usize {
         let Some(link) = self.links.get_mut(&(from, to)) else { return 0 };
-        let messages: Vec<_> = link.drain(..most.min(link.len())).collect();
+        let messages: Vec<_> = link.drain(..limit.min(link.len())).collect();
         let count = messages.len();
         let mut newest = None;
-        for letter in messages {
+        for packet in messages {
             let from = MemberId::new(from).expect("members are counted from 1");
-            match letter {
-                Letter::Peer(message) => drop(self.step(to, Input::Peer { from, message })),
-                Letter::Map(map) => newest = Some(Map::decode(map).expect("what was sent can be read")),
+            match packet {
+                Packet::Peer(message) => drop(self.step(to, Input::Peer { from, message })),
+                Packet::Map(map) => newest = Some(Map::decode(map).expect("the map round-trips")),
             }
         }
         if count > 0 {
@@ -263,9 +263,9 @@ impl World {
     }
 
     /// Makes up to this many records of a member's WAL durable.
-    pub fn persist(&mut self, number: u64, most: usize) -> usize {
+    pub fn persist(&mut self, number: u64, limit: usize) -> usize {
         let mut count = 0;
-        while count < most {
+        while count < limit {
             let Some(Member { lane: Some(_), disk, .. }) = self.members.get_mut(&number) else { break };
             if disk.waiting() == 0 {
                 break;
@@ -281,14 +281,14 @@ impl World {
         count
     }
 
-    /// Until nothing is left to deliver or to persist. No time passes.
+    /// Delivers and persists until nothing is left. No time passes.
     pub fn stabilize(&mut self) {
         self.stabilize_without(None);
     }
 
-    /// The same, but for what this member would get or persist.
+    /// Like `stabilize`, but `left_out` neither receives nor persists anything.
     pub fn stabilize_without(&mut self, left_out: Option<u64>) {
-        for _ in 0..MOST_ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let mut done = 0;
             for number in self.numbers().into_iter().filter(|number| Some(*number) != left_out) {
                 done += self.persist(number, usize::MAX);
@@ -301,10 +301,10 @@ impl World {
                 return;
             }
         }
-        panic!("the members do not come to rest");
+        panic!("the members do not become idle");
     }
 
-    /// A member's clock moves on, and it is told so when `ticked`.
+    /// Advances a member's clock, and sends it a tick if `ticked`.
     pub fn pass(&mut self, number: u64, time: Duration, ticked: bool) {
         let Some(member) = self.members.get_mut(&number) else { return };
         member.now = member.now + time;
@@ -318,7 +318,7 @@ impl World {
         self.members.values().next().expect("there are members").settings.tick()
     }
 
-    /// A member stops; what was not durable is gone.
+    /// Stops a member and discards everything that is not durable.
     pub fn crash(&mut self, number: u64) {
         if let Some(member) = self.members.get_mut(&number) {
             member.lane = None;
@@ -326,11 +326,11 @@ impl World {
         }
     }
 
-    /// A member starts from what its disk holds.
+    /// Starts a member from its disk.
     pub fn restart(&mut self, number: u64) {
         let Some(member) = self.members.get_mut(&number) else { return };
         let (state, wal) = (member.disk.state.clone(), member.disk.wal.clone());
-        let mut lane = Lane::recover(member.settings.clone(), state, wal, member.now).expect("the disk is whole");
+        let mut lane = Lane::recover(member.settings.clone(), state, wal, member.now).expect("the disk is intact");
         // No time passes while messages are delivered.
         lane.limit_moves(UNPACED);
         let (with_map, now) = (self.with_map, member.now);
@@ -345,7 +345,7 @@ impl World {
         self.end_round(number);
     }
 
-    /// Nothing gets to this member or comes from it.
+    /// Cuts all links to and from a member.
     pub fn isolate(&mut self, alone: u64) {
         for other in self.numbers().into_iter().filter(|other| *other != alone) {
             self.cut.extend([(alone, other), (other, alone)]);
@@ -354,7 +354,7 @@ impl World {
         self.links.retain(|link, _| !cut.contains(link));
     }
 
-    /// The map now says that this member should lead all partitions.
+    /// Makes a member the preferred leader of all partitions.
     pub fn prefer(&mut self, preferred: MemberId) {
         let newest = self.members.values().filter_map(|member| member.map.clone()).max_by_key(|map| map.epoch);
         let mut map = Map::clone(newest.as_ref().unwrap_or(&self.map));
@@ -363,7 +363,7 @@ impl World {
         let map = Arc::new(map);
         for number in self.numbers() {
             match self.members.get_mut(&number) {
-                // Whoever is down hears of it when it is back.
+                // A member that is down gets the map when it restarts.
                 Some(member @ Member { lane: None, map: Some(_), .. }) => member.map = Some(Arc::clone(&map)),
                 Some(Member { map: Some(_), .. }) => self.adopt(number, Arc::clone(&map)),
                 _ => {}
@@ -378,25 +378,25 @@ impl World {
         let lines: Vec<_> = base.iter().map(|write| format!("{number} base {}", trace::write(write))).collect();
         disk.begin_checkpoint(base, lane.state().clone());
         for line in lines {
-            self.tell(true, || line);
+            self.log(true, || line);
         }
     }
 }
 
-/// The message as the other side of the link reads it.
-fn reread(letter: Letter) -> Letter {
+/// Encodes and decodes a message, as a link would.
+fn reread(packet: Packet) -> Packet {
     let mut frame = FrameWriter::default();
-    frame.push(&match letter {
-        Letter::Peer(message) => Item::Group(message),
-        Letter::Map(map) => Item::Map(map),
+    frame.push(&match packet {
+        Packet::Peer(message) => Item::Group(message),
+        Packet::Map(map) => Item::Map(map),
     });
     let mut bytes = frame.finish();
     let header = bytes.split_to(HEADER_BYTES);
     let (length, checksum) = read_header(header[..].try_into().expect("a whole header")).expect("a header");
     assert_eq!(length, bytes.len());
     match read_payload(bytes, checksum).expect("a payload").pop() {
-        Some(Item::Group(message)) => Letter::Peer(message),
-        Some(Item::Map(map)) => Letter::Map(map),
+        Some(Item::Group(message)) => Packet::Peer(message),
+        Some(Item::Map(map)) => Packet::Map(map),
         other => panic!("{other:?} is not the message that was sent"),
     }
 }

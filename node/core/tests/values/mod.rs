@@ -1,4 +1,4 @@
-//! Arbitrary values of everything that has a byte form.
+//! Proptest strategies for every type that has a byte encoding.
 
 #![allow(dead_code, reason = "each test uses some of them")]
 
@@ -78,10 +78,10 @@ fn mode() -> impl Strategy<Value = lock::Mode> {
 pub fn lock_command() -> impl Strategy<Value = lock::Command> {
     let text = || vec(any::<u8>(), 1..=lock::MAX_OWNER_BYTES).prop_map(Bytes::from);
     let ttl_ms = || lock::MIN_TTL_MS..=lock::MAX_TTL_MS;
-    let wish =
+    let acquire =
         (lock_name(), text(), text(), bytes(lock::MAX_DESCRIPTION_BYTES), mode(), ttl_ms(), 0..=lock::MAX_WAIT_MS);
     prop_oneof![
-        wish.prop_map(|(name, owner, request, description, mode, ttl_ms, wait_ms)| {
+        acquire.prop_map(|(name, owner, request, description, mode, ttl_ms, wait_ms)| {
             lock::Command::Acquire(lock::Acquire { name, owner, request, description, mode, ttl_ms, wait_ms })
         }),
         (lock_name(), any::<u64>(), ttl_ms()).prop_map(|(name, token, ttl_ms)| lock::Command::Renew {
@@ -531,7 +531,7 @@ pub fn configure() -> impl Strategy<Value = Configure> {
     configure_among(member())
 }
 
-/// A step that is about these members.
+/// A configuration step that involves these members.
 pub fn configure_among(member: impl Strategy<Value = MemberId> + Clone) -> impl Strategy<Value = Configure> {
     let swap = (option::of(member.clone()), option::of(member.clone()));
     let step = prop_oneof![
@@ -749,7 +749,7 @@ fn policy_replace() -> impl Strategy<Value = policy::Replace> {
     })
 }
 
-/// A first map, or one of which members come and go and groups are moving.
+/// An initial map, or a map with membership changes and moves in progress.
 pub fn map() -> impl Strategy<Value = Map> {
     let member = (1u32..1000, state(), "[a-z]{0,4}");
     let first = (vec(member, 1..6), 0u32..5, 1usize..4, any::<[u8; 16]>());
@@ -765,7 +765,7 @@ pub fn map() -> impl Strategy<Value = Map> {
             peer_address: format!("m{at}:2"),
             admin_address: format!("m{at}:3"),
         });
-        Map::bootstrap(ClusterId(cluster), 1 << partitions, factor, members.collect()).expect("members that can be")
+        Map::bootstrap(ClusterId(cluster), 1 << partitions, factor, members.collect()).expect("valid members")
     });
     (first, any::<(u64, u64, bool)>(), 0..=SUPPORTED, vec((any::<u32>(), any::<bool>(), any::<u64>()), 0..4)).prop_map(
         |(mut map, (epoch, fence, grows), level, moves)| {

@@ -1,5 +1,5 @@
-//! What an earlier build wrote is still read. `fixtures/` holds one value of each older form, as that build wrote it; the
-//! forms are in `docs/storage.md`, and whole volumes in the fixtures of `annulus-node`.
+//! Data written by earlier builds is still readable. `fixtures/` has one value in each old format, written by that
+//! build. `docs/storage.md` describes the formats. The fixtures of `annulus-storage` contain whole volumes.
 
 use annulus_core::codec::{Reader, Writer};
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Item, Ticket};
@@ -15,9 +15,9 @@ use bytes::Bytes;
 use raft::eraftpb::ConfState;
 
 #[test]
-fn a_map_of_version_1_is_one_in_which_nothing_moves() {
+fn a_version_1_map_has_no_moves() {
     let bytes = include_bytes!("fixtures/map-1");
-    assert_eq!(bytes[0], 1, "it is of version 1");
+    assert_eq!(bytes[0], 1, "version");
     let members = (1..=4u64).map(|number| Member {
         id: MemberId::new(number).expect("not 0"),
         name: format!("m{number}"),
@@ -32,8 +32,7 @@ fn a_map_of_version_1_is_one_in_which_nothing_moves() {
         peer_address: format!("m{number}:7270"),
         admin_address: format!("m{number}:7170"),
     });
-    let expected =
-        Map::bootstrap(ClusterId(*b"an early cluster"), 4, 3, members.collect()).expect("members that can be");
+    let expected = Map::bootstrap(ClusterId(*b"an early cluster"), 4, 3, members.collect()).expect("valid members");
     let map = Map::decode(Bytes::from_static(bytes)).expect("a map of version 1");
     assert_eq!(map, expected);
     assert_eq!(map.map_target, map.map_voters);
@@ -45,15 +44,15 @@ fn a_map_of_version_1_is_one_in_which_nothing_moves() {
 #[test]
 fn a_map_and_an_entry_with_a_format_level_are_read() {
     let bytes = include_bytes!("fixtures/map-3");
-    assert_eq!(bytes[..3], [3, 1, 0], "it is of version 3, and of level 1");
+    assert_eq!(bytes[..3], [3, 1, 0], "version 3, level 1");
     let map = Map::decode(Bytes::from_static(bytes)).expect("a map of version 3");
     assert_eq!((map.level, map.epoch, map.members.len()), (1, 2, 3));
-    assert_eq!(map.encode(), bytes[..], "it is written as it was read");
+    assert_eq!(map.encode(), bytes[..], "the map round-trips");
     let bytes = include_bytes!("fixtures/map-entry-2");
-    assert_eq!(bytes[..3], [2, 1, 0], "it is of version 2, and of level 1");
+    assert_eq!(bytes[..3], [2, 1, 0], "version 2, level 1");
     let Ok(Entry::Change(change)) = Entry::decode(Bytes::from_static(bytes)) else { panic!("an entry of version 2") };
     let before = Map { level: 0, epoch: 1, ..map.clone() };
-    assert_eq!(change.apply(&before), Some(map), "it is the one that made that map");
+    assert_eq!(change.apply(&before), Some(map), "the entry produces the map");
 }
 
 #[test]
@@ -70,9 +69,9 @@ fn an_unsupported_format_level_is_reported_with_the_remedy() {
 }
 
 #[test]
-fn a_groups_record_of_version_1_was_decided_under_no_map() {
+fn a_version_1_group_record_has_epoch_0() {
     let bytes = include_bytes!("fixtures/group-1");
-    assert_eq!(bytes[0], 1, "it is of version 1");
+    assert_eq!(bytes[0], 1, "version");
     let record = GroupRecord::decode(Bytes::from_static(bytes)).expect("a record of version 1");
     let state = ConfState { voters: vec![1, 2, 3], learners: vec![4], ..ConfState::default() };
     let applied = LogPosition { index: 40, term: 3 };
@@ -81,7 +80,7 @@ fn a_groups_record_of_version_1_was_decided_under_no_map() {
 }
 
 #[test]
-fn the_frame_with_the_supported_format_level_keeps_its_form() {
+fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
@@ -90,7 +89,7 @@ fn the_frame_with_the_supported_format_level_keeps_its_form() {
     );
 }
 
-/// Of format level 2.
+/// Added in format level 2.
 #[test]
 fn an_entry_that_keeps_the_expiry_time_of_its_key_is_read() {
     let bytes = Bytes::from_static(include_bytes!("fixtures/entry-update"));
@@ -108,7 +107,7 @@ fn an_entry_that_keeps_the_expiry_time_of_its_key_is_read() {
     assert_eq!(partition::Entry::decode(bytes), Ok(entry));
 }
 
-/// Of format level 3.
+/// Added in format level 3.
 #[test]
 fn an_entry_with_the_second_rules_is_read() {
     let bytes = Bytes::from_static(include_bytes!("fixtures/entry-touch"));
@@ -162,7 +161,7 @@ fn members_of_format_level_0_receive_an_unknown_outcome_without_its_cause() {
     assert_eq!(payload(1)[..], [18, 4]);
 }
 
-/// Of format level 4.
+/// Added in format level 4.
 #[test]
 fn a_rebased_group_in_the_wal_is_read() {
     let bytes = Bytes::from_static(include_bytes!("fixtures/wal-rebased"));
@@ -176,7 +175,7 @@ fn a_rebased_group_in_the_wal_is_read() {
     assert_eq!(writer.finish(), bytes);
 }
 
-/// Of format level 5.
+/// Added in format level 5.
 #[test]
 fn an_entry_with_a_policy_is_read() {
     let bytes = Bytes::from_static(include_bytes!("fixtures/map-entry-policy"));
