@@ -1,57 +1,58 @@
-//! Names by which pods ask for a sidecar, and by which those that have one are found.
+//! Annotations, labels and defaults of sidecar injection.
 
 use serde_json::Value;
 
 use crate::StorageClusterSpec;
 
-/// Annotation of a pod: the StorageCluster whose sidecar it gets, as `NAME` or `NAME.NAMESPACE`; [`NEVER`]: none. As a label of a
-/// namespace: the default for its pods.
+/// Pod annotation that requests a sidecar for a StorageCluster, given as `NAME` or `NAME.NAMESPACE`. As a namespace
+/// label, it sets the default for the namespace's pods.
 pub const INJECT: &str = "annulus.dev/inject";
-/// The value of [`INJECT`] by which a pod gets no sidecar.
+/// Value of [`INJECT`] that disables injection for a pod.
 pub const NEVER: &str = "false";
-/// Label on a pod that has a sidecar: its StorageCluster.
+/// Label on injected pods, with the name of the StorageCluster.
 pub const SIDECAR: &str = "annulus.dev/sidecar";
-/// Label on a pod whose sidecar serves a StorageCluster of another namespace: that namespace. Both names together can be too long for
-/// one label.
+/// Label on injected pods, with the namespace of the StorageCluster if that differs from the pod's. It is separate from
+/// [`SIDECAR`] because both names together can be too long for one label.
 pub const CLUSTER_NAMESPACE: &str = "annulus.dev/cluster-namespace";
-/// Annotation on a pod that has a sidecar: the version of the operator that put it there.
+/// Annotation on injected pods, with the version of the operator that injected the sidecar.
 pub const VERSION: &str = "annulus.dev/sidecar-version";
-/// Annotation on a pod: the port of 127.0.0.1 at which its containers find the store [default: [`DEFAULT_PORT`]].
+/// Pod annotation for the port on 127.0.0.1 at which the sidecar serves the store. Defaults to [`DEFAULT_PORT`].
 pub const PORT: &str = "annulus.dev/sidecar-port";
-/// Annotation on a pod: the port at which the sidecar answers probes and tells metrics [default: [`DEFAULT_STATUS_PORT`]].
+/// Pod annotation for the sidecar's probe and metrics port. Defaults to [`DEFAULT_STATUS_PORT`].
 pub const STATUS_PORT: &str = "annulus.dev/sidecar-status-port";
-/// Annotation on a pod: the processor time that the sidecar is sure to get [default: [`DEFAULT_CPU`]].
+/// Pod annotation for the sidecar's CPU request. Defaults to [`DEFAULT_CPU`].
 pub const CPU: &str = "annulus.dev/sidecar-cpu";
-/// Annotation on a pod: the processor time that the sidecar may use, as quotas of namespaces may want it [default: no limit].
+/// Pod annotation for the sidecar's CPU limit, which a ResourceQuota may require. There is no limit by default.
 pub const CPU_LIMIT: &str = "annulus.dev/sidecar-cpu-limit";
-/// Annotation on a pod: the memory that the sidecar is sure to get and may use [default: [`DEFAULT_MEMORY`] and [`DEFAULT_MEMORY_LIMIT`]].
+/// Pod annotation for the sidecar's memory request and limit. They default to [`DEFAULT_MEMORY`] and
+/// [`DEFAULT_MEMORY_LIMIT`].
 pub const MEMORY: &str = "annulus.dev/sidecar-memory";
-/// Annotation on a pod: the image of its sidecar, where the operator allows that.
+/// Pod annotation for the sidecar's image. The operator must be configured to allow it.
 pub const IMAGE: &str = "annulus.dev/sidecar-image";
-/// Annotation on a pod: a Secret with `tls.crt` and `tls.key`, for https on the sidecar's status port.
+/// Pod annotation that names a Secret with `tls.crt` and `tls.key`, for HTTPS on the sidecar's status port.
 pub const METRICS_TLS_SECRET: &str = "annulus.dev/sidecar-metrics-tls-secret";
-/// Everything that a pod may say of its sidecar.
+/// All pod annotations that configure the sidecar.
 pub const OPTIONS: [&str; 7] = [PORT, STATUS_PORT, CPU, CPU_LIMIT, MEMORY, IMAGE, METRICS_TLS_SECRET];
-/// What all of [`OPTIONS`] begin with.
+/// Common prefix of [`OPTIONS`].
 pub const PREFIX: &str = "annulus.dev/sidecar-";
-/// The name of the sidecar's container, and of the volume that it keeps its locks in.
+/// Name of the sidecar container, and of the volume in which it records its locks.
 pub const CONTAINER: &str = "annulus-sidecar";
 /// Name of the volume with the CA bundle and the token. Only the sidecar mounts it.
 pub const CREDENTIALS: &str = "annulus-credentials";
 /// Name of the volume for [`METRICS_TLS_SECRET`]. Only the sidecar mounts it.
 pub const METRICS_TLS: &str = "annulus-metrics-tls";
-/// The port of 127.0.0.1 at which a sidecar serves if nothing else is said.
+/// Port on 127.0.0.1 of a sidecar without the [`PORT`] annotation.
 pub const DEFAULT_PORT: u16 = 7070;
-/// The port at which a sidecar answers probes if nothing else is said.
+/// Probe and metrics port of a sidecar without the [`STATUS_PORT`] annotation.
 pub const DEFAULT_STATUS_PORT: u16 = 7071;
-/// The processor time that a sidecar is sure to get if nothing else is said.
+/// CPU request of a sidecar without the [`CPU`] annotation.
 pub const DEFAULT_CPU: &str = "10m";
-/// The memory that it is sure to get if nothing else is said.
+/// Memory request of a sidecar without the [`MEMORY`] annotation.
 pub const DEFAULT_MEMORY: &str = "16Mi";
-/// The memory that it may use if nothing else is said.
+/// Memory limit of a sidecar without the [`MEMORY`] annotation.
 pub const DEFAULT_MEMORY_LIMIT: &str = "64Mi";
 
-/// Reads only the fields that decide about a sidecar, so that a field of a newer version does not cost pods their sidecars.
+/// Parses only the fields that affect injection, so that an unknown field of a newer release does not break it.
 pub fn relevant_spec(spec: &Value) -> serde_json::Result<StorageClusterSpec> {
     let mut known = serde_json::json!({});
     for (section, field) in [("security", "clients"), ("tls", "clients"), ("access", "namespaces")] {

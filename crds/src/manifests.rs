@@ -11,15 +11,15 @@ use crate::{StorageAccess, StorageCluster};
 /// StorageClusters.
 const KEEP: &str = "helm.sh/resource-policy";
 
-/// The manifests of all custom resources as YAML documents, with the names of their files in this crate's folder.
+/// Returns the file name and YAML manifest of each custom resource. The files are in this crate's directory.
 pub fn manifests() -> Vec<(&'static str, String)> {
     vec![
-        ("storagecluster.yaml", yaml(&tidied(StorageCluster::crd()))),
-        ("storageaccess.yaml", yaml(&tidied(StorageAccess::crd()))),
+        ("storagecluster.yaml", yaml(&with_plain_descriptions(StorageCluster::crd()))),
+        ("storageaccess.yaml", yaml(&with_plain_descriptions(StorageAccess::crd()))),
     ]
 }
 
-/// The same manifests as templates of the chart `annulus-crds`, with the paths of their files in the repository. They are templates
+/// Returns the repository path and content of each template of the chart `annulus-crds`. The manifests are templates
 /// because Helm never upgrades the files in a chart's `crds/`.
 pub fn chart_templates() -> Vec<(&'static str, String)> {
     vec![
@@ -29,10 +29,10 @@ pub fn chart_templates() -> Vec<(&'static str, String)> {
 }
 
 fn template(crd: CustomResourceDefinition) -> String {
-    let mut crd = tidied(crd);
+    let mut crd = with_plain_descriptions(crd);
     crd.metadata.annotations.get_or_insert_default().insert(KEEP.to_owned(), "keep".to_owned());
     let template = yaml(&crd);
-    assert!(!template.contains("{{"), "Helm would take this for a call: a description has two braces");
+    assert!(!template.contains("{{"), "a description contains double braces, which Helm would evaluate");
     template
 }
 
@@ -43,28 +43,54 @@ fn yaml(crd: &CustomResourceDefinition) -> String {
 }
 
 /// Converts the descriptions for `kubectl explain`, which shows them as plain text.
-fn tidied(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
+fn with_plain_descriptions(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
     for version in &mut crd.spec.versions {
         if let Some(schema) = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut()) {
-            tidy(schema);
+            convert_descriptions(schema);
         }
     }
     crd
 }
 
-fn tidy(schema: &mut JSONSchemaProps) {
+fn convert_descriptions(schema: &mut JSONSchemaProps) {
     if let Some(description) = &mut schema.description {
-        *description = description.replace('`', "'");
+        *description = unwrap_lines(description).replace('`', "'");
     }
     for child in schema.properties.iter_mut().flat_map(|properties| properties.values_mut()) {
-        tidy(child);
+        convert_descriptions(child);
     }
     match &mut schema.items {
-        Some(JSONSchemaPropsOrArray::Schema(items)) => tidy(items),
-        Some(JSONSchemaPropsOrArray::Schemas(items)) => items.iter_mut().for_each(tidy),
+        Some(JSONSchemaPropsOrArray::Schema(items)) => convert_descriptions(items),
+        Some(JSONSchemaPropsOrArray::Schemas(items)) => items.iter_mut().for_each(convert_descriptions),
         None => {}
     }
     if let Some(JSONSchemaPropsOrBool::Schema(additional)) = &mut schema.additional_properties {
-        tidy(additional);
+        convert_descriptions(additional);
+    }
+}
+
+/// Joins the wrapped lines of a doc comment, because `kubectl explain` wraps text at its own width. Keeps paragraphs and
+/// list items on separate lines.
+pub(crate) fn unwrap_lines(description: &str) -> String {
+    let unwrap = |paragraph: &str| {
+        let mut text = String::new();
+        for line in paragraph.lines().map(str::trim) {
+            if !text.is_empty() {
+                text.push(if line.starts_with("- ") { '\n' } else { ' ' });
+            }
+            text.push_str(line);
+        }
+        text
+    };
+    description.split("\n\n").map(unwrap).collect::<Vec<_>>().join("\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unwrapping_keeps_paragraphs_and_list_items() {
+        assert_eq!(unwrap_lines("a\nb\n\n- c\n  d\n- e\n\nf"), "a b\n\n- c d\n- e\n\nf");
     }
 }

@@ -1,28 +1,28 @@
-//! Quantities of Kubernetes: `10Gi`, `1.5G`, `100m`, `1e9`.
+//! Parses and formats Kubernetes quantities: `10Gi`, `1.5G`, `100m`, `1e9`.
 
-/// Fractional digits that are read. The rest is less than a byte of any size that fits.
+/// Maximum number of fractional digits to parse. Further digits are worth less than one byte.
 const FRACTION_DIGITS: usize = 18;
 
-/// Reads a quantity as a number of bytes, rounded up; `None` if it is not one, is negative, or is too large.
+/// Parses a quantity as a number of bytes, rounded up. Returns `None` if it is invalid, negative or too large.
 pub fn bytes(text: &str) -> Option<u64> {
     scaled(text, 0)
 }
 
-/// Writes a number of bytes with the largest unit that needs no fraction.
+/// Formats a number of bytes with the largest unit that needs no fraction.
 pub fn text(bytes: u64) -> String {
     let units = ["Pi", "Ti", "Gi", "Mi", "Ki"].into_iter().zip([50, 40, 30, 20, 10]);
     let mut exact = units.filter(|(_, shift)| bytes > 0 && bytes.trailing_zeros() >= *shift);
     exact.next().map_or_else(|| bytes.to_string(), |(unit, shift)| format!("{}{unit}", bytes >> shift))
 }
 
-/// Reads the size of something in memory. It is not given in thousandths: `64m` is meant as something else.
+/// Parses a memory size. Rejects suffixes below one byte, because `64m` is a typo for `64M` or `64Mi`.
 pub fn size(text: &str) -> Option<u64> {
     if text.ends_with(['m', 'u', 'n']) { None } else { bytes(text) }
 }
 
-/// A size of a setting as members of every release read it. They have always known whole numbers of `B`, `KiB`, `MiB` and `GiB`.
-pub(crate) fn of_setting(text: &str) -> String {
-    // Whole numbers with `iB` stay as they are: another text would restart the members.
+/// Converts a size to a notation that members of every release accept: an integer with `B`, `KiB`, `MiB` or `GiB`.
+pub(crate) fn normalize_setting(text: &str) -> String {
+    // Integers with `iB` are kept unchanged, because a different string would restart the members.
     let fraction = text.strip_suffix('B').filter(|quantity| quantity.contains('.'));
     match size(fraction.unwrap_or(text)) {
         Some(bytes) => format!("{bytes}B"),
@@ -30,13 +30,14 @@ pub(crate) fn of_setting(text: &str) -> String {
     }
 }
 
-/// Reads a quantity of processors in thousandths: `0.5` and `500m` are 500. `None` also if it is finer than that.
+/// Parses a CPU quantity as millicores: `0.5` and `500m` are both 500. Returns `None` if it is invalid or more precise
+/// than that.
 pub fn thousandths(text: &str) -> Option<u64> {
     let millionths = 1_000_000;
     scaled(text, 9).filter(|billionths| billionths % millionths == 0).map(|billionths| billionths / millionths)
 }
 
-/// Reads a quantity times ten to the power of `shift`.
+/// Parses a quantity and multiplies it by ten to the power of `shift`.
 fn scaled(text: &str, shift: i32) -> Option<u64> {
     let text = text.strip_prefix('+').unwrap_or(text);
     let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());
@@ -60,7 +61,7 @@ fn scaled(text: &str, shift: i32) -> Option<u64> {
     u64::try_from(amount).ok()
 }
 
-/// The meaning of a suffix: a factor, and a power of ten.
+/// Returns the factor and the power of ten of a suffix.
 fn factor(suffix: &str) -> Option<(u128, i32)> {
     if let Some(power) = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"].iter().position(|known| *known == suffix) {
         return Some((1 << (10 * (power + 1)), 0));
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_notation_of_kubernetes_is_read() {
+    fn parses_every_kubernetes_notation() {
         for (text, size) in [
             ("1", 1),
             ("1k", 1000),
@@ -119,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn settings_reach_members_in_a_notation_that_every_release_reads() {
-        let known = ["64MiB", "100B", "1.5GiB", "64Mi", "1.5k", "1e3"].map(of_setting);
+    fn settings_use_a_notation_that_every_release_accepts() {
+        let known = ["64MiB", "100B", "1.5GiB", "64Mi", "1.5k", "1e3"].map(normalize_setting);
         assert_eq!(known, ["64MiB", "100B", "1610612736B", "67108864B", "1500B", "1000B"]);
     }
 }

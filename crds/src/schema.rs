@@ -1,10 +1,10 @@
-//! Schemas of single fields that their Rust types do not determine.
+//! Custom schemas for fields whose Rust type is not specific enough.
 
 use schemars::{Schema, SchemaGenerator, json_schema};
 
-/// The pattern of a quantity of Kubernetes.
+/// Pattern of a Kubernetes quantity.
 const QUANTITY: &str = r"^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?$";
-/// The pattern of a size in settings: our notation, or a quantity that is not in thousandths.
+/// Pattern of a size in `spec.settings`: `64MiB`, or a quantity without the suffixes `m`, `u` and `n`.
 const SIZE: &str = r"^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$";
 
 /// A size on disk, such as `10Gi`.
@@ -12,12 +12,13 @@ pub(crate) fn quantity(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": QUANTITY, "maxLength": 32 })
 }
 
-/// An object of a Kubernetes type that the API server checks when the pod is made: spelled out, it would be most of the manifest.
+/// An unchecked object. The API server validates it when the pod is created. Its full schema would take up most of the
+/// manifest.
 pub(crate) fn any_object(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
 }
 
-/// A duration as our configuration writes it.
+/// A duration, such as `500ms` or `2s`.
 pub(crate) fn duration(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": r"^[0-9]+(ms|s|m|h|d)$", "maxLength": 32 })
 }

@@ -76,11 +76,15 @@ impl StorageClusterSpec {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Security {
-    /// Open: every client that reaches the store can read and change all keys and locks. Authenticated: a client needs an identity,
-    /// and a StorageAccess that allows its request. A change restarts no member. Default: Open.
+    /// Whether clients must authenticate. Changing it does not restart members.
+    ///
+    /// - Open: any client that can reach the store can read and change all keys and locks.
+    /// - Authenticated: a client needs an identity, and a StorageAccess that allows its request.
+    ///
+    /// Default: Open.
     pub clients: Clients,
-    /// Whether members log rejected requests and admin actions to standard output, as JSON lines. A change restarts the members one
-    /// after the other. Default: false.
+    /// If true, members log rejected requests and admin actions to standard output as JSON lines. Changing it restarts
+    /// the members one at a time. Default: false.
     pub audit: bool,
     /// Tokens for clients outside Kubernetes. Example: [{"user": "alice", "secretName": "alice-token"}].
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -105,8 +109,8 @@ pub struct TokenSecret {
     /// Name of the user in the subjects of a StorageAccess. Example: alice.
     #[schemars(length(min = 1, max = 253))]
     pub user: String,
-    /// Secret in this namespace. Its key `token` has at least 16 random characters. During a rotation, its key `previous` has the
-    /// old token. Changes of the Secret take effect within about a minute.
+    /// Name of a Secret in this namespace. Its key `token` must contain at least 16 random characters. To rotate the
+    /// token, keep the old one in the key `previous`. Changes to the Secret take effect within about a minute.
     #[schemars(schema_with = "schema::object_name")]
     pub secret_name: String,
 }
@@ -115,31 +119,42 @@ pub struct TokenSecret {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Tls {
-    /// Connections that the client port accepts. "Off" (YAML needs the quotes): plain HTTP. Optional: HTTP and HTTPS. Required:
-    /// HTTPS. With Optional or Required, new sidecars use HTTPS and send a token. Default: both are accepted, and sidecars use HTTPS
-    /// only if security.clients is Authenticated.
+    /// Protocols that the client port accepts.
+    ///
+    /// - "Off": only HTTP. The quotes are required in YAML.
+    /// - Optional: HTTP and HTTPS.
+    /// - Required: only HTTPS.
+    ///
+    /// With Optional or Required, new sidecars use HTTPS and send a token. If the field is not set, the port accepts
+    /// both protocols, and sidecars use HTTPS only if security.clients is Authenticated.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "TlsClients")]
     pub clients: Option<TlsClients>,
-    /// Mutual TLS on the peer and admin ports. An existing store takes one step after the other, each when all members support it:
-    /// "Off", Accept (members accept TLS), Connect (they connect with TLS), Required (they reject plain connections). A store that has
-    /// reached Required stays there. Default: Required.
+    /// Mutual TLS on the peer and admin ports. An existing store goes through these steps in order. Each step starts
+    /// when all members support it.
+    ///
+    /// - "Off": members do not use TLS. The quotes are required in YAML.
+    /// - Accept: members accept TLS connections.
+    /// - Connect: members also open their connections with TLS.
+    /// - Required: members reject connections without TLS. This step can't be undone.
+    ///
+    /// Default: Required.
     pub members: TlsMembers,
-    /// Issuer of cert-manager that signs the certificates. Its Secrets must contain ca.crt. Every certificate of that CA is an
-    /// identity in the store, so use a CA for this store alone. Default: the operator is the CA.
+    /// cert-manager issuer that signs the certificates. If not set, the operator creates its own CA. The issued Secrets
+    /// must contain ca.crt. Use a dedicated CA, because the store accepts every certificate of the CA as an identity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
     /// Additional DNS names and IP addresses in the members' certificate. Example: ["store.example.com"].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 253), pattern(r"^(\*\.)?[a-z0-9:]([-a-z0-9.:]*[a-z0-9])?$")))]
     pub extra_names: Vec<String>,
-    /// Lifetime of certificates. They are renewed after two thirds of it, without a restart. Default: 90d. Range: 10m to 3650d, and
-    /// at least 1h with issuerRef.
+    /// Lifetime of certificates. They are renewed after two thirds of this time, without a restart. With issuerRef, it
+    /// must be at least 1h. Default: 90d. Range: 10m to 3650d.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::lifetime")]
     pub certificate_lifetime: Option<String>,
-    /// Lifetime of the operator's CA for this store. It is replaced after two thirds of it, with an overlap in which both are trusted.
-    /// Default: 3650d. Range: 30m to 3650d.
+    /// Lifetime of the CA that the operator creates for this store. The CA is rotated after two thirds of this time.
+    /// Both CAs are trusted during the rotation. Default: 3650d. Range: 30m to 3650d.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::lifetime")]
     pub ca_lifetime: Option<String>,
@@ -210,8 +225,9 @@ pub struct Access {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 128), inner(length(max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")))]
     pub namespaces: Vec<String>,
-    /// Rights that the StorageAccess resources of each listed namespace may grant. They never grant admin. Default for a namespace:
-    /// all rights on the keys and locks that begin with its name and a slash. Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.
+    /// Maximum rights that the StorageAccess resources in each listed namespace can grant. They can never grant admin.
+    /// A namespace without an entry can grant all rights on keys and locks that start with its name and a slash.
+    /// Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schema::limits")]
     pub limits: BTreeMap<String, Vec<Grant>>,
@@ -225,30 +241,31 @@ pub struct SecurityStatus {
     pub observed_generation: i64,
     /// Whether clients need an identity: Open or Authenticated.
     pub clients: Clients,
-    /// Connections that the client port accepts: Off, Optional or Required.
+    /// Protocols that the client port accepts: Off (HTTP), Optional (HTTP and HTTPS) or Required (HTTPS).
     pub tls_clients: TlsClients,
     /// Step of mutual TLS between members: Off, Accept, Connect or Required. At Required, the admin port needs TLS and an identity.
     pub tls_members: TlsMembers,
     /// Audience that ServiceAccount tokens need.
     pub audience: String,
-    /// Version of the settings and access rules in the store. 0: the store has none yet.
+    /// Version of the security settings and access rules in the store, or 0 if the store has none yet.
     pub policy_version: i64,
-    /// Members that have not confirmed this version. They use the last one that they have received.
+    /// Members that have not confirmed policyVersion. They use the last version that they received.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members_behind: Vec<String>,
-    /// Time at which the first certificate that a member uses expires.
+    /// Earliest expiry time of the certificates that members use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires: Option<String>,
     /// Time at which the newest CA expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_expires: Option<String>,
-    /// Step of a replacement of the CA: DistributingCA or ReplacingCertificates. Absent: there is one CA.
+    /// Current step of a CA rotation: DistributingCA or ReplacingCertificates. Absent if no rotation is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_rotation: Option<String>,
-    /// Reason why a part of spec.security, spec.tls or spec.access is not in effect, as in the condition SecurityReady. Empty: all is.
+    /// Reason why a part of spec.security, spec.tls or spec.access is not in effect. Absent if all are in effect. See
+    /// docs/troubleshooting.md#securityready
     #[serde(skip_serializing_if = "String::is_empty")]
     pub waits_for: String,
-    /// The reason in words, and what to do.
+    /// Explanation of waitsFor, and what to do.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }

@@ -26,20 +26,21 @@ use crate::objects::Condition;
         derive = "PartialEq",
         doc = "Rights of ServiceAccounts and users on the keys and locks of a StorageCluster.",
         printcolumn = r#"{"name": "Cluster", "type": "string", "jsonPath": ".spec.cluster", "description": "The store"}"#,
-        printcolumn = r#"{"name": "Status", "type": "string", "jsonPath": ".status.phase", "description": "InEffect, NotEnforced, Pending or Rejected"}"#,
+        printcolumn = r#"{"name": "Status", "type": "string", "jsonPath": ".status.phase", "description": "State of the rights: InEffect, NotEnforced, Pending or Rejected"}"#,
         printcolumn = r#"{"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}"#,
-        printcolumn = r#"{"name": "Message", "type": "string", "jsonPath": ".status.message", "description": "Reason why it is not in effect, and what to do"}"#,
+        printcolumn = r#"{"name": "Message", "type": "string", "jsonPath": ".status.message", "description": "Reason why the rights are not in effect, and what to do"}"#,
     )
 )]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StorageAccessSpec {
-    /// The StorageCluster: NAME in this namespace, or NAME.NAMESPACE if its spec.access.namespaces lists this namespace. Example: demo.
+    /// Name of the StorageCluster. For a store in another namespace, write NAME.NAMESPACE. That store must list this
+    /// namespace in spec.access.namespaces. Example: demo.
     #[schemars(length(max = 104), pattern(r"^[a-z]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?$"))]
     pub cluster: String,
     /// Identities that get the rights. Example: [{"serviceAccount": "orders"}, {"user": "alice"}].
     #[schemars(length(min = 1, max = 64))]
     pub subjects: Vec<Subject>,
-    /// The rights. Example: [{"keys": "orders/", "can": ["read", "write"]}].
+    /// Rights to grant to the subjects. Example: [{"keys": "orders/", "can": ["read", "write"]}].
     #[schemars(length(min = 1, max = 256))]
     pub allow: Vec<Grant>,
 }
@@ -50,15 +51,16 @@ pub struct StorageAccessSpec {
 #[cfg_attr(feature = "kubernetes", derive(KubeSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(feature = "kubernetes", x_kube(
-    validation = Rule::new("has(self.serviceAccount) != has(self.user)").message("a subject needs either serviceAccount or user"),
-    validation = Rule::new("!has(self.user) || !has(self.__namespace__)").message("a user has no namespace"),
+    validation = Rule::new("has(self.serviceAccount) != has(self.user)").message("a subject must have either serviceAccount or user, but not both"),
+    validation = Rule::new("!has(self.user) || !has(self.__namespace__)").message("a user has no namespace: set namespace only with serviceAccount"),
 ))]
 pub struct Subject {
     /// Name of a ServiceAccount. Example: orders.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), pattern(r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
     pub service_account: Option<String>,
-    /// Namespace of the ServiceAccount: that of the store, or one in its spec.access.namespaces. Default: that of this resource.
+    /// Namespace of the ServiceAccount. It must be the store's namespace, or be listed in the store's
+    /// spec.access.namespaces. Default: the namespace of this resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub namespace: Option<String>,
@@ -74,27 +76,33 @@ pub struct Subject {
 #[cfg_attr(feature = "kubernetes", derive(KubeSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(feature = "kubernetes", x_kube(
-    validation = Rule::new("!has(self.keys) || !has(self.locks)").message("an entry has either keys or locks: write two entries"),
-    validation = Rule::new("!has(self.keys) || self.can.all(it, it in ['read', 'write'])").message("the rights on keys are read and write"),
-    validation = Rule::new("!has(self.locks) || self.can.all(it, it in ['hold', 'inspect'])").message("the rights on locks are hold and inspect"),
+    validation = Rule::new("!has(self.keys) || !has(self.locks)").message("an entry can have either keys or locks: use two entries to grant both"),
+    validation = Rule::new("!has(self.keys) || self.can.all(it, it in ['read', 'write'])").message("the only rights on keys are read and write"),
+    validation = Rule::new("!has(self.locks) || self.can.all(it, it in ['hold', 'inspect'])").message("the only rights on locks are hold and inspect"),
     validation = Rule::new("has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])")
-        .message("read and write need keys, hold and inspect need locks; the empty prefix means all"),
+        .message("read and write require a prefix in keys, and hold and inspect require a prefix in locks; an empty \
+         prefix matches everything"),
 ))]
 pub struct Grant {
-    /// Prefix of keys. "" means all keys. There are no wildcards. Example: orders/.
+    /// Key prefix that the rights apply to. "" matches all keys. Wildcards are not supported. Example: orders/.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub keys: Option<String>,
-    /// Prefix of names of locks. "" means all locks. Example: orders-.
+    /// Lock name prefix that the rights apply to. "" matches all locks. Example: orders-.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub locks: Option<String>,
-    /// With keys: read, write. With locks: hold, inspect. With neither: admin, metrics.
+    /// Allowed operations.
+    ///
+    /// - With `keys`: read (get and list keys, use them in conditions) and write (put and delete keys).
+    /// - With `locks`: hold (acquire, renew and release locks, use them as fences) and inspect (see holders and
+    ///   queues).
+    /// - With neither: admin (use the admin port) and metrics (read metrics).
     #[schemars(length(min = 1, max = 6))]
     pub can: Vec<Can>,
 }
 
-/// A right.
+/// An operation that a grant allows.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum Can {
@@ -118,21 +126,31 @@ pub enum Can {
 pub struct StorageAccessStatus {
     /// Generation of the spec that this status describes.
     pub observed_generation: i64,
-    /// InEffect: the store applies the rights. NotEnforced: the store has them, but it is Open, so all clients have all rights.
-    /// Pending: the store does not have them yet. Rejected: this resource grants nothing until it is corrected.
+    /// State of the rights.
+    ///
+    /// - InEffect: the store enforces them.
+    /// - NotEnforced: the store has received them, but its spec.security.clients is Open, so every client has all
+    ///   rights.
+    /// - Pending: the store has not received them yet.
+    /// - Rejected: this resource grants nothing until you correct it.
     pub phase: String,
-    /// Reason why it is not in effect, and what to do.
+    /// Reason why the rights are not in effect, and what to do.
     pub message: String,
-    /// Accepted: the rights are valid and within the limits of this namespace. Ready: the store has them.
+    /// Conditions of this resource. Each is True in the following case:
+    ///
+    /// - Accepted: the rights are valid and within the limits of this namespace.
+    /// - Ready: the store has received the rights.
+    ///
+    /// For causes and remedies, see docs/troubleshooting.md
     pub conditions: Vec<Condition>,
 }
 
 impl StorageAccessSpec {
-    /// The rule of a resource in `namespace`. The limits of that namespace are not checked.
+    /// Converts a resource in `namespace` to an access rule. Does not check the limits of that namespace.
     ///
     /// # Errors
     ///
-    /// The first mistake, with its field.
+    /// Returns the first validation error, with the name of its field.
     pub fn rule(&self, namespace: &str) -> Result<annulus_access::Rule, annulus_access::Invalid> {
         let subjects = self.subjects.iter().cloned().map(|subject| annulus_access::Subject {
             namespace: subject.namespace.or_else(|| subject.service_account.as_ref().map(|_| namespace.to_owned())),

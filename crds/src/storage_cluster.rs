@@ -1,4 +1,7 @@
-//! `StorageCluster`: a store of members, each a pod with a volume of its own.
+//! `StorageCluster`: a store whose members are pods, each with its own volume.
+//!
+//! Doc comments of fields appear in `kubectl explain` and in `docs/resources.md`. They can end with `Default: …`,
+//! `Range: …` and `Example: …`, in this order. `reference.rs` moves the first two into table columns.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +19,10 @@ use crate::objects::{Condition, EnvVar, ResourceRequirements, Toleration};
 use crate::security::{Access, Security, SecurityStatus, Tls};
 use crate::{quantity, schema};
 
-/// Most members that a cluster may have.
+/// Maximum number of members of a store.
 pub const MAX_REPLICAS: i32 = 1000;
 
-/// The wanted state of a store.
+/// Desired state of the store.
 #[derive(Deserialize, Serialize, Clone, Debug, PartialEq)]
 #[cfg_attr(not(feature = "kubernetes"), derive(JsonSchema))]
 #[cfg_attr(feature = "kubernetes", derive(CustomResource, KubeSchema))]
@@ -39,117 +42,123 @@ pub const MAX_REPLICAS: i32 = 1000;
         status_replicas_path = ".status.replicas",
         label_selector_path = ".status.selector"
     ),
-    printcolumn(name = "Members", type_ = "integer", json_path = ".spec.replicas", description = "Wanted number of members"),
+    printcolumn(name = "Members", type_ = "integer", json_path = ".spec.replicas", description = "Desired number of members"),
     printcolumn(name = "Ready", type_ = "integer", json_path = ".status.readyReplicas", description = "Number of members that are ready"),
     printcolumn(name = "Ring", type_ = "string", json_path = ".status.ring", description = "Whether all moves have finished: Balanced, Moving or Unknown"),
     printcolumn(name = "Epoch", type_ = "integer", json_path = ".status.mapEpoch", description = "Version of the list of members and assignments"),
-    printcolumn(name = "Status", type_ = "string", json_path = ".status.phase", description = "What the operator is doing"),
+    printcolumn(name = "Status", type_ = "string", json_path = ".status.phase", description = "Current activity of the operator"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Waits for", type_ = "string", json_path = ".status.plan.gate", description = "Reason why the next step waits", priority = 1),
-    printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "The reason in words, and what to do", priority = 1),
-    validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0").message("storage.size can't shrink below status.volumeSize, because the volumes have that size already"),
-    validation = Rule::new("self.metadata.name.size() <= 40").message("metadata.name has more than 40 characters: the names of members are made of it"),
-    validation = Rule::new("!self.metadata.name.endsWith('-members')").message("metadata.name ends in -members: the Service of another cluster's members may have that name"),
-    validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("metadata.name has to begin with a letter and may hold letters, digits and dashes: it becomes the name of a Service")
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "Explanation of the current step or wait, and what to do", priority = 1),
+    validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0").message("storage.size can't shrink below status.volumeSize, because the volumes already have that size"),
+    validation = Rule::new("self.metadata.name.size() <= 40").message("metadata.name must have at most 40 characters, because it is the prefix of member names"),
+    validation = Rule::new("!self.metadata.name.endsWith('-members')").message("metadata.name must not end in -members, because it could conflict with a Service of another StorageCluster"),
+    validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("metadata.name must begin with a letter and contain only lowercase letters, digits and dashes, because it is used as a Service name")
 ))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(feature = "kubernetes", x_kube(
     validation = Rule::new("self.replicationFactor <= self.replicas")
-        .message("replicas is below replicationFactor: every key needs as many members as it has replicas; lower it no further than that"),
+        .message("replicas is below replicationFactor, but each replica of a key needs its own member: increase replicas or decrease replicationFactor"),
     validation = Rule::new("!has(oldSelf.storage) || self.storage.storageClassName == oldSelf.storage.storageClassName")
-        .message("storage.storageClassName can't be changed: volumes stay in the class that they were made in"),
+        .message("storage.storageClassName can't be changed, because existing volumes can't move to another storage class"),
     validation = Rule::new("!has(self.security) || self.security.clients == 'Open' || !has(self.tls) || (self.tls.members == 'Required' && (!has(self.tls.clients) || self.tls.clients != 'Off'))")
         .message("security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off"),
     validation = Rule::new("!has(self.tls) || !has(self.tls.clients) || self.tls.clients != 'Required' || self.tls.members != 'Off'")
         .message("tls.clients Required needs certificates on all members: tls.members must not be Off"),
 ))]
 pub struct StorageClusterSpec {
-    /// Number of members. The store keeps serving while it changes. Default: 3. Range: 1 to 1000, and at least replicationFactor.
-    /// Example: 5.
+    /// Number of members (pods). It must be at least replicationFactor. The store stays available while it scales.
+    /// Default: 3. Range: 1 to 1000. Example: 5.
     #[serde(default = "three")]
     #[schemars(range(min = 1, max = 1000))]
     pub replicas: i32,
-    /// Number of replicas of each key, each on another member. A majority has to acknowledge each write: with 3 replicas, the store
-    /// survives the loss of any one member, with 5 of any two. The store keeps serving while the number changes. Default: 3.
-    /// Values: 1, 3, 5, 7.
+    /// Number of replicas of each key, each on a different member. A majority of the replicas must acknowledge every
+    /// write. With 3 replicas, the store survives the loss of any one member. With 5, it survives the loss of any two.
+    /// The store stays available while the number changes. Default: 3. Range: 1, 3, 5 or 7.
     #[serde(default = "three")]
     #[schemars(range(min = 1, max = 7))]
-    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self % 2 == 1").message("replicationFactor has to be odd: an even one costs a member and tolerates no more")))]
+    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self % 2 == 1").message("replicationFactor must be odd (1, 3, 5 or 7): an even number uses an extra replica without tolerating an extra failure")))]
     pub replication_factor: i32,
-    /// Number of partitions of the keys: a power of two, and several times the largest number of members that the store will ever
-    /// have. It can't be changed. Default: 128. Range: 1 to 4096.
+    /// Number of partitions that the keys are divided into. It must be a power of two, and it can't be changed later.
+    /// Choose several times the largest number of members that you expect. Default: 128. Range: 1 to 4096.
     #[serde(default = "partitions")]
     #[schemars(range(min = 1, max = 4096))]
-    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self == oldSelf").message("partitions can't be changed")))]
-    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]").message("partitions has to be a power of two from 1 to 4096")))]
+    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self == oldSelf").message("partitions can't be changed after the StorageCluster is created")))]
+    #[cfg_attr(feature = "kubernetes", x_kube(validation = Rule::new("self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]").message("partitions must be a power of two from 1 to 4096")))]
     pub partitions: i32,
-    /// Image of the members. Another image restarts them one after the other. Default: nodeImage of the operator's chart at the
-    /// time when the store is created; a newer operator does not change it. Example: registry.example/annulus/node:1.2.0.
+    /// Container image of the members. Changing it restarts the members one at a time. Upgrading the operator does not
+    /// change the image of an existing store. Default: the chart value nodeImage when the store is created. Example:
+    /// registry.example/annulus/node:1.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub image: Option<String>,
-    /// When nodes pull the image: Always, IfNotPresent or Never. Default: Always for the tag latest, IfNotPresent for others.
+    /// Pull policy of the image: Always, IfNotPresent or Never. Default: Always for the tag latest, otherwise
+    /// IfNotPresent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<PullPolicy>,
-    /// Volumes of the members.
+    /// Size and storage class of the members' volumes.
     #[serde(default)]
     pub storage: Storage,
-    /// Requests and limits of each member's container, as in a pod. Default: none, so that a member can use all of its node.
-    /// Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}.
+    /// CPU and memory requests and limits of each member, as in a container. To limit memory, set limits.memory. The
+    /// default of settings.cacheBytes follows that limit. Without limits, a member can use all resources of its node. A
+    /// change restarts the members one at a time. Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits":
+    /// {"memory": "1Gi"}}.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
-    /// Distribution of the members over nodes and zones.
+    /// Placement of members across nodes and zones. Changing zoneKey or spread restarts the members one at a time.
     #[serde(default)]
     pub topology: Topology,
-    /// Additions to the pods of the members.
+    /// Extra metadata and scheduling settings for the member pods. Changing them restarts the members one at a time.
     #[serde(default)]
     pub pod_template: PodTemplate,
-    /// Settings of the members, as `annulus node` has them.
+    /// Configuration of the members. Changing it restarts the members one at a time. For valid ranges, see
+    /// docs/configuration.md
     #[serde(default)]
     pub settings: Settings,
-    /// Which volumes are kept, deleted and used again.
+    /// Rules for keeping, deleting and reusing volumes.
     #[serde(default)]
     pub volume_retention: VolumeRetention,
-    /// When the operator replaces a member that is lost.
+    /// Automatic replacement of lost members.
     #[serde(default)]
     pub replacement: Replacement,
     /// Authentication of clients, and the audit log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Security,
-    /// Encryption and certificates. A change restarts no member.
+    /// Encryption and certificates. Changing them does not restart members.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tls: Tls,
     /// Other namespaces that share the store.
     #[serde(default, skip_serializing_if = "is_default")]
     pub access: Access,
-    /// The NetworkPolicy of the members. With the defaults of the operator's chart, only members and the operator reach the peer and
-    /// admin ports, and every client reaches the client port.
+    /// NetworkPolicy of the members. With the default chart values, only members and the operator can reach the peer
+    /// and admin ports, and any client can reach the client port.
     #[serde(default)]
     pub network_policy: NetworkPolicy,
-    /// Protects this resource from deletion. With the admission policy of the operator's chart, the API server rejects a deletion.
-    /// Without it, the store keeps running until this is false, and is deleted then. Default: false.
+    /// Protects this resource from deletion. The admission policy of the operator's chart makes the API server reject
+    /// the deletion. If that policy is not installed, the deletion stays pending, and the store keeps running until you
+    /// set this field to false. Default: false.
     #[serde(default)]
     pub deletion_protection: bool,
-    /// Stops all changes by the operator, until it is false again. The status stays current, and moves that are in progress
-    /// continue. A deletion waits, too, unless the whole namespace is deleted. Certificates, tokens and access rules are still
-    /// updated. Default: false.
+    /// If true, the operator makes no changes to the store. It still updates the status, certificates, tokens and
+    /// access rules. Moves that are in progress continue. Deleting this resource waits until the field is false, unless
+    /// the whole namespace is deleted. Default: false.
     #[serde(default)]
     pub paused: bool,
 }
 
-/// When an image is pulled.
+/// Image pull policy, as in a container.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// Whenever a pod starts.
+    /// Pull whenever a pod starts.
     Always,
-    /// When the node does not have it.
+    /// Pull if the node does not have the image.
     IfNotPresent,
-    /// Not at all.
+    /// Only use an image that the node already has.
     Never,
 }
 
 impl PullPolicy {
-    /// As Kubernetes writes it.
+    /// Returns the value for a container's `imagePullPolicy`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Always => "Always",
@@ -166,18 +175,18 @@ impl PullPolicy {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[cfg_attr(feature = "kubernetes", x_kube(
     validation = Rule::new("quantity(self.size).compareTo(quantity('64Mi')) >= 0")
-        .message("storage.size has to be 64Mi at least"),
+        .message("storage.size must be at least 64Mi"),
     validation = Rule::new("quantity(self.size).compareTo(quantity('1Pi')) <= 0")
-        .message("storage.size is more than 1Pi, and no volume is that large"),
+        .message("storage.size must be at most 1Pi"),
 ))]
 pub struct Storage {
-    /// Size of each member's volume. Volumes grow if their storage class allows it. They never shrink, so a lower value is accepted
-    /// only while no volume is larger. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.
+    /// Size of each member's volume. You can increase it if the storage class allows volume expansion. Volumes never
+    /// shrink, so you can't decrease it below status.volumeSize. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.
     #[serde(default = "ten_gibibytes")]
     #[schemars(schema_with = "schema::quantity")]
     pub size: String,
-    /// Storage class of the volumes. Empty: the default class of the Kubernetes cluster. "-": no class, for volumes that an
-    /// administrator creates. It can't be changed. Default: empty. Example: fast-ssd.
+    /// Storage class of the volumes. It can't be changed later. If empty, the default class of the Kubernetes cluster
+    /// is used. Use "-" for manually provisioned volumes without a class. Default: empty. Example: fast-ssd.
     #[serde(default)]
     #[schemars(length(max = 253))]
     pub storage_class_name: String,
@@ -193,17 +202,22 @@ impl Default for Storage {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Topology {
-    /// Label of nodes that names their zone. Replicas of a key are in different zones if there are enough. Default:
-    /// topology.kubernetes.io/zone. Example: topology.example/rack.
+    /// Node label that contains the zone. The replicas of a key are placed in different zones, if there are enough
+    /// zones. Default: topology.kubernetes.io/zone. Example: topology.example/rack.
     #[serde(default = "zone_key")]
     #[schemars(length(min = 1, max = 253))]
     pub zone_key: String,
-    /// Preferred: members share a node or a zone if there is no better place. Required: a member waits until its node has no other
-    /// member, and the zones are even. Default: Preferred.
+    /// Strictness of spreading members over nodes and zones.
+    ///
+    /// - Preferred: members share a node or a zone if no better node is available.
+    /// - Required: a member stays pending until it can have its own node and keep the zones balanced.
+    ///
+    /// Default: Preferred.
     #[serde(default)]
     pub spread: Spread,
-    /// Lets the operator move members to zones that have too few, for example after a node was drained. It replaces one member at a time, and
-    /// copies its data. Default: false, and the condition ZonesBalanced reports uneven zones.
+    /// If true, the operator moves members to zones that have too few, for example after a node drain. It replaces one
+    /// member at a time and copies its data. If false, uneven zones are only reported in the condition ZonesBalanced.
+    /// Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rebalance: bool,
 }
@@ -214,17 +228,17 @@ impl Default for Topology {
     }
 }
 
-/// Strictness of the distribution.
+/// Strictness of spreading members over nodes and zones.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Spread {
-    /// Members share a node or a zone if there is no better place.
+    /// Members share a node or a zone if no better node is available.
     #[default]
     Preferred,
-    /// A member waits until its node has no other member, and the zones are even.
+    /// A member stays pending until it can have its own node and keep the zones balanced.
     Required,
 }
 
-/// Additions to the pods of the members. A change restarts the members one after the other.
+/// Extra metadata and scheduling settings for the member pods.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct PodTemplate {
@@ -234,7 +248,7 @@ pub struct PodTemplate {
     /// Additional annotations. Example: {"prometheus.io/scrape": "true"}.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Environment variables. Names that begin with ANNULUS_ are ignored: use settings instead.
+    /// Additional environment variables. Names that start with ANNULUS_ are ignored. Use spec.settings for those.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub env: Vec<EnvVar>,
@@ -245,11 +259,11 @@ pub struct PodTemplate {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::any_object")]
     pub affinity: Option<serde_json::Value>,
-    /// Taints of nodes that members tolerate, as in a pod.
+    /// Tolerations, as in a pod.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub tolerations: Vec<Toleration>,
-    /// Priority class of the pods. Default: that of the Kubernetes cluster.
+    /// PriorityClass of the pods. If not set, the default of the Kubernetes cluster is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority_class_name: Option<String>,
     /// Names of Secrets with credentials for the image's registry. Example: ["registry-login"].
@@ -258,24 +272,25 @@ pub struct PodTemplate {
     pub image_pull_secrets: Vec<String>,
 }
 
-/// Settings of the members. A change restarts the members one after the other.
+/// Configuration of the members, passed to `annulus node` as environment variables.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Settings {
-    /// Largest value of a key. Default: 1MiB. Example: 512KiB.
+    /// Maximum size of a value. Default: 1MiB. Example: 512KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub max_value_bytes: Option<String>,
-    /// Largest number of client connections of each member. Default: 4096. Range: 1 to 1000000.
+    /// Maximum number of client connections per member. Default: 4096. Range: 1 to 1000000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_connections: Option<i32>,
-    /// Size of the cache of each lane. Default: 1/32 of the container's memory limit, at least 4MiB and at most 64MiB. Example:
-    /// 32MiB.
+    /// Memory for the storage cache, per lane. A lane is a worker that stores some of a member's replicas. Default:
+    /// 1/32 of the container's memory limit, between 4MiB and 64MiB. Example: 32MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub cache_bytes: Option<String>,
-    /// Bytes per second that each lane sends when replicas move. Default: 4GiB. Example: 64MiB.
+    /// Maximum bytes per second that each lane sends when replicas move to other members. Default: 4GiB. Example:
+    /// 64MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::size")]
     pub max_move_rate: Option<String>,
@@ -283,17 +298,18 @@ pub struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::duration")]
     pub election_timeout: Option<String>,
-    /// Log level: error, warn, info, debug, trace or off, or directives. Default: info. Example: info,annulus_node=debug.
+    /// Log level (error, warn, info, debug, trace or off), or a comma-separated list of filters. Default: info.
+    /// Example: info,annulus_node=debug.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub log_level: Option<String>,
 }
 
 impl Settings {
-    /// Those that are given, as variables of a member's environment.
+    /// Returns an environment variable for each field that is set.
     pub fn variables(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
         let Self { max_value_bytes, max_connections, cache_bytes, max_move_rate, election_timeout, log_level } = self;
-        let size = |size: &Option<String>| size.as_deref().map(quantity::of_setting);
+        let size = |size: &Option<String>| size.as_deref().map(quantity::normalize_setting);
         let all = [
             ("ANNULUS_LOG_LEVEL", log_level.clone()),
             ("ANNULUS_MAX_VALUE_BYTES", size(max_value_bytes)),
@@ -306,60 +322,74 @@ impl Settings {
     }
 }
 
-/// Which volumes are kept, deleted and used again.
+/// Rules for keeping, deleting and reusing volumes.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct VolumeRetention {
-    /// Volume of a member that has left the store. Delete: the operator deletes it; its replicas are on other members. Retain: it
-    /// stays, and no member uses it again. Default: Delete.
+    /// Action for the volume of a member that has left the store. Its data is already on other members.
+    ///
+    /// - Delete: the operator deletes the volume.
+    /// - Retain: the volume is kept, but never used again.
+    ///
+    /// Default: Delete.
     pub when_scaled: WhenScaled,
-    /// Volumes after this resource is deleted. Retain: they stay, and a StorageCluster that is created again with the same name
-    /// continues the store. Delete: the operator deletes them with all data. Default: Retain.
+    /// Action for the volumes when this resource is deleted.
+    ///
+    /// - Retain: the volumes are kept. A new StorageCluster with the same name reuses them and their data.
+    /// - Delete: the operator deletes the volumes and all data.
+    ///
+    /// Default: Retain.
     pub when_deleted: WhenDeleted,
-    /// Volumes that an earlier StorageCluster of this name left. Always: its store continues. If the volumes belong to several
-    /// stores, or too many are missing, the operator waits, and the status says what to do. Never: the operator creates a new,
-    /// empty store, and the old volumes stay unused. Default: Always.
+    /// Whether to reuse the volumes of a deleted StorageCluster with the same name.
+    ///
+    /// - Always: the store restarts with its old data. If the volumes belong to several stores, or too many are
+    ///   missing, the operator waits and explains what to do in the status.
+    /// - Never: the operator creates a new, empty store and does not use the old volumes.
+    ///
+    /// Default: Always.
     pub adopt: Adopt,
 }
 
-/// Use of volumes that an earlier StorageCluster of the same name left.
+/// Whether to reuse the volumes of a deleted StorageCluster with the same name.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Adopt {
-    /// The store continues with them.
+    /// The store restarts with its old data.
     #[default]
     Always,
     /// A new store is created.
     Never,
 }
 
-/// Volume of a member that has left the store.
+/// Action for the volume of a member that has left the store.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenScaled {
-    /// The operator deletes it.
+    /// Delete the volume.
     #[default]
     Delete,
-    /// It stays.
+    /// Keep the volume.
     Retain,
 }
 
-/// Volumes after the resource is deleted.
+/// Action for the volumes when the StorageCluster is deleted.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenDeleted {
-    /// They stay.
+    /// Keep the volumes.
     #[default]
     Retain,
-    /// They are deleted.
+    /// Delete the volumes.
     Delete,
 }
 
-/// When the operator replaces a member that is lost.
+/// Automatic replacement of lost members.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Replacement {
-    /// Seconds without any contact to a member before another one replaces it. Default: 600. Range: 10 to 604800.
+    /// Number of seconds that a member must be unreachable before the operator replaces it. Default: 600. Range: 10 to
+    /// 604800.
     #[schemars(range(min = 10, max = 604_800))]
     pub after_seconds: i32,
-    /// Number of members that are replaced at the same time. 0: the operator replaces none. Default: 1. Range: 0 to 100.
+    /// Maximum number of members that are replaced at the same time. 0 disables replacement. Default: 1. Range: 0 to
+    /// 100.
     #[schemars(range(min = 0, max = 100))]
     pub max_concurrent: i32,
 }
@@ -374,21 +404,31 @@ impl Default for Replacement {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct NetworkPolicy {
-    /// Whether only pods of this namespace and of access.namespaces reach the client port. Default: false.
+    /// If true, only pods in this namespace and in access.namespaces can reach the client port. Default: false.
     pub enabled: bool,
 }
 
-/// State of the store, as the operator saw it at lastChecked.
+/// Observed state of the store, as of lastChecked.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageClusterStatus {
     /// Generation of the spec that this status describes.
     pub observed_generation: i64,
-    /// What the operator is doing. Creating: there is no store yet. Running: there is nothing to do. Scaling: members join or
-    /// leave. Moving: replicas are copied to other members. Rolling: members restart one after the other. Replacing: a new member
-    /// takes the place of a lost one. Mending: missing objects are created. Waiting: plan.gate names the reason. Failing: a step
-    /// failed, see plan.message. Invalid: a part of the spec has no effect, see the condition Progressing. Unreachable: no member
-    /// reports the state of the store. Paused. Deleting.
+    /// Current activity of the operator.
+    ///
+    /// - Creating: the store does not exist yet.
+    /// - Running: there is nothing to do.
+    /// - Scaling: members are joining or leaving.
+    /// - Moving: replicas are being copied to other members.
+    /// - Rolling: members are restarting one at a time.
+    /// - Replacing: a new member is replacing a lost member.
+    /// - Mending: missing Kubernetes objects are being recreated.
+    /// - Waiting: the next step is blocked. See plan.gate.
+    /// - Failing: a step failed. See plan.message.
+    /// - Invalid: a part of the spec is ignored. See the condition Progressing.
+    /// - Unreachable: no member reports the state of the store.
+    /// - Paused: spec.paused is true.
+    /// - Deleting: the store is being deleted.
     pub phase: String,
     /// Number of members.
     pub replicas: i32,
@@ -396,21 +436,22 @@ pub struct StorageClusterStatus {
     pub ready_replicas: i32,
     /// Label selector of the members' pods, for kubectl scale and autoscalers.
     pub selector: String,
-    /// Time of the last check. The operator updates it about once per minute. If it is older than 3 minutes, no operator is working.
+    /// Time at which the operator last checked the store. It is updated about once per minute. If it is older than 3
+    /// minutes, no operator is active.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_checked: Option<String>,
     /// Size of the largest volume.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
-    /// Identity of the store. It stays if the resource is deleted and created again.
+    /// Unique id of the store. It stays the same if this resource is recreated and reuses its volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// Version of the list of members and assignments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub map_epoch: Option<i64>,
-    /// Format level of the store's data. It rises when all members support a higher one. After that, members can no longer run older
-    /// releases.
+    /// Version of the store's data format. It increases when all members support a higher level. After that, members
+    /// can no longer run older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format_level: Option<i32>,
     /// Whether all moves have finished: Balanced, Moving or Unknown.
@@ -418,26 +459,36 @@ pub struct StorageClusterStatus {
     /// Image of the members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Highest number that a member was created with.
+    /// Highest ordinal that has been assigned to a member. Ordinals are never reused.
     pub last_ordinal: i64,
-    /// The members by name.
+    /// Status of each member.
     pub members: Vec<MemberStatus>,
-    /// The next step, and what it waits for. Absent: there is nothing to do.
+    /// The operator's next step, and the reason if it must wait. Absent if there is nothing to do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanStatus>,
-    /// Sidecars of applications that use this store. Absent: there are none.
+    /// Sidecars of applications that use this store. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sidecars: Option<SidecarsStatus>,
-    /// Security settings that are in effect. Absent: the operator has not checked them yet.
+    /// Security settings that are in effect. Absent until the operator has checked them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
-    /// Available: the store serves all keys at its Service. Progressing: the operator is changing something. Degraded: a member is
-    /// not ready. RingBalanced: all moves have finished. ZonesBalanced: the members are distributed evenly over the
-    /// zones. QuorumAtRisk: partitions have no quorum (QuorumLost), or would lose it if one more member fails (NoneToSpare), as while
-    /// one of three members restarts. With a single replica of each key, it is False with the reason SingleReplica. DiskPressure: a
-    /// disk is nearly full. ScaleDownBlocked: a member can't leave or be drained, because there is no space (DiskSpace), too few
-    /// members would remain (ReplicationFactor, DrainRefused), or the store rejects it (QuorumAtRisk, StoreRefuses).
-    /// SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
+    /// Conditions of the store. Each is True in the following case:
+    ///
+    /// - Available: the store serves all keys through its Service.
+    /// - Progressing: the operator is applying a change.
+    /// - Degraded: a member is missing or not ready.
+    /// - RingBalanced: no replicas remain to be moved between members.
+    /// - ZonesBalanced: the members are spread evenly over the zones.
+    /// - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails
+    ///   (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the
+    ///   condition is False (SingleReplica).
+    /// - DiskPressure: a member's disk is nearly full.
+    /// - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few
+    ///   members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk,
+    ///   StoreRefuses).
+    /// - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
+    ///
+    /// For causes and remedies, see docs/troubleshooting.md
     pub conditions: Vec<Condition>,
 }
 
@@ -449,7 +500,7 @@ pub struct SidecarsStatus {
     pub total: i32,
     /// Number of sidecars that are at least two minor versions older than the operator. To update one, delete its pod.
     pub outdated: i32,
-    /// Number of running pods that ask for a sidecar and have none, for example because no operator was running when they were created.
+    /// Number of running pods that request a sidecar but have none, for example because no operator was running when they were created.
     /// `kubectl annulus sidecars` lists them. To add the sidecar, delete the pod.
     #[serde(skip_serializing_if = "is_zero")]
     pub missing: i32,
@@ -461,70 +512,91 @@ pub struct SidecarsStatus {
 pub struct MemberStatus {
     /// Name of the member, its pod and its volume claim.
     pub name: String,
-    /// Identity in the store. Empty: it is not a member yet.
+    /// Id of the member in the store. Empty until the member has joined.
     pub id: String,
-    /// Zone of its node.
+    /// Zone of the member's node.
     pub zone: String,
-    /// Node of its pod.
+    /// Node that runs the member's pod.
     pub node: String,
-    /// Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.
+    /// State of the member: Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.
     pub state: String,
-    /// Version of the program that it runs.
+    /// Version of Annulus that the member runs.
     pub version: String,
-    /// Whether it serves requests with current data.
+    /// Whether the member is up to date and serves requests.
     pub ready: bool,
-    /// Number of partitions of which it holds a replica.
+    /// Number of partition replicas on the member.
     pub replicas: i64,
-    /// Number of partitions that it leads.
+    /// Number of partitions that the member leads.
     pub leaders: i64,
-    /// What is wrong with it, and what to do.
+    /// Description of the member's problem, and what to do. Absent if there is no problem.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Time since when the other members have not heard of it. For a pod that has never been a member: time since when its node
-    /// does not start it.
+    /// Time at which the other members lost contact with this member. For a pod that has never joined, the time since
+    /// which its node has failed to start it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unheard_since: Option<String>,
-    /// Disk of its volume. Updated with lastChecked.
+    /// Disk usage of the member's volume, as of lastChecked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,
 }
 
-/// Disk of a member.
+/// Disk usage of a member's volume.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DiskStatus {
-    /// Size in bytes.
+    /// Capacity in bytes.
     pub total_bytes: i64,
-    /// Used bytes, also by others if the volume shares a disk.
+    /// Used bytes. If the volume shares a disk, this includes other data on that disk.
     pub used_bytes: i64,
 }
 
-/// The next step, and what it waits for.
+/// The operator's next step, and the reason if it must wait.
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlanStatus {
-    /// The next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember,
-    /// StopMembers or Finish. Empty: it waits.
+    /// Next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember,
+    /// StopMembers or Finish. Empty while the operator waits.
     pub step: String,
-    /// The member that it concerns.
+    /// Name of the affected member.
     pub member: String,
-    /// Reason for waiting. These end without help: `PodsStopping` (pods have to stop), `PodNotReady` (a pod does not exist or can't
-    /// start yet), `MemberSilent` (a member does not respond yet), `VolumesUnidentified` (the members of an earlier store have to
-    /// report its identity), `MovesUnderWay` (replicas are copied), `MemberNotReady`, `MemberBehind` (another member is not ready,
-    /// or has no contact to its peers). These need you, or something that has to return: `Paused`, `DeletionProtected`,
-    /// `VolumeNotBound` (a claim has no volume), `NodeDown`, `HeldByOthers` (a finalizer keeps a pod), `ForeignVolume` (a volume
-    /// belongs to another store), `SeveralStores` (earlier StorageClusters of this name left volumes of several stores),
-    /// `StoreUnreachable` (no member reports the state of the store), `StoreLost` (all volumes are empty), `QuorumAtRisk` (a
-    /// partition would lose its quorum), `MassFailure` (too many members are missing at the same time), `ReplacementBudget`
-    /// (replacement.maxConcurrent members are being replaced), `DiskSpace` (the remaining members have too little space),
-    /// `DrainRefused` (too few members would remain), `StoreRefuses` (the store rejected the step), `SecurityUnsupported`
-    /// (the image can't enforce spec.security or spec.tls, so no store is created).
+    /// Reason why the operator is waiting.
+    ///
+    /// These usually clear automatically:
+    ///
+    /// - `PodsStopping`: pods are still terminating.
+    /// - `PodNotReady`: a pod does not exist or can't start yet.
+    /// - `MemberSilent`: a member does not respond yet.
+    /// - `VolumesUnidentified`: members have not yet reported which store their volumes belong to.
+    /// - `MovesUnderWay`: replicas are being copied.
+    /// - `MemberNotReady`: another member is not ready.
+    /// - `MemberBehind`: another member has no contact with its peers, or has an outdated member list.
+    ///
+    /// These remain until you act, or until a failed node or member recovers:
+    ///
+    /// - `Paused`: spec.paused is true.
+    /// - `DeletionProtected`: spec.deletionProtection blocks the deletion.
+    /// - `VolumeNotBound`: a PersistentVolumeClaim has no volume.
+    /// - `NodeDown`: a member's node is down.
+    /// - `HeldByOthers`: a finalizer blocks the deletion of a pod.
+    /// - `ForeignVolume`: a volume belongs to another store.
+    /// - `SeveralStores`: the retained volumes belong to more than one store.
+    /// - `StoreUnreachable`: no member reports the state of the store.
+    /// - `StoreLost`: all volumes are empty.
+    /// - `QuorumAtRisk`: the step would leave a partition without a quorum.
+    /// - `MassFailure`: too many members are missing at the same time.
+    /// - `ReplacementBudget`: spec.replacement.maxConcurrent is reached.
+    /// - `DiskSpace`: the remaining members do not have enough disk space.
+    /// - `DrainRefused`: too few members would remain.
+    /// - `StoreRefuses`: the store rejected the step.
+    /// - `SecurityUnsupported`: the image can't enforce spec.security or spec.tls, so the store is not created.
+    ///
+    /// For causes and remedies, see docs/troubleshooting.md
     pub gate: String,
-    /// The reason in words, and what to do.
+    /// Explanation of the current step or wait, and what to do.
     pub message: String,
     /// Number of replicas that still have to be copied or removed.
     pub moves_left: i64,
-    /// Bytes that still have to be copied, rounded to two digits.
+    /// Bytes that remain to be copied, rounded to two significant digits.
     pub bytes_left: i64,
 }
 
@@ -533,8 +605,8 @@ fn is_zero(number: &i32) -> bool {
     *number == 0
 }
 
-/// A field that is skipped this way has no default in the schema. The API server then does not add it to existing resources, which
-/// an older operator could no longer read.
+/// Skipping a field with this function also omits its default from the schema. Otherwise the API server would add the
+/// field to existing resources, and an older operator could no longer read them.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -1,4 +1,4 @@
-//! What Helm makes of the operator's chart. It takes `helm`, so `cargo test` leaves these tests out; `cargo xtest` runs them.
+//! Tests of the rendered Helm charts. They require `helm`, so `cargo test` skips them and `cargo xtest` runs them.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Values that use everything there is.
+/// Values that enable every feature.
 const EVERYTHING: &[&str] = &[
     "replicas=3",
     "commonLabels.team=7",
@@ -45,11 +45,12 @@ const EVERYTHING: &[&str] = &[
     "metrics.serviceMonitor.enabled=true",
     "metrics.serviceMonitor.labels.release=prometheus",
     "metrics.alerts.enabled=true",
+    "metrics.alerts.runbookUrl=https://docs.example/troubleshooting.md",
     "metrics.tls.secretName=metrics",
 ];
 
-/// Values that leave out what can be left out.
-const LITTLE: &[&str] = &[
+/// Values that disable every optional feature.
+const MINIMAL: &[&str] = &[
     "memberNetworkPolicy.enabled=false",
     "deletionProtection.enabled=false",
     "aggregateRoles.enabled=false",
@@ -67,7 +68,7 @@ fn chart(name: &str) -> PathBuf {
 
 fn template(chart: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new("helm");
-    // A Helm that was built without a release's flags takes itself for a very old Kubernetes.
+    // A Helm binary built without release flags assumes a very old Kubernetes version.
     command.args(["template", "annulus-operator", "--kube-version", "1.34.0"]).arg(chart).args(arguments);
     command.output().expect("helm runs")
 }
@@ -94,44 +95,44 @@ fn only<'a>(documents: &'a [Value], kind: &'a str) -> &'a Value {
     first
 }
 
-/// A field that the type does not know gets lost on the way through it.
-fn nothing_is_misspelt<T: DeserializeOwned + Serialize>(document: &Value) {
+/// Detects misspelt fields, which are dropped in a round trip through the type.
+fn assert_round_trips<T: DeserializeOwned + Serialize>(document: &Value) {
     let typed: T = serde_json::from_value(document.clone()).unwrap_or_else(|error| panic!("{document:#}: {error}"));
     assert_eq!(serde_json::to_value(typed).unwrap(), *document);
 }
 
 #[test]
-fn every_object_is_what_kubernetes_knows() {
-    for values in [&[], EVERYTHING, LITTLE] {
-        known_to_kubernetes(&rendered(values));
+fn every_object_matches_its_kubernetes_type() {
+    for values in [&[], EVERYTHING, MINIMAL] {
+        assert_valid_objects(&rendered(values));
     }
 }
 
-fn known_to_kubernetes(documents: &[Value]) {
+fn assert_valid_objects(documents: &[Value]) {
     for document in documents {
         match document["kind"].as_str().unwrap() {
-            "ClusterRole" => nothing_is_misspelt::<ClusterRole>(document),
-            "ClusterRoleBinding" => nothing_is_misspelt::<ClusterRoleBinding>(document),
-            "Deployment" => nothing_is_misspelt::<Deployment>(document),
-            "MutatingWebhookConfiguration" => nothing_is_misspelt::<MutatingWebhookConfiguration>(document),
-            "NetworkPolicy" => nothing_is_misspelt::<NetworkPolicy>(document),
-            "Role" => nothing_is_misspelt::<Role>(document),
-            "RoleBinding" => nothing_is_misspelt::<RoleBinding>(document),
-            "Service" => nothing_is_misspelt::<Service>(document),
-            "ServiceAccount" => nothing_is_misspelt::<ServiceAccount>(document),
-            "ValidatingAdmissionPolicy" => nothing_is_misspelt::<ValidatingAdmissionPolicy>(document),
+            "ClusterRole" => assert_round_trips::<ClusterRole>(document),
+            "ClusterRoleBinding" => assert_round_trips::<ClusterRoleBinding>(document),
+            "Deployment" => assert_round_trips::<Deployment>(document),
+            "MutatingWebhookConfiguration" => assert_round_trips::<MutatingWebhookConfiguration>(document),
+            "NetworkPolicy" => assert_round_trips::<NetworkPolicy>(document),
+            "Role" => assert_round_trips::<Role>(document),
+            "RoleBinding" => assert_round_trips::<RoleBinding>(document),
+            "Service" => assert_round_trips::<Service>(document),
+            "ServiceAccount" => assert_round_trips::<ServiceAccount>(document),
+            "ValidatingAdmissionPolicy" => assert_round_trips::<ValidatingAdmissionPolicy>(document),
             "ValidatingAdmissionPolicyBinding" => {
-                nothing_is_misspelt::<ValidatingAdmissionPolicyBinding>(document);
+                assert_round_trips::<ValidatingAdmissionPolicyBinding>(document);
             }
-            "PodDisruptionBudget" => nothing_is_misspelt::<PodDisruptionBudget>(document),
+            "PodDisruptionBudget" => assert_round_trips::<PodDisruptionBudget>(document),
             "PrometheusRule" | "ServiceMonitor" => assert_eq!(document["apiVersion"], "monitoring.coreos.com/v1"),
             "Certificate" | "Issuer" => assert_eq!(document["apiVersion"], "cert-manager.io/v1"),
-            kind => panic!("a {kind} was not expected"),
+            kind => panic!("unexpected kind {kind}"),
         }
     }
 }
 
-/// The rules of all roles of a kind that the operator itself is bound to, as (namespace, rule).
+/// Returns (namespace, rule) for all of the operator's own roles of this kind.
 fn rules(documents: &[Value], kind: &str) -> Vec<(String, Value)> {
     let mut rules = Vec::new();
     for role in of_kind(documents, kind).filter(|role| !role.to_string().contains("aggregate-to")) {
@@ -144,17 +145,17 @@ fn rules(documents: &[Value], kind: &str) -> Vec<(String, Value)> {
 }
 
 #[test]
-fn no_role_has_a_wildcard_or_lists_secrets_but_the_webhooks_own() {
-    for values in [&[], EVERYTHING, LITTLE] {
+fn roles_have_no_wildcards_and_list_only_the_webhook_secret() {
+    for values in [&[], EVERYTHING, MINIMAL] {
         let documents = rendered(values);
         for role in of_kind(&documents, "ClusterRole").chain(of_kind(&documents, "Role")) {
             for rule in role["rules"].as_array().unwrap() {
-                let is_of_secrets = rule["resources"].to_string().contains("secrets");
+                let covers_secrets = rule["resources"].to_string().contains("secrets");
                 let is_named = rule["resourceNames"] == json!(["annulus-operator-webhook"]);
                 let is_by_name = rule["verbs"] == json!(["get", "create", "patch"]);
                 let also_deletes = rule["verbs"] == json!(["get", "create", "patch", "delete"]);
                 let is_own = role["kind"] == "Role" && role["metadata"]["namespace"] == "annulus-system";
-                assert!(!is_of_secrets || is_by_name || (is_own && (is_named || also_deletes)), "{role:#}");
+                assert!(!covers_secrets || is_by_name || (is_own && (is_named || also_deletes)), "{role:#}");
             }
             let text = role["rules"].to_string();
             for word in
@@ -167,15 +168,15 @@ fn no_role_has_a_wildcard_or_lists_secrets_but_the_webhooks_own() {
 }
 
 #[test]
-fn with_a_list_of_namespaces_nothing_in_others_may_be_read_or_changed() {
+fn permissions_are_limited_to_the_listed_namespaces() {
     let documents = rendered(&["namespaces={team-a,team-b}"]);
     let everywhere: Vec<Value> = rules(&documents, "ClusterRole").into_iter().map(|(_, rule)| rule).collect();
-    let look = json!(["get", "list", "watch"]);
+    let read_verbs = json!(["get", "list", "watch"]);
     assert_eq!(
         everywhere,
         [
-            json!({"apiGroups": [""], "resources": ["nodes"], "verbs": look}),
-            json!({"apiGroups": ["storage.k8s.io"], "resources": ["storageclasses"], "verbs": look}),
+            json!({"apiGroups": [""], "resources": ["nodes"], "verbs": read_verbs}),
+            json!({"apiGroups": ["storage.k8s.io"], "resources": ["storageclasses"], "verbs": read_verbs}),
             json!({"nonResourceURLs": ["/.well-known/openid-configuration", "/openid/v1/jwks"], "verbs": ["get"]}),
             json!({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["get"], "resourceNames": ["team-a", "team-b"]}),
             json!({
@@ -189,7 +190,7 @@ fn with_a_list_of_namespaces_nothing_in_others_may_be_read_or_changed() {
     };
     assert_eq!(of("team-a"), of("team-b"));
 
-    // Without a list the same rules hold everywhere.
+    // Without a list, the same rules apply cluster-wide.
     let all = rules(&rendered(&[]), "ClusterRole");
     assert_eq!(all.len(), everywhere.len() + of("team-a").len());
     assert!(of("team-a").iter().all(|rule| all.iter().any(|(_, found)| found == rule)));
@@ -200,7 +201,7 @@ fn with_a_list_of_namespaces_nothing_in_others_may_be_read_or_changed() {
 }
 
 #[test]
-fn the_lease_that_the_operator_asks_for_is_the_one_that_it_may_change() {
+fn the_operator_may_update_its_lease() {
     for values in [&[], EVERYTHING] {
         let documents = rendered(values);
         let environment = &only(&documents, "Deployment")["spec"]["template"]["spec"]["containers"][0]["env"];
@@ -236,9 +237,9 @@ fn the_operators_pod_meets_the_restricted_standard() {
     }
 }
 
-/// Members' network policies let in whoever has this label.
+/// The members' NetworkPolicies admit pods with this label.
 #[test]
-fn the_operators_pod_is_found_by_its_name() {
+fn the_operator_pod_has_the_name_label() {
     for values in [&[], EVERYTHING] {
         let documents = rendered(values);
         let labels = &only(&documents, "Deployment")["spec"]["template"]["metadata"]["labels"];
@@ -247,16 +248,16 @@ fn the_operators_pod_is_found_by_its_name() {
 }
 
 #[test]
-fn deletion_protection_ends_at_the_operators_namespaces() {
+fn deletion_protection_is_limited_to_the_listed_namespaces() {
     let documents = rendered(&["namespaces={team-a}"]);
     let binding = only(&documents, "ValidatingAdmissionPolicyBinding");
     assert_eq!(binding["spec"]["policyName"], only(&documents, "ValidatingAdmissionPolicy")["metadata"]["name"]);
     let namespaces = &binding["spec"]["matchResources"]["namespaceSelector"]["matchExpressions"][0]["values"];
     assert_eq!(*namespaces, json!(["team-a"]));
-    assert!(of_kind(&rendered(LITTLE), "ValidatingAdmissionPolicy").next().is_none());
+    assert!(of_kind(&rendered(MINIMAL), "ValidatingAdmissionPolicy").next().is_none());
 }
 
-/// The namespaces that a webhook is asked about, as (operator, values) of `kubernetes.io/metadata.name`.
+/// Returns a webhook's selectors on `kubernetes.io/metadata.name` as (operator, values).
 fn namespaces(webhook: &Value) -> Vec<(&str, &Value)> {
     let expressions = webhook["namespaceSelector"]["matchExpressions"].as_array().unwrap().iter();
     let by_name = expressions.filter(|expression| expression["key"] == "kubernetes.io/metadata.name");
@@ -264,36 +265,36 @@ fn namespaces(webhook: &Value) -> Vec<(&str, &Value)> {
 }
 
 #[test]
-fn the_webhook_is_asked_about_new_pods_that_ask_and_never_about_the_clusters_own() {
-    let never = json!(["kube-system", "kube-node-lease", "kube-public", "annulus-system"]);
+fn the_webhook_matches_opted_in_pods_outside_system_namespaces() {
+    let excluded = json!(["kube-system", "kube-node-lease", "kube-public", "annulus-system"]);
     for (values, policy) in [(&[] as &[&str], "Ignore"), (EVERYTHING, "Fail")] {
         let documents = rendered(values);
         let webhooks = only(&documents, "MutatingWebhookConfiguration")["webhooks"].as_array().unwrap();
-        let asks = |webhook: &Value| webhook["namespaceSelector"]["matchExpressions"][0].clone();
-        assert_eq!(asks(&webhooks[0]), json!({"key": "annulus.dev/inject", "operator": "Exists"}));
-        assert_eq!(asks(&webhooks[1]), json!({"key": "annulus.dev/inject", "operator": "DoesNotExist"}));
+        let inject_selector = |webhook: &Value| webhook["namespaceSelector"]["matchExpressions"][0].clone();
+        assert_eq!(inject_selector(&webhooks[0]), json!({"key": "annulus.dev/inject", "operator": "Exists"}));
+        assert_eq!(inject_selector(&webhooks[1]), json!({"key": "annulus.dev/inject", "operator": "DoesNotExist"}));
         assert!(webhooks[0]["matchConditions"].is_null() && webhooks[1]["matchConditions"].is_array());
         for webhook in webhooks {
             let names = namespaces(webhook);
-            assert_eq!(names[0], ("NotIn", &never));
+            assert_eq!(names[0], ("NotIn", &excluded));
             assert_eq!(names.get(1).is_some(), !values.is_empty());
             assert_eq!((&webhook["failurePolicy"], &webhook["sideEffects"]), (&json!(policy), &json!("None")));
             assert_eq!(webhook["rules"][0]["operations"], json!(["CREATE"]));
             let members = &webhook["objectSelector"]["matchExpressions"][0];
             assert_eq!(members["key"], annulus_crds::labels::MANAGED_BY);
             assert_eq!(members["values"], json!([annulus_crds::labels::MANAGER]));
-            // An upgrade that said what is trusted would take it away.
+            // If the chart set caBundle, an upgrade would overwrite the operator's value.
             assert!(webhook["clientConfig"]["caBundle"].is_null());
         }
     }
     let namespaces_of = rendered(&["namespaces={team-a}"]);
     let webhooks = &only(&namespaces_of, "MutatingWebhookConfiguration")["webhooks"];
     assert_eq!(namespaces(&webhooks[0])[1], ("In", &json!(["team-a"])));
-    assert!(of_kind(&rendered(LITTLE), "MutatingWebhookConfiguration").next().is_none());
+    assert!(of_kind(&rendered(MINIMAL), "MutatingWebhookConfiguration").next().is_none());
 }
 
 #[test]
-fn the_operator_is_told_of_the_webhook_that_the_chart_makes() {
+fn the_deployment_matches_the_webhook_objects() {
     for values in [&[], EVERYTHING] {
         let documents = rendered(values);
         let container = &only(&documents, "Deployment")["spec"]["template"]["spec"]["containers"][0];
@@ -319,7 +320,7 @@ fn the_operator_is_told_of_the_webhook_that_the_chart_makes() {
 }
 
 #[test]
-fn values_that_mean_nothing_are_refused() {
+fn invalid_values_are_rejected() {
     for value in [
         "image.tga=dev",
         "replica=2",
@@ -330,14 +331,19 @@ fn values_that_mean_nothing_are_refused() {
         "injection.failurePolicy=Maybe",
         "injection.cpuLimit=much",
         "imagePullSecrets[0].nam=registry",
+        "metrics.alerts.runbookUrl=docs/troubleshooting.md",
+        "metrics.alerts.runbookUrl=https://docs.example/troubleshooting.md#alerts",
     ] {
         let output = helm(&[value]);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains("values don't meet the specifications"), "{value}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && stderr.contains("values don't meet the specifications"),
+            "{value}: {stderr}"
+        );
     }
 }
 
-/// A copy of the operator's chart with other values by default.
+/// Copies the operator's chart and replaces its values.yaml.
 fn with_defaults(name: &str, values: &str) -> PathBuf {
     let (from, to) = (chart("annulus-operator"), Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
     std::fs::create_dir_all(to.join("templates")).unwrap();
@@ -352,18 +358,18 @@ fn with_defaults(name: &str, values: &str) -> PathBuf {
 }
 
 #[test]
-fn values_that_are_missing_or_empty_have_their_defaults() {
-    // `helm upgrade --reuse-values` has the values of the release before instead of values.yaml.
-    let usual = rendered(&[]);
+fn missing_and_empty_values_get_their_defaults() {
+    // `helm upgrade --reuse-values` uses the values of the previous release instead of values.yaml.
+    let defaults = rendered(&[]);
     let older =
         template(&with_defaults("older", "image: {pullPolicy: IfNotPresent}"), &["--namespace", "annulus-system"]);
-    assert_eq!(documents(&older, "no values.yaml"), usual);
+    assert_eq!(documents(&older, "no values.yaml"), defaults);
     let values = std::fs::read_to_string(chart("annulus-operator").join("values.yaml")).unwrap();
     let values: Value = serde_yaml::from_str(&values).unwrap();
     for key in values.as_object().unwrap().keys() {
-        assert_eq!(rendered(&[&format!("{key}=null")]), usual, "{key} is empty");
+        assert_eq!(rendered(&[&format!("{key}=null")]), defaults, "{key} is empty");
     }
-    // What was removed on purpose, or is false, stays so.
+    // Defaults do not override a removed limit or a false value.
     let documents = rendered(&["resources.limits.memory=null", "podDisruptionBudget.enabled=false"]);
     let resources = &only(&documents, "Deployment")["spec"]["template"]["spec"]["containers"][0]["resources"];
     assert!(resources["limits"]["memory"].is_null() && resources["requests"]["memory"].is_string());
@@ -371,30 +377,30 @@ fn values_that_are_missing_or_empty_have_their_defaults() {
 }
 
 #[test]
-fn a_chart_around_this_one_chooses_whether_it_is_installed() {
-    let around = Path::new(env!("CARGO_TARGET_TMPDIR")).join("around");
-    std::fs::create_dir_all(around.join("charts")).unwrap();
+fn a_parent_chart_can_disable_each_chart() {
+    let parent = Path::new(env!("CARGO_TARGET_TMPDIR")).join("around");
+    std::fs::create_dir_all(parent.join("charts")).unwrap();
     for name in ["annulus-operator", "annulus-crds"] {
-        let link = around.join("charts").join(name);
+        let link = parent.join("charts").join(name);
         let _ = std::fs::remove_file(&link);
         std::os::unix::fs::symlink(chart(name).canonicalize().unwrap(), link).unwrap();
     }
     let dependency = |name: &str| json!({"name": name, "version": "0.1.0", "condition": format!("{name}.enabled")});
-    let about = json!({"apiVersion": "v2", "name": "around", "version": "1.0.0",
+    let metadata = json!({"apiVersion": "v2", "name": "around", "version": "1.0.0",
                        "dependencies": [dependency("annulus-operator"), dependency("annulus-crds")]});
-    std::fs::write(around.join("Chart.yaml"), about.to_string()).unwrap();
+    std::fs::write(parent.join("Chart.yaml"), metadata.to_string()).unwrap();
     let values = json!({"annulus-operator": {"enabled": true, "resources": null}, "annulus-crds": {"enabled": false}});
-    std::fs::write(around.join("values.yaml"), values.to_string()).unwrap();
-    let installed = documents(&template(&around, &[]), "one of two");
+    std::fs::write(parent.join("values.yaml"), values.to_string()).unwrap();
+    let installed = documents(&template(&parent, &[]), "one of two");
     only(&installed, "Deployment");
     assert!(of_kind(&installed, "CustomResourceDefinition").next().is_none());
     let set = ["--set", "annulus-operator.enabled=false,annulus-crds.enabled=true"];
-    let installed = documents(&template(&around, &set), "the other one");
+    let installed = documents(&template(&parent, &set), "the other one");
     assert!(of_kind(&installed, "CustomResourceDefinition").next().is_some() && installed.len() == 2);
 }
 
 #[test]
-fn numbers_are_text_where_kubernetes_expects_text() {
+fn numbers_are_quoted_where_kubernetes_expects_strings() {
     let mut arguments = vec!["--namespace", "2024", "--name-template", "7"];
     for value in [
         "image.tag=20261224",
@@ -411,7 +417,7 @@ fn numbers_are_text_where_kubernetes_expects_text() {
     let mut command = Command::new("helm");
     command.args(["template", "--kube-version", "1.34.0"]).arg(chart).args(arguments);
     let documents = documents(&command.output().unwrap(), "numbers");
-    known_to_kubernetes(&documents);
+    assert_valid_objects(&documents);
     let pod = &only(&documents, "Deployment")["spec"]["template"];
     let container = &pod["spec"]["containers"][0];
     assert_eq!(container["image"], "annulus/operator:20261224");
@@ -443,7 +449,7 @@ fn common_labels_are_on_every_object_and_change_no_selector() {
 }
 
 #[test]
-fn more_objects_are_installed_and_may_contain_templates() {
+fn extra_objects_are_rendered_as_templates() {
     let values = Path::new(env!("CARGO_TARGET_TMPDIR")).join("objects.yaml");
     let objects = json!({"extraObjects": [
         {"kind": "ConfigMap", "metadata": {"name": "{{ .Release.Name }}-extra"}},
@@ -458,7 +464,7 @@ fn more_objects_are_installed_and_may_contain_templates() {
 }
 
 #[test]
-fn two_operators_run_on_different_nodes_and_leave_a_lost_one_soon() {
+fn the_operator_has_two_pods_a_budget_and_short_tolerations() {
     let documents = rendered(&[]);
     let deployment = only(&documents, "Deployment");
     assert_eq!(deployment["spec"]["replicas"], 2);
@@ -475,4 +481,38 @@ fn two_operators_run_on_different_nodes_and_leave_a_lost_one_soon() {
     let own = ["tolerations[0].key=node.kubernetes.io/unreachable", "tolerations[0].operator=Exists"];
     assert_eq!(seconds(&own), [(unreachable.to_owned(), Value::Null), (not_ready.to_owned(), json!(30))]);
     assert_eq!(seconds(&["tolerations[0].operator=Exists"]).len(), 1);
+}
+
+fn alerts(documents: &[Value]) -> &[Value] {
+    let rules = only(documents, "PrometheusRule")["spec"]["groups"][0]["rules"].as_array().unwrap();
+    assert!(!rules.is_empty());
+    rules
+}
+
+#[test]
+fn every_alert_links_to_its_troubleshooting_section() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/troubleshooting.md");
+    let page = std::fs::read_to_string(page).unwrap();
+    for alert in alerts(&rendered(EVERYTHING)) {
+        let (name, annotations) = (alert["alert"].as_str().unwrap(), &alert["annotations"]);
+        let section = format!("troubleshooting.md#{}", name.to_lowercase());
+        assert!(annotations["description"].as_str().unwrap().ends_with(&format!(". See docs/{section}")), "{alert:#}");
+        assert_eq!(annotations["runbook_url"], format!("https://docs.example/{section}"));
+        assert!(page.contains(&format!("\n### {name}\n")), "docs/troubleshooting.md has no section {name}");
+    }
+}
+
+#[test]
+fn the_runbook_url_is_optional_and_works_with_reused_values() {
+    let (enabled, url) = ("metrics.alerts.enabled=true", "metrics.alerts.runbookUrl=https://docs.example/a%20b");
+    let without_url = rendered(&[enabled]);
+    assert!(alerts(&without_url).iter().all(|alert| alert["annotations"].get("runbook_url").is_none()));
+    assert_eq!(rendered(&[enabled, "metrics.alerts.runbookUrl=null"]), without_url);
+
+    // With `--reuse-values`, the values of an older release have no runbookUrl.
+    let older = with_defaults("without-runbook", "metrics: {alerts: {enabled: true}}");
+    let upgrade = |value| documents(&template(&older, &["--namespace", "annulus-system", "--set", value]), value);
+    assert_eq!(upgrade(enabled), without_url);
+    let with_url = upgrade(url);
+    assert_eq!(alerts(&with_url)[0]["annotations"]["runbook_url"], "https://docs.example/a%20b#annulusnotavailable");
 }

@@ -1,4 +1,4 @@
-//! The examples in `charts/examples` are what the API server takes, and the charts are of this release.
+//! Checks that the examples in `charts/examples` are valid, and that the charts have the crate's version.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ fn documents(file: &Path) -> Vec<Value> {
 }
 
 #[test]
-fn every_example_is_taken_by_the_schema() {
+fn every_example_is_valid() {
     let mut clusters = Vec::new();
     for entry in charts().join("examples").read_dir().unwrap() {
         let file = entry.unwrap().path();
@@ -44,7 +44,7 @@ fn the_smallest_example_is_short() {
 }
 
 #[test]
-fn the_charts_are_of_this_release() {
+fn chart_versions_match_the_crate_version() {
     for chart in ["annulus-crds", "annulus-operator"] {
         let about = &documents(&charts().join(chart).join("Chart.yaml"))[0];
         for field in ["version", "appVersion"] {

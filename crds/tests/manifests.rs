@@ -1,32 +1,50 @@
-//! The manifests in the repository are those that the types make, and small enough for every client.
+//! Checks that the generated files are up to date and complete, and that the manifests are small enough for `kubectl
+//! apply`.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-/// What `kubectl apply` keeps in an annotation may be no larger.
+/// Size limit of the annotation in which `kubectl apply` stores the manifest.
 const ANNOTATION_LIMIT: usize = 262_144;
 
 #[test]
-fn the_manifests_are_those_that_the_types_make() {
+fn manifests_are_up_to_date() {
     for (file, generated) in annulus_crds::manifests() {
-        assert_written(&folder().join(file), &generated);
+        assert_up_to_date(&folder().join(file), &generated);
         assert!(generated.len() < ANNOTATION_LIMIT / 2, "{file} has {} bytes", generated.len());
     }
 }
 
 #[test]
-fn the_charts_templates_are_the_manifests_and_helm_never_deletes_them() {
+fn chart_templates_are_up_to_date_and_kept_on_uninstall() {
     let templates = annulus_crds::chart_templates();
     assert_eq!(templates.len(), annulus_crds::manifests().len());
     for ((file, template), (_, manifest)) in templates.into_iter().zip(annulus_crds::manifests()) {
-        assert_written(&folder().join("..").join(file), &template);
-        assert!(!template.contains("{{"), "Helm would take a part of {file} for a call");
+        assert_up_to_date(&folder().join("..").join(file), &template);
+        assert!(!template.contains("{{"), "{file} contains double braces, which Helm would evaluate");
 
         let mut template: Value = serde_yaml::from_str(&template).unwrap();
         let metadata = template["metadata"].as_object_mut().unwrap();
         assert_eq!(metadata.remove("annotations").unwrap()["helm.sh/resource-policy"], "keep");
         assert_eq!(template, serde_yaml::from_str::<Value>(&manifest).unwrap());
+    }
+}
+
+#[test]
+fn the_reference_page_is_up_to_date() {
+    assert_up_to_date(&folder().join("../docs/resources.md"), &annulus_crds::reference_page());
+}
+
+#[test]
+fn conditions_and_the_gate_point_to_the_troubleshooting_page() {
+    let manifests = annulus_crds::manifests();
+    for (index, field) in [(0, "conditions"), (0, "plan/properties/gate"), (1, "conditions")] {
+        let (file, manifest) = &manifests[index];
+        let crd: Value = serde_yaml::from_str(manifest).unwrap();
+        let path = format!("/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/{field}/description");
+        let description = crd.pointer(&path).and_then(Value::as_str).unwrap();
+        assert!(description.contains("docs/troubleshooting.md"), "{file}: {field}");
     }
 }
 
@@ -40,7 +58,7 @@ fn an_upgrade_adds_no_field_that_an_older_operator_rejects() {
 }
 
 #[test]
-fn no_value_is_a_boolean_only_in_yaml_1_1() {
+fn off_is_quoted_for_yaml_1_1() {
     for (file, manifest) in annulus_crds::manifests() {
         assert!(!manifest.contains("- Off\n") && !manifest.contains(": Off\n"), "{file}");
     }
@@ -50,25 +68,25 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).to_owned()
 }
 
-fn assert_written(path: &Path, generated: &str) {
+fn assert_up_to_date(path: &Path, generated: &str) {
     let written = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(written == generated, "{} is not what the types say; run `cargo run -p annulus-crds`", path.display());
+    assert!(written == generated, "{} is out of date; run `cargo run -p annulus-crds`", path.display());
 }
 
 #[test]
-fn every_field_is_explained() {
+fn every_field_has_a_description() {
     for (file, manifest) in annulus_crds::manifests() {
         let crd: Value = serde_yaml::from_str(&manifest).unwrap();
         let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
         for part in ["spec", "status"] {
-            explained(&format!("{file}: {part}"), &schema[part]);
+            assert_described(&format!("{file}: {part}"), &schema[part]);
         }
     }
 }
 
-fn explained(path: &str, schema: &Value) {
-    assert!(schema["description"].as_str().is_some_and(|text| text.len() > 10), "{path} is not explained");
+fn assert_described(path: &str, schema: &Value) {
+    assert!(schema["description"].as_str().is_some_and(|text| text.len() > 10), "{path} has no description");
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-        explained(&format!("{path}.{name}"), field);
+        assert_described(&format!("{path}.{name}"), field);
     }
 }

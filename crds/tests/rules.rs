@@ -1,4 +1,4 @@
-//! The rules of the schema, tried without a cluster: what the API server would say of a resource.
+//! Evaluates the schema's validation rules as the API server would, without a cluster.
 
 use annulus_crds::{StorageAccess, StorageCluster};
 use kube::core::cel::{validate_cel, validate_cel_update};
@@ -11,35 +11,35 @@ fn cluster(spec: Value) -> StorageCluster {
     .unwrap()
 }
 
-/// What is refused about a resource by itself; empty: nothing.
-fn created(spec: Value) -> String {
+/// Returns the validation errors for a new resource, or an empty string if it is valid.
+fn create_errors(spec: Value) -> String {
     validate_cel(&cluster(spec)).err().map(|errors| format!("{errors:?}")).unwrap_or_default()
 }
 
-fn changed(from: Value, to: Value) -> String {
+fn update_errors(from: Value, to: Value) -> String {
     validate_cel_update(&cluster(to), &cluster(from)).err().map(|errors| format!("{errors:?}")).unwrap_or_default()
 }
 
 #[test]
-fn an_empty_spec_is_a_store_of_three() {
+fn an_empty_spec_defaults_to_three_members() {
     let spec = cluster(json!({})).spec;
     assert_eq!((spec.replicas, spec.replication_factor, spec.partitions, &*spec.storage.size), (3, 3, 128, "10Gi"));
-    assert_eq!(created(json!({})), "");
+    assert_eq!(create_errors(json!({})), "");
 }
 
 #[test]
-fn what_could_never_work_is_refused_with_its_reason() {
+fn invalid_specs_are_rejected_with_a_reason() {
     for (spec, reason) in [
         (json!({"replicas": 2}), "below replicationFactor"),
         (json!({"replicas": 4, "replicationFactor": 4}), "odd"),
         (json!({"partitions": 100}), "power of two"),
-        (json!({"storage": {"size": "1Mi"}}), "64Mi at least"),
+        (json!({"storage": {"size": "1Mi"}}), "at least 64Mi"),
         (json!({"security": {"clients": "Authenticated"}, "tls": {"members": "Connect"}}), "needs TLS"),
         (json!({"security": {"clients": "Authenticated"}, "tls": {"clients": "Off"}}), "needs TLS"),
         (json!({"tls": {"clients": "Required", "members": "Off"}}), "needs certificates"),
         (json!({"access": {"limits": {"a": [{"keys": "a/", "can": ["hold"]}]}}}), "rights on keys"),
     ] {
-        let refusal = created(spec.clone());
+        let refusal = create_errors(spec.clone());
         assert!(refusal.contains(reason), "{spec}: {refusal}");
     }
 }
@@ -54,7 +54,7 @@ fn the_schema_and_the_store_reject_the_same_access_rules() {
         (&user, &json!({"keys": "", "locks": "", "can": ["read"]}), "either keys or locks"),
         (&user, &json!({"keys": "", "can": ["admin"]}), "rights on keys"),
         (&user, &json!({"locks": "", "can": ["write"]}), "rights on locks"),
-        (&user, &json!({"can": ["read"]}), "need keys"),
+        (&user, &json!({"can": ["read"]}), "require a prefix in keys"),
     ] {
         let spec = json!({"cluster": "demo", "subjects": [subject], "allow": [grant]});
         let access = StorageAccess::new("rule", serde_json::from_value(spec).unwrap());
@@ -64,7 +64,7 @@ fn the_schema_and_the_store_reject_the_same_access_rules() {
 }
 
 #[test]
-fn what_members_are_made_of_stays() {
+fn only_mutable_fields_can_be_changed() {
     let old = json!({"replicas": 5, "storage": {"size": "2Gi", "storageClassName": "fast"}});
     for (field, value, reason) in [
         ("replicationFactor", json!(7), "replicas is below replicationFactor"),
@@ -73,7 +73,7 @@ fn what_members_are_made_of_stays() {
     ] {
         let mut new = old.clone();
         new[field] = value;
-        let refusal = changed(old.clone(), new);
+        let refusal = update_errors(old.clone(), new);
         assert!(refusal.contains(reason), "{field}: {refusal}");
     }
     for (field, value) in [
@@ -87,12 +87,12 @@ fn what_members_are_made_of_stays() {
     ] {
         let mut new = old.clone();
         new[field] = value;
-        assert_eq!(changed(old.clone(), new), "", "{field}");
+        assert_eq!(update_errors(old.clone(), new), "", "{field}");
     }
 }
 
 #[test]
-fn a_size_that_is_too_large_by_mistake_can_be_reduced_to_that_of_the_volumes() {
+fn storage_size_can_be_reduced_to_the_actual_volume_size() {
     let of_size = |size: &str, volumes: Option<&str>| {
         let mut cluster = cluster(json!({"storage": {"size": size}}));
         let status = volumes.map(|size| serde_json::from_value(json!({"volumeSize": size})).unwrap());
@@ -110,10 +110,10 @@ fn a_size_that_is_too_large_by_mistake_can_be_reduced_to_that_of_the_volumes() {
 }
 
 #[test]
-fn names_that_no_service_could_have_are_refused() {
+fn invalid_service_names_are_rejected() {
     for (name, reason) in [
         ("1st", "begin with a letter"),
-        ("demo-members", "ends in -members"),
+        ("demo-members", "must not end in -members"),
         ("a.b", "begin with a letter"),
         (&*"a".repeat(41), "40 characters"),
     ] {
