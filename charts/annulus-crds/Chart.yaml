@@ -1,6 +1,6 @@
 apiVersion: v2
 name: annulus-crds
-description: The custom resources of Annulus, in a chart of their own so that an upgrade of it upgrades them.
+description: CustomResourceDefinitions of Annulus. They are in a separate chart so that Helm can upgrade them.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

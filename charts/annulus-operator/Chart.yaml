@@ -1,6 +1,6 @@
 apiVersion: v2
 name: annulus-operator
-description: The operator of Annulus, which turns StorageClusters into pods and a ring of members.
+description: Kubernetes operator for Annulus, a distributed key-value store. It creates, scales, upgrades and repairs stores.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

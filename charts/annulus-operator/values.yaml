@@ -1,48 +1,50 @@
-# Number of the operator's pods. One of them works. Another one takes over within 15 seconds if its node is lost. Stores serve
-# without any of them.
+# Number of operator pods. One pod is active. If its node is lost, another pod takes over within 15 seconds. Stores keep
+# serving requests while no operator is running.
 replicas: 2
 
-# Lets the drain of a node evict one of several pods of the operator at a time.
+# Creates a PodDisruptionBudget, so that node drains evict one operator pod at a time. Ignored with fewer than 2
+# replicas.
 podDisruptionBudget:
   enabled: true
 
-# Labels of all objects of this chart, besides its own.
+# Extra labels for all objects of this chart.
 commonLabels: {}
 
-# More objects to install, such as an ExternalSecret: as YAML, or as text. Both may contain templates.
+# Extra objects to install, such as an ExternalSecret. Each item is an object or a string, and may contain templates.
 extraObjects: []
 
-# The image of the operator.
+# Container image of the operator.
 image:
   repository: annulus/operator
-  # Empty: the chart's appVersion. A tag such as "1.10" needs quotes, because YAML would read it as 1.1.
+  # Defaults to the chart's appVersion. Quote a tag such as "1.10", because YAML reads it as 1.1.
   tag: ""
   # Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
 
-# The image of members whose StorageCluster names none. A store keeps the image that it was created with, also if this value changes. Its
-# spec.image changes it.
+# Default container image of members, used if a StorageCluster has no spec.image. Changing this value only affects new
+# stores. To upgrade an existing store, set its spec.image.
 nodeImage:
   repository: annulus/node
-  # Empty: the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
 
-# Secrets of this namespace with which the operator's image is pulled, as names or as in a pod (`- name: registry`). Members have theirs in
-# their StorageCluster.
+# Secrets in the release's namespace for pulling the operator image. Write each as `- registry` or `- name: registry`.
+# Pull secrets of members are set in their StorageCluster.
 imagePullSecrets: []
 
-# The namespaces whose StorageClusters the operator serves. Empty: all. With a list, it has permissions for pods, volumes and so on only in
-# these namespaces, which must exist. Two releases must not serve the same namespace: the stores there reject one of them.
+# Namespaces in which the operator manages StorageClusters. If empty, it manages all namespaces. Otherwise it gets
+# permissions for pods, volumes and other objects only in the listed namespaces, which must exist. Do not let two
+# releases manage the same namespace: its stores would reject one of the two operators.
 namespaces: []
 
-# text or json.
+# Log format: text or json.
 logFormat: json
 
-# error, warn, info, debug or trace, or directives such as info,annulus_operator=debug.
+# Log level: error, warn, info, debug or trace. Also accepts filters such as info,annulus_operator=debug.
 logLevel: info
 
-# Resources of the operator. It has no limit of processor time, because that would delay it when stores need it. Set `limits.cpu` if a
-# quota of the namespace requires one.
+# CPU and memory of the operator. There is no CPU limit by default, because it would throttle the operator when stores
+# need it. Set `limits.cpu` if a ResourceQuota requires it.
 resources:
   requests:
     cpu: 10m
@@ -50,63 +52,68 @@ resources:
   limits:
     memory: 64Mi
 
-# The priority class of the operator's pods, such as system-cluster-critical. Empty: the cluster's default.
+# PriorityClass of the operator pods, such as system-cluster-critical. If empty, the cluster's default is used.
 priorityClassName: ""
 
-# Labels of the nodes that the operator may run on.
+# Node selector of the operator pods.
 nodeSelector: {}
 
-# Taints of nodes that the operator tolerates. Besides these, its pods leave a lost node after 30 seconds.
+# Tolerations of the operator pods. By default, the pods are evicted from a lost node after 30 seconds.
 tolerations: []
 
-# Affinity of the operator's pods. Empty: they prefer different nodes.
+# Affinity of the operator pods. If empty, the pods prefer to run on different nodes.
 affinity: {}
 
-# Labels of the operator's pods, besides the chart's own.
+# Extra labels for the operator pods.
 podLabels: {}
 
-# Annotations of the operator's pods.
+# Extra annotations for the operator pods.
 podAnnotations: {}
 
-# Creates a NetworkPolicy that allows only connections to the ports that the operator serves, from everywhere. Its own connections are not
-# limited.
+# Creates a NetworkPolicy for the operator pods. It allows ingress from any source, but only to the operator's ports. It
+# does not restrict egress.
 networkPolicy:
   enabled: false
 
-# Gives every store a NetworkPolicy that allows its peer and admin ports only to its members and the operator. The policy allows the client
-# port to all sources, unless another NetworkPolicy selects the members. Turn it off if custom resources of your network plugin restrict
-# that port.
+# Creates a NetworkPolicy for every store, so that only its members and the operator can reach the peer and admin ports.
+# The policy opens the client port to all sources, unless another NetworkPolicy selects the members. Disable this if you
+# restrict the client port with custom resources of your network plugin.
 memberNetworkPolicy:
   enabled: true
 
-# Adds a sidecar that serves the store at 127.0.0.1 to new pods with the annotation annulus.dev/inject: CLUSTER, and to those whose namespace has
-# a label of that name and value. Pods of kube-system, kube-public, kube-node-lease and of this release's namespace get none.
+# Injects a sidecar that serves the store at 127.0.0.1 into new pods. To request a sidecar, set `annulus.dev/inject:
+# CLUSTER` as an annotation on the pod or as a label on its namespace. Pods in kube-system, kube-public, kube-node-lease
+# and the release's namespace never get a sidecar.
 injection:
   enabled: true
-  # What happens to pods that ask for a sidecar while no operator responds. Ignore: they start without one. Fail: they are rejected, and their
-  # controller tries again. In namespaces with the label, that concerns all pods.
+  # Handling of pods that request a sidecar while no operator responds. In a labelled namespace, this affects all pods.
+  #   Ignore: the pod starts without a sidecar.
+  #   Fail: the pod is rejected, and its controller retries.
   failurePolicy: Ignore
-  # What happens to pods that name a StorageCluster that their namespace does not have. refuse: they are rejected, with the reason in the events
-  # of their controller. allow: they start without a sidecar. Only `kubectl` shows the warning.
+  # Handling of pods that request a StorageCluster that does not exist in their namespace.
+  #   refuse: the pod is rejected. The events of its controller show the reason.
+  #   allow: the pod starts without a sidecar. Only `kubectl` shows the warning.
   missingCluster: refuse
-  # Allows pods to choose the image of their sidecar with the annotation annulus.dev/sidecar-image. The version of such a sidecar is not known.
-  # Admission rules that exempt sidecars would then exempt any image.
+  # Lets pods choose their sidecar image with the annotation annulus.dev/sidecar-image. The operator can't check the
+  # version of such a sidecar. If your admission rules exempt sidecars, they then exempt any image.
   allowImage: false
-  # The limit of processor time of sidecars whose pod has no annotation annulus.dev/sidecar-cpu-limit, such as 100m. Empty: there is none.
-  # Set it if namespaces have a quota for limits.cpu: it rejects pods with a container without such a limit.
+  # Default CPU limit of sidecars, such as 100m. If empty, there is no limit. The pod annotation
+  # annulus.dev/sidecar-cpu-limit overrides it. Set it if a namespace has a quota for limits.cpu, because the quota
+  # rejects pods in which a container has no CPU limit.
   cpuLimit: ""
-  # The image of sidecars.
+  # Container image of sidecars.
   image:
-    # Empty: nodeImage's, with its tag.
+    # If empty, the repository and tag of nodeImage are used.
     repository: ""
-    # Empty: the chart's appVersion.
+    # Defaults to the chart's appVersion.
     tag: ""
     # Always, IfNotPresent or Never.
     pullPolicy: IfNotPresent
   certificates:
-    # operator: the operator creates and renews the certificates of its webhook. cert-manager: cert-manager does, and must be installed.
+    # Component that creates and renews the webhook's certificates: operator or cert-manager. cert-manager must already
+    # be installed.
     by: operator
-    # The issuer for cert-manager. Empty: a self-signed Issuer of this release.
+    # Issuer for cert-manager. If the name is empty, the chart creates a self-signed Issuer.
     issuer:
       name: ""
       # Issuer or ClusterIssuer.
@@ -117,28 +124,32 @@ injection:
 deletionProtection:
   enabled: true
 
-# Extends the roles view, edit and admin of a namespace to its StorageClusters and StorageAccess resources.
+# Gives the built-in roles view, edit and admin access to StorageCluster and StorageAccess resources.
 aggregateRoles:
   enabled: true
 
-# The operator always serves metrics at port 8080 under /metrics. serviceMonitor and alerts need the Prometheus operator.
+# The operator always serves /metrics on port 8080. serviceMonitor and alerts require the Prometheus operator.
 metrics:
   tls:
-    # A Secret with tls.crt, tls.key and ca.crt. With it, the port also accepts https, and the ServiceMonitor uses that. The certificate
-    # needs the name of the operator's Service, such as annulus-operator.annulus-system.svc.
+    # Name of a Secret with tls.crt, tls.key and ca.crt. If set, the port also accepts HTTPS, and the ServiceMonitor
+    # uses HTTPS. The certificate must be valid for the operator's Service, such as annulus-operator.annulus-system.svc.
     secretName: ""
-  # Makes Prometheus collect the metrics.
+  # Creates a ServiceMonitor, so that Prometheus scrapes the operator.
   serviceMonitor:
     enabled: false
-    # Time between two collections.
+    # Scrape interval.
     interval: 30s
-    # Labels by which Prometheus finds the ServiceMonitor.
+    # Extra labels, to match the serviceMonitorSelector of your Prometheus.
     labels: {}
-  # Alerts for stores that are not available or may soon not be, for an operator that fails or does not run, and for missing or old sidecars.
-  # Those that also work without the operator need kube-state-metrics.
+  # Creates a PrometheusRule with alerts about stores, the operator and sidecars. See docs/troubleshooting.md#alerts.
+  # AnnulusOperatorMissing, AnnulusMembersNotReady and AnnulusMembersLost use kube-state-metrics.
   alerts:
     enabled: false
-    # Alerts when a certificate expires within this time. It must be less than a third of spec.tls.certificateLifetime of every store.
+    # Alert when a certificate expires within this number of hours. It must be less than a third of
+    # spec.tls.certificateLifetime of every store.
     certificateExpiryHours: 336
-    # Labels by which Prometheus finds the rules.
+    # URL at which you publish docs/troubleshooting.md, such as https://example.com/annulus/docs/troubleshooting.md. If
+    # set, every alert gets a runbook_url annotation that links to its section of that page.
+    runbookUrl: ""
+    # Extra labels, to match the ruleSelector of your Prometheus.
     labels: {}

@@ -1,9 +1,10 @@
-# An application with the store on its localhost: three replicas, of which one counts, whoever holds the lock. Its first line of
-# annotations is all that it takes; the shell below is any language with HTTP.
+# An application that uses the store through a sidecar. It has three replicas, and the replica that holds the lock
+# increments a counter. The annotation annulus.dev/inject is the only setup. Any language with an HTTP client works like
+# this shell script.
 #
 #   kubectl apply -f charts/examples/counter.yaml
 #   kubectl logs --follow --prefix --selector app=counter --container counter
-#   kubectl delete pod …      another one counts on, within a second of the first one's end
+#   kubectl delete pod …      another pod takes over within a second after this one exits
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -33,11 +34,11 @@ spec:
         - |
           trap 'exit 0' TERM
           url=$ANNULUS_ENDPOINT/v1
-          # Waits for its turn. From then on the sidecar keeps the lock, and gives it up when the pod has ended.
+          # Waits for the lock. The sidecar then renews it, and releases it when the pod exits.
           lead() {
             curl -sf -d '{"ttl_ms": 5000, "wait_ms": 30000}' "$url/locks/counter"
           }
-          # The write is refused (409) if the lock has been lost meanwhile, however late it comes.
+          # If the lock has been lost, the store rejects the write with 409, even if the request was delayed.
           count() {
             read=$(curl -s -w ' %{http_code}' "$url/kv/counter")
             case $read in

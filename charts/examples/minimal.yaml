@@ -1,4 +1,4 @@
-# A store of three members, each key on all of them: any one may be lost.
+# A store with three members. Each member has every key, so the store survives the loss of any one member.
 apiVersion: annulus.dev/v1alpha1
 kind: StorageCluster
 metadata:
@@ -7,7 +7,7 @@ spec:
   replicas: 3
   replicationFactor: 3
   storage:
-    # It may grow later, if the storage class lets it.
+    # You can increase the size later if the storage class allows volume expansion.
     size: 10Gi
   security:
     clients: Authenticated

@@ -1,5 +1,5 @@
-# A namespace that admits only pods of the strictest Pod Security Standard, and a store in it whose members' own ports only
-# members and the operator reach. Members meet that standard always; nothing has to be set for it.
+# A store in a namespace that enforces the `restricted` Pod Security Standard. Members meet this standard without extra
+# settings. Only members and the operator can reach the peer and admin ports.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# What members may use and how they behave. A change of any of this rolls them, one after the other.
+# Resources and settings of members. Changing them restarts the members one at a time.
 apiVersion: annulus.dev/v1alpha1
 kind: StorageCluster
 metadata:
@@ -6,7 +6,7 @@ metadata:
 spec:
   replicas: 5
   replicationFactor: 3
-  # As many parts as suit the largest number of members that there will ever be; it can't be changed.
+  # Choose this for the largest number of members that you expect. It can't be changed later.
   partitions: 256
   storage:
     size: 100Gi
@@ -14,14 +14,15 @@ spec:
     requests:
       cpu: "2"
       memory: 2Gi
-    # No limit of processor time: a leader that is stopped for a moment misses its heartbeats.
+    # No CPU limit, because a throttled leader misses its heartbeats.
     limits:
       memory: 4Gi
   settings:
     maxValueBytes: 1MiB
     maxConnections: 20000
     cacheBytes: 128MiB
-    # How fast each member's lanes send replicas when keys move; clients' writes slow them down further by themselves.
+    # Bytes per second that each lane sends when replicas move. Moves automatically slow down further while clients
+    # write.
     maxMoveRate: 32MiB
     electionTimeout: 1s
     logLevel: info

@@ -1,4 +1,4 @@
-# For trying things out on a cluster on one machine, such as kind: little of everything, and nothing stays when it is deleted.
+# A small store for a local test cluster such as kind. Deleting it also deletes its volumes.
 apiVersion: annulus.dev/v1alpha1
 kind: StorageCluster
 metadata:
@@ -7,7 +7,7 @@ spec:
   replicas: 3
   replicationFactor: 3
   partitions: 16
-  # An image that was loaded into the nodes, as by `kind load image-archive`, is not to be asked of a registry.
+  # The image is loaded into the nodes with `kind load image-archive`, so it must not be pulled from a registry.
   image: annulus/node:dev
   imagePullPolicy: Never
   storage:

@@ -1,4 +1,5 @@
-# Six members, two in each of three zones: a whole zone may be lost. A member that finds no place that keeps this waits.
+# Six members, two in each of three zones. The store survives the loss of a whole zone. A member stays pending if
+# scheduling it would break this spread.
 apiVersion: annulus.dev/v1alpha1
 kind: StorageCluster
 metadata:
@@ -11,13 +12,14 @@ spec:
     spread: Required
   storage:
     size: 50Gi
-    # Empty: the default class. One that waits for the first consumer makes each volume in its member's zone.
+    # If empty, the default class is used. A class with WaitForFirstConsumer creates each volume in the zone of its
+    # member.
     storageClassName: ""
-  # Five minutes after nobody has heard of a member any more, another takes its place.
+  # Replace a member after it has been unreachable for five minutes.
   replacement:
     afterSeconds: 300
     maxConcurrent: 1
-  # Neither members nor volumes go by a slip of the hand.
+  # Protect the store and its volumes from accidental deletion.
   deletionProtection: true
   volumeRetention:
     whenScaled: Delete

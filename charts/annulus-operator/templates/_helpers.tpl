@@ -7,7 +7,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The name of objects without a namespace. Releases of the same name can be in several namespaces. */}}
+{{/* The name of cluster-scoped objects. It includes the namespace, because release names are only unique within one. */}}
 {{- define "annulus-operator.clusterName" -}}
 {{- printf "%s.%s" (include "annulus-operator.name" .) .Release.Namespace -}}
 {{- end -}}
@@ -17,7 +17,7 @@
 {{- printf "%s-webhook" (include "annulus-operator.name" .) -}}
 {{- end -}}
 
-{{/* The labels that find the operator's pods. They never change, because a Deployment's selector can't change. */}}
+{{/* Selector labels of the operator's pods. Never change them: the selector of a Deployment is immutable. */}}
 {{- define "annulus-operator.selector" -}}
 app.kubernetes.io/name: annulus-operator
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -36,15 +36,15 @@ app.kubernetes.io/part-of: annulus
 app.kubernetes.io/part-of: annulus
 {{- end -}}
 
-{{/* The reference of an image: (list CONTEXT IMAGE). Without a tag, it is the chart's appVersion. */}}
+{{/* An image reference. Takes (list CONTEXT IMAGE). The default tag is the chart's appVersion. */}}
 {{- define "annulus-operator.image" -}}
 {{- $image := last . -}}
 {{- printf "%s:%s" $image.repository (include "annulus-operator.text" $image.tag | default (first .).Chart.AppVersion) -}}
 {{- end -}}
 
 {{/*
-The tolerations of the operator's pods. A pod on a lost node is replaced after 30 s instead of the 300 s of Kubernetes, unless the values
-tolerate such nodes themselves.
+Tolerations of the operator's pods. A pod on a lost node is replaced after 30 s instead of the default of 300 s, unless the values
+already have a toleration for that taint.
 */}}
 {{- define "annulus-operator.tolerations" -}}
 {{- $tolerations := .Values.tolerations | default list -}}
@@ -63,11 +63,11 @@ tolerate such nodes themselves.
 {{- toYaml $tolerations -}}
 {{- end -}}
 
-{{/* commonLabels, more labels, and the chart's own ones, which win: (list CONTEXT MORE OWN) with OWN as YAML. */}}
+{{/* Merges commonLabels, extra labels and the chart's own labels. Later ones win. Takes (list CONTEXT EXTRA OWN), with OWN as YAML. */}}
 {{- define "annulus-operator.mergedLabels" -}}
 {{- $labels := dict -}}
-{{- range $words := list (first .).Values.commonLabels (index . 1) (index . 2 | fromYaml) -}}
-{{- range $key, $value := $words -}}
+{{- range $source := list (first .).Values.commonLabels (index . 1) (index . 2 | fromYaml) -}}
+{{- range $key, $value := $source -}}
 {{- $_ := set $labels $key (include "annulus-operator.text" $value) -}}
 {{- end -}}
 {{- end -}}
@@ -89,7 +89,7 @@ tolerate such nodes themselves.
 - apiGroups: [annulus.dev]
   resources: [storageclusters/status, storageaccesses/status]
   verbs: [patch]
-# Where owner references are checked, one that blocks its owner's deletion takes this.
+# Needed to set blockOwnerDeletion in clusters that enforce permissions for owner references.
 - apiGroups: [annulus.dev]
   resources: [storageclusters/finalizers]
   verbs: [update]
@@ -128,4 +128,13 @@ tolerate such nodes themselves.
 - kind: ServiceAccount
   name: {{ include "annulus-operator.name" . }}
   namespace: {{ .Release.Namespace | quote }}
+{{- end -}}
+
+{{/* The description and runbook_url annotations of an alert. Takes (list CONTEXT ALERT DESCRIPTION). */}}
+{{- define "annulus-operator.alertHelp" -}}
+{{- $anchor := index . 1 | lower -}}
+description: {{ printf "%s See docs/troubleshooting.md#%s" (last .) $anchor | quote }}
+{{- with (first .).Values.metrics.alerts.runbookUrl }}
+runbook_url: {{ printf "%s#%s" . $anchor | quote }}
+{{- end }}
 {{- end -}}

@@ -1,8 +1,8 @@
 {{/*
-Every template includes this first. It completes `.Values`, and gives them the types that Kubernetes expects.
+Fills in missing values and converts them to the types that Kubernetes expects. Every template includes this first.
 
-Values can be missing: Helm removes a key that is empty (`resources:`), and `helm upgrade --reuse-values` has only the keys of the release
-before. These defaults repeat values.yaml. A test compares them.
+Values can be missing because Helm removes empty keys (`resources:`), and because `helm upgrade --reuse-values` only has the keys of the
+previous release. The defaults below repeat values.yaml, and a test compares the two.
 */}}
 {{- define "annulus-operator.prepare" -}}
 {{- include "annulus-operator.fill" (dict "to" .Values "from" (include "annulus-operator.defaults" . | fromYaml)) -}}
@@ -17,15 +17,15 @@ before. These defaults repeat values.yaml. A test compares them.
 {{- end -}}
 {{- $_ := set .Values "imagePullSecrets" $secrets -}}
 {{- range $key := list "commonLabels" "podLabels" "podAnnotations" "nodeSelector" -}}
-{{- $words := dict -}}
+{{- $strings := dict -}}
 {{- range $name, $value := get $.Values $key | default dict -}}
-{{- $_ := set $words $name (include "annulus-operator.text" $value) -}}
+{{- $_ := set $strings $name (include "annulus-operator.text" $value) -}}
 {{- end -}}
-{{- $_ := set $.Values $key $words -}}
+{{- $_ := set $.Values $key $strings -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Adds the missing keys of one map to another. What is set stays, also if it is false. */}}
+{{/* Copies missing keys from one map to another. Existing values are kept, even if they are false. */}}
 {{- define "annulus-operator.fill" -}}
 {{- range $key, $default := .from -}}
 {{- $value := get $.to $key -}}
@@ -37,7 +37,7 @@ before. These defaults repeat values.yaml. A test compares them.
 {{- end -}}
 {{- end -}}
 
-{{/* A value as text. YAML turns a tag such as 20261224 into a number. */}}
+{{/* Converts a value to a string. YAML turns a tag such as 20261224 into a number. */}}
 {{- define "annulus-operator.text" -}}
 {{- if kindIs "float64" . -}}{{ int64 . }}{{- else -}}{{ . }}{{- end -}}
 {{- end -}}
@@ -94,5 +94,6 @@ metrics:
   alerts:
     enabled: false
     certificateExpiryHours: 336
+    runbookUrl: ""
     labels: {}
 {{- end -}}

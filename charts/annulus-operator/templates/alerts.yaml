@@ -11,104 +11,104 @@ spec:
   groups:
   - name: annulus
     rules:
-    # `max`: when another pod takes over, both report a store for a moment.
+    # `max`, because two operator pods briefly report the same store during a failover.
     - alert: AnnulusNotAvailable
       expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="Available"}) == 0
       for: 2m
       labels:
         severity: critical
       annotations:
-        summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} does not serve all of its keys" | quote }}
-        description: {{ "For two minutes some partition has had no quorum of reachable members, or no member could be asked. `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says which members are missing, and why." | quote }}
-    # During a rollout one member is always missing. A rollout that has stopped counts.
+        summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} is partly or fully unavailable" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusNotAvailable" "For 2 minutes, a partition has had no quorum, or the operator could not reach any member. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see which members are missing and why.") | nindent 8 }}
+    # One member is always missing during a rollout, so the alert is suppressed while a rollout makes progress.
     - alert: AnnulusQuorumAtRisk
       expr: (max by (namespace, cluster) (annulus_operator_cluster_condition{condition="QuorumAtRisk"}) == 1) unless (sum by (namespace, cluster) (increase(annulus_operator_cluster_rolled_total[5m])) > 0)
       for: 5m
       labels:
         severity: warning
       annotations:
-        summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} would stop serving some keys if it lost one more member" | quote }}
-        description: {{ "Some partition has been without a replica to spare for five minutes. Do not drain nodes; `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says what is missing." | quote }}
+        summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} can't tolerate another member failure" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusQuorumAtRisk" "A partition has had no spare replica for 5 minutes. If another member fails, some keys may become unavailable. Do not drain nodes. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see which members are missing.") | nindent 8 }}
     - alert: AnnulusDiskPressure
       expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="DiskPressure"}) == 1
       for: 5m
       labels:
         severity: warning
       annotations:
-        summary: {{ "A disk of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} is nearly full" | quote }}
-        description: {{ "More than 80 % of it are used. When it is full, the store refuses writes with 507, but not deletes. Raise `spec.storage.size` or delete keys. `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` names the member." | quote }}
+        summary: {{ "A disk of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} is nearly full" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusDiskPressure" "The disk is more than 80% full. When it is full, writes fail with 507, but deletes still work. Increase `spec.storage.size` or delete keys. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to find the member.") | nindent 8 }}
     - alert: AnnulusDegraded
       expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="Degraded"}) == 1
       for: 15m
       labels:
         severity: warning
       annotations:
-        summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} has been degraded for 15 minutes" | quote }}
-        description: {{ "Something is missing, and the operator could not replace it. `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says what." | quote }}
+        summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has been degraded for 15 minutes" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusDegraded" "A member is not ready, and the operator has not been able to repair or replace it. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     - alert: AnnulusNeedsHelp
       expr: max by (namespace, cluster, gate) (annulus_operator_cluster_waits{gate=~"StoreLost|StoreUnreachable|SeveralStores|MassFailure|ForeignVolume|DiskSpace|VolumeNotBound|DrainRefused|StoreRefuses|HeldByOthers|NodeDown"}) == 1
       for: 10m
       labels:
         severity: warning
       annotations:
-        summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} needs help: {{ $labels.gate }}" | quote }}
-        description: {{ "It does not go on by itself. `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says what for, and what to do." | quote }}
+        summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} needs manual action: {{ $labels.gate }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusNeedsHelp" "The operator has been blocked for 10 minutes. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause and what to do.") | nindent 8 }}
     - alert: AnnulusReconcileFailing
       expr: sum by (namespace, cluster) (increase(annulus_operator_reconcile_errors_total[15m])) >= 3
       for: 10m
       labels:
         severity: warning
       annotations:
-        summary: {{ "Annulus' operator fails again and again at {{ $labels.namespace }}/{{ $labels.cluster }}" | quote }}
-        description: {{ "The store serves, but no members are added, replaced or rolled. `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` and the operator's log say what fails." | quote }}
+        summary: {{ "The Annulus operator keeps failing to reconcile {{ $labels.namespace }}/{{ $labels.cluster }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusReconcileFailing" "Running members keep serving requests, but scaling, replacements and rollouts are blocked. To find the error, run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` and read the operator's log.") | nindent 8 }}
     - alert: AnnulusReconcileSlow
       expr: histogram_quantile(0.9, sum by (le) (rate(annulus_operator_reconcile_duration_seconds_bucket[10m]))) > 20
       for: 15m
       labels:
         severity: warning
       annotations:
-        summary: Annulus' operator takes more than 20 s for a look at a store
-        description: The API server or the members answer it slowly, or it has too little processor time.
+        summary: The Annulus operator is reconciling slowly
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusReconcileSlow" "More than 10% of reconciliations take longer than 20 seconds. The API server or the members respond slowly, or the operator does not get enough CPU.") | nindent 8 }}
     - alert: AnnulusSidecarsOutdated
       expr: max by (namespace, cluster) (annulus_operator_sidecars_outdated) > 0
       for: 1h
       labels:
         severity: info
       annotations:
-        summary: {{ "{{ $value }} pods with a sidecar of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} are two minor versions or more behind the operator" | quote }}
-        description: {{ "A pod gets the operator's own version when it is made anew: roll what they belong to (`kubectl rollout restart`). `kubectl annulus sidecars {{ $labels.cluster }} --namespace {{ $labels.namespace }}` lists them." | quote }}
+        summary: {{ "{{ $value }} pods have an outdated sidecar for Annulus store {{ $labels.namespace }}/{{ $labels.cluster }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusSidecarsOutdated" "The sidecars are at least two minor versions older than the operator. Run `kubectl annulus sidecars {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to list the pods, and recreate them with `kubectl rollout restart`.") | nindent 8 }}
     - alert: AnnulusInjectionFailing
       expr: sum(increase(annulus_operator_injections_total{outcome="failed"}[15m])) > 0
       for: 10m
       labels:
         severity: warning
       annotations:
-        summary: Annulus' operator can't tell of some new pods whether they get a sidecar
-        description: {{ printf "They %s. The API server does not answer the operator in time, or not at all; the operator's log says for what." (ternary "are refused" "start without one" (eq .Values.injection.failurePolicy "Fail")) | quote }}
+        summary: Annulus sidecar injection is failing
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusInjectionFailing" (printf "The operator's requests to the API server fail or time out, so some new pods %s. The operator's log shows the failed requests." (ternary "are rejected" "start without a sidecar" (eq .Values.injection.failurePolicy "Fail")))) | nindent 8 }}
     - alert: AnnulusSidecarsMissing
       expr: max by (namespace, cluster) (annulus_operator_sidecars_missing) > 0
       for: 10m
       labels:
         severity: warning
       annotations:
-        summary: {{ "{{ $value }} pods ask for a sidecar of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} and run without one" | quote }}
-        description: {{ "No operator responded when they were created, or they were annotated later. Their applications can't reach the store at 127.0.0.1. `kubectl annulus sidecars {{ $labels.cluster }} --namespace {{ $labels.namespace }}` lists them with the remedy." | quote }}
+        summary: {{ "{{ $value }} pods are missing their sidecar for Annulus store {{ $labels.namespace }}/{{ $labels.cluster }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusSidecarsMissing" "The pods were created while no operator responded, or were annotated after creation. Their applications can't reach the store at 127.0.0.1. Run `kubectl annulus sidecars {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to list the pods, and then recreate them.") | nindent 8 }}
     - alert: AnnulusCertificateExpiring
       expr: min by (namespace, cluster) (annulus_operator_cluster_certificate_expiry_timestamp_seconds) - time() < {{ int .Values.metrics.alerts.certificateExpiryHours }} * 3600
       for: 10m
       labels:
         severity: critical
       annotations:
-        summary: {{ "A certificate of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} expires in {{ $value | humanizeDuration }}" | quote }}
-        description: {{ "It was not renewed, and the store stops when it expires. `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` shows why." | quote }}
+        summary: {{ "A certificate of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} expires in {{ $value | humanizeDuration }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusCertificateExpiring" "The certificate has not been renewed. The store stops working when it expires. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     - alert: AnnulusSecurityNotReady
       expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="SecurityReady"}) == 0
       for: 30m
       labels:
         severity: warning
       annotations:
-        summary: {{ "Security settings of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} are not in effect" | quote }}
-        description: {{ "`kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` shows the reason and the remedy." | quote }}
+        summary: {{ "Security settings of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} are not in effect" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusSecurityNotReady" "A part of spec.security, spec.tls or spec.access has not taken effect for 30 minutes. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause and what to do.") | nindent 8 }}
     # The rules below also work without an operator. They need kube-state-metrics.
     - alert: AnnulusOperatorMissing
       expr: absent(up{job={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} == 1) and on () absent(kube_deployment_status_replicas_available{deployment={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} > 0)
@@ -116,23 +116,24 @@ spec:
       labels:
         severity: warning
       annotations:
-        summary: No operator of Annulus is running
-        description: {{ printf "Stores serve, but no members are added, replaced or rolled, and new pods get no sidecar. `kubectl --namespace %s describe pods --selector app.kubernetes.io/name=annulus-operator` shows why." .Release.Namespace | quote }}
+        summary: The Annulus operator is not running
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusOperatorMissing" (printf "Stores keep serving requests, but scaling, replacements and rollouts have stopped, and new pods get no sidecar. Run `kubectl --namespace %s describe pods --selector app.kubernetes.io/name=annulus-operator` to see the cause." .Release.Namespace)) | nindent 8 }}
     - alert: AnnulusMembersNotReady
       expr: count by (namespace, cluster) (label_replace((kube_pod_status_ready{condition="true"} == 0) * on (namespace, pod) group_left (owner_name) max by (namespace, pod, owner_name) (kube_pod_owner{owner_kind="StorageCluster"}), "cluster", "$1", "owner_name", "(.*)")) > 0
       for: 15m
       labels:
         severity: warning
       annotations:
-        summary: {{ "{{ $value }} members of Annulus {{ $labels.namespace }}/{{ $labels.cluster }} have not been ready for 15 minutes" | quote }}
-        description: {{ "`kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says why, also if no operator is running." | quote }}
-    # The operator creates a budget of the same name for each store. All pods of the store can be gone, so their owners of the last day count.
+        summary: {{ "{{ $value }} members of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} have not been ready for 15 minutes" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusMembersNotReady" "Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause. The command works even if the operator is down.") | nindent 8 }}
+    # Each store has a PodDisruptionBudget with the same name. Pod owners of the last day are used, because all pods may
+    # be gone.
     - alert: AnnulusMembersLost
       expr: label_replace(max by (namespace, poddisruptionbudget) (kube_poddisruptionbudget_status_current_healthy) < max by (namespace, poddisruptionbudget) (kube_poddisruptionbudget_status_desired_healthy) and on (namespace, poddisruptionbudget) label_replace(last_over_time(kube_pod_owner{owner_kind="StorageCluster"}[1d]), "poddisruptionbudget", "$1", "owner_name", "(.*)"), "cluster", "$1", "poddisruptionbudget", "(.*)")
       for: 5m
       labels:
         severity: critical
       annotations:
-        summary: {{ "Annulus {{ $labels.namespace }}/{{ $labels.cluster }} has only {{ $value }} ready members" | quote }}
-        description: {{ "Too many members are down, so some keys may not be available. `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` says which, also if no operator is running." | quote }}
+        summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has only {{ $value }} ready members" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusMembersLost" "Too many members are down, so some keys may be unavailable. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see which members are down. The command works even if the operator is down.") | nindent 8 }}
 {{- end }}

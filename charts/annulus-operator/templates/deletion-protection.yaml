@@ -15,18 +15,19 @@ spec:
       operations: [DELETE]
       resources: [storageclusters]
   validations:
-  # The deletion of a namespace deletes pods and volumes in any case. A rejection would save nothing and block the namespace.
+  # Deleting a namespace always deletes its pods and volumes. Rejecting the request would save no data and would block
+  # the deletion.
   - expression: >-
       !oldObject.?spec.?deletionProtection.orValue(false)
       || namespaceObject.metadata.?deletionTimestamp.hasValue()
     reason: Forbidden
-    # The name from the object, because a request to delete all objects has none.
+    # The name is taken from the object, because a request to delete a collection has no name.
     messageExpression: >-
       'StorageCluster ' + oldObject.metadata.namespace + '/' + oldObject.metadata.name
       + ' is protected from deletion. To delete it, first run: kubectl patch storagecluster '
       + oldObject.metadata.name + ' --namespace ' + oldObject.metadata.namespace
       + ' --type merge --patch \'{"spec":{"deletionProtection":false}}\''
-    message: it is protected from deletion; to delete it, first set spec.deletionProtection to false
+    message: the StorageCluster is protected from deletion; to delete it, first set spec.deletionProtection to false
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -6,12 +6,12 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "annulus-operator.labels" . | nindent 4 }}
-  # Checks that do not fit. A limit of processor time would delay the operator when stores need it. Tags of releases do not change, so an
-  # image that a node has is the right one. The value networkPolicy.enabled creates a NetworkPolicy.
+  # Linter checks that do not apply. A CPU limit would throttle the operator when stores need it. Release tags never
+  # change, so a cached image is always correct. networkPolicy.enabled creates a NetworkPolicy.
   annotations:
     # The operator needs no ephemeral storage, because its file system is read-only.
     kube-score/ignore: container-resources,container-ephemeral-storage-request-and-limit,container-image-pull-policy,pod-networkpolicy
-    ignore-check.kube-linter.io/unset-cpu-requirements: A limit of processor time would delay the operator when stores need it.
+    ignore-check.kube-linter.io/unset-cpu-requirements: A CPU limit would throttle the operator when stores need it.
     ignore-check.kube-linter.io/env-var-secret: ANNULUS_WEBHOOK_SECRET is the name of a Secret, not its content.
 spec:
   replicas: {{ .Values.replicas }}

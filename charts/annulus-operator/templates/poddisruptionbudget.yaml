@@ -1,6 +1,6 @@
 {{- include "annulus-operator.prepare" . -}}
 {{- if and .Values.podDisruptionBudget.enabled (gt (int .Values.replicas) 1) -}}
-# With a single pod, a budget would be without effect or block the drain of its node.
+# With a single pod, a budget would either have no effect or block node drains.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,5 +1,5 @@
 {{- include "annulus-operator.prepare" . -}}
-# The operator reads the zones of nodes, and whether the volumes of storage classes may grow.
+# The operator reads the zone of each node, and checks whether storage classes allow volume expansion.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -17,7 +17,7 @@ rules:
 - nonResourceURLs: [/.well-known/openid-configuration, /openid/v1/jwks]
   verbs: [get]
 {{- if .Values.injection.enabled }}
-# A label of a namespace is the default for its pods.
+# A namespace label sets the injection default for the pods in the namespace.
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get]
@@ -54,7 +54,7 @@ subjects:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  # The name contains the release's namespace, because releases of several namespaces can serve this one in turn.
+  # The name contains the release's namespace, because a release in another namespace may take this namespace over.
   name: {{ include "annulus-operator.clusterName" $ }}
   namespace: {{ . | quote }}
   labels:

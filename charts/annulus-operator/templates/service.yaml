@@ -1,5 +1,5 @@
 {{- include "annulus-operator.prepare" . -}}
-# Headless, so that Prometheus collects the metrics of each pod. The one that works has most of them.
+# Headless, so that Prometheus scrapes every pod. The active pod reports most of the metrics.
 apiVersion: v1
 kind: Service
 metadata:

@@ -24,6 +24,6 @@ spec:
           name: {{ . | quote }}
           key: ca.crt
     {{- end }}
-    # A metric's namespace is its StorageCluster's, not the operator's.
+    # Keep the `namespace` label of the metrics, which is the namespace of the StorageCluster.
     honorLabels: true
 {{- end }}

@@ -16,8 +16,8 @@ spec:
     port: 443
     targetPort: webhook
 ---
-# Two webhooks, one for namespaces with a default and one for the others, so that the API server calls the operator only for pods that ask for a
-# sidecar. The operator or cert-manager writes `caBundle`, and an upgrade keeps it.
+# There is one webhook for labelled namespaces and one for all others, so that the API server only calls the operator
+# for pods that request a sidecar. The operator or cert-manager sets `caBundle`, and upgrades keep it.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -47,7 +47,7 @@ webhooks:
     matchExpressions:
     - key: annulus.dev/inject
       operator: {{ $operator }}
-    # Pods of the cluster itself and of the operator must start without the operator.
+    # System pods and the operator's own pods must be able to start without the operator.
     - key: kubernetes.io/metadata.name
       operator: NotIn
       values: [kube-system, kube-node-lease, kube-public, {{ $.Release.Namespace | quote }}]
