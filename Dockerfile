@@ -1,15 +1,15 @@
-# Images of one static binary each, and nothing else: no shell, no C library, no user but 65532.
+# Each image contains a single static binary and runs as user 65532. There is no shell and no C library.
 #
-#   docker build --target node --tag annulus/node:dev .            and `operator`, `cli`
+#   docker build --target node --tag annulus/node:dev .            other targets: operator, cli
 #
-# BINARIES says where the binaries come from: `built` compiles them here, in an image with Rust; `prebuilt` takes those that
-# `charts/images binaries` left in target/images/bin, and needs no registry. Without Docker, `charts/images` makes the same images.
+# BINARIES=built compiles the binaries in a Rust image. BINARIES=prebuilt copies the output of `charts/images binaries`
+# from target/images/bin and needs no registry. `charts/images` builds the same images without Docker.
 ARG BINARIES=built
 
 FROM rust:1.95-slim AS built
 WORKDIR /source
 COPY . .
-# The caches outlive the step, what it has built does not: so it copies it out.
+# Later stages can't read cache mounts, so copy the binaries out.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/cache \
     CARGO_TARGET_DIR=/cache charts/images binaries && cp -r target/images/bin /binaries
@@ -33,7 +33,7 @@ USER 65532:65532
 EXPOSE 8080
 ENTRYPOINT ["/annulus-operator"]
 
-# The same binary as a member's, as a command: `docker run --rm annulus/cli status`.
+# The same binary as a command-line tool: `docker run --rm annulus/cli status`.
 FROM scratch AS cli
 COPY --from=binaries /binaries/annulus /annulus
 USER 65532:65532
