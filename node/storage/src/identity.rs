@@ -205,10 +205,10 @@ impl IdentityFile {
 fn store(disk: &dyn Disk, identity: &Identity) -> Result<()> {
     let error = |operation, source| Error::io(operation, disk.path(FILE), source);
     let bytes = identity.encode();
-    let file = disk.create(UNFINISHED).map_err(|source| error("create the next", source))?;
-    file.set_len(0).map_err(|source| error("empty the next", source))?;
-    file.write_at(0, &bytes).map_err(|source| error("write the next", source))?;
-    file.sync_data().map_err(|source| error("sync the next", source))?;
+    let file = disk.create(UNFINISHED).map_err(|source| error("create the temporary copy of", source))?;
+    file.set_len(0).map_err(|source| error("truncate the temporary copy of", source))?;
+    file.write_at(0, &bytes).map_err(|source| error("write the temporary copy of", source))?;
+    file.sync_data().map_err(|source| error("sync the temporary copy of", source))?;
     disk.rename(UNFINISHED, FILE).map_err(|source| error("replace", source))?;
     disk.sync_directory("").map_err(|source| error("sync the directory of", source))
 }
