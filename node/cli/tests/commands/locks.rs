@@ -115,7 +115,10 @@ async fn a_failed_acquire_reports_the_holder() {
     for wait in [&["--no-wait"][..], &["--wait", "1s"]] {
         let (exit, stdout, stderr) = run(&fake.address, &[&["lock", "l"], wait, &["--", "echo", "no"]].concat()).await;
         assert_eq!((exit, stdout.as_str()), (1, ""), "{stderr}");
-        assert!(stderr.contains("the lock `l` is held by `pod-1` (nightly) with token 6; 1 waits for it"), "{stderr}");
+        assert!(
+            stderr.contains("the lock `l` is held by `pod-1` (nightly) with token 6; 1 client is waiting"),
+            "{stderr}"
+        );
         assert_eq!(stderr.contains("waiting for the lock"), wait.len() == 2, "{stderr}");
     }
     let (exit, _, stderr) = run("127.0.0.1:1", &["lock", "l", "--timeout", "1s", "--", "true"]).await;
@@ -204,7 +207,7 @@ async fn the_command_is_terminated_when_the_lease_expires() {
     let fake = Fake::start([granted(7, 600)].into_iter().chain(vec![Turn::Hang; 100])).await;
     let arguments = ["lock", "l", "--ttl", "600ms", "--timeout", "1s", "--", "sleep", "1000"];
     let (exit, _, stderr) = timeout(TIMEOUT, run(&fake.address, &arguments)).await.unwrap();
-    assert!(exit == 1 && stderr.contains("its lease ran out"), "{stderr}");
+    assert!(exit == 1 && stderr.contains("its lease expired"), "{stderr}");
 }
 
 #[tokio::test]
