@@ -1,8 +1,8 @@
-//! Known bugs, put back in by name: what shows that the simulator would catch them.
+//! Known bugs that tests can enable by name, to show that the simulator detects them.
 //!
-//! Compiled only with the feature `known-bugs`, which no release has; without it [`planted`] is `false` and costs nothing.
-//! A new one is a [`Bug`], a row of [`ALL`], a question to [`planted`] at the place that it breaks, and a test in
-//! `tests/tests/simulator.rs` that names the profile which catches it.
+//! They are compiled only with the feature `known-bugs`, which releases do not use. Without it, [`planted`] is a
+//! constant `false`. To add a bug, add a [`Bug`] variant, a row in [`ALL`], a call to [`planted`] in the affected code,
+//! and a test in `tests/tests/simulator.rs` that names the profile that detects it.
 
 #[cfg(feature = "known-bugs")]
 mod planting {
@@ -13,12 +13,12 @@ mod planting {
         static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
-    /// Puts this bug back in, or none, for everything that runs on this thread.
+    /// Enables `bug` on the current thread. `None` disables it.
     pub fn plant(bug: Option<Bug>) {
         PLANTED.with(|planted| planted.set(bug));
     }
 
-    /// Whether this bug is in force.
+    /// Returns whether `bug` is enabled on the current thread.
     pub fn planted(bug: Bug) -> bool {
         PLANTED.with(|planted| planted.get() == Some(bug))
     }
@@ -27,16 +27,16 @@ mod planting {
 #[cfg(feature = "known-bugs")]
 pub use planting::{plant, planted};
 
-/// A bug that can be put back.
+/// A bug that tests can enable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// A follower acknowledges entries before they are durable.
     AcknowledgeBeforeSync,
-    /// A leader answers a write when it has proposed it.
+    /// A leader acknowledges a write as soon as it is proposed.
     ReplyBeforeQuorum,
     /// Term and vote are not written.
     VoteNotPersisted,
-    /// The lease counts from when heartbeats are answered, so a pause in between makes it too long.
+    /// The lease starts when heartbeat responses arrive, so a pause before that makes it too long.
     LeaseNotShortenedAfterPause,
     /// The clock of a member stops while its machine is suspended.
     ClockStopsWhileSuspended,
@@ -44,57 +44,57 @@ pub enum Bug {
     WalDroppedBeforeCheckpoint,
     /// Reads prefer the frozen overlay, which is older, over the active one.
     OverlayMergedInWrongOrder,
-    /// A new leader answers reads before it has applied an entry of its own term.
+    /// A new leader serves reads before it has applied an entry of its own term.
     ReadBeforeOwnTerm,
-    /// A member that has restarted votes at once, though its leader may still count on its promise.
+    /// A restarted member votes immediately, although the lease of its leader may still be valid.
     VoteRightAfterRestart,
-    /// A learner's answers count for the leader's lease.
+    /// Responses of a learner count toward the leader's lease.
     LearnerCountedAsVoter,
-    /// The map says that a replica is gone while its group is still in the joint configuration.
+    /// The map removes a replica while its group is still in the joint configuration.
     OldReplicaDroppedInJoint,
-    /// A leader with an old map changes the configuration that was made under a newer one.
+    /// A leader with a stale map changes a configuration that was set under a newer map.
     StaleMapObeyed,
-    /// A drain leaves one partition where it is.
+    /// A drain skips one partition.
     DrainForgetsPartition,
-    /// A snapshot says that it holds what was committed, and holds what was applied.
+    /// A snapshot is labelled with the commit index, but contains only the applied state.
     SnapshotRacesCompaction,
     /// A move that is cancelled leaves its learner in the group.
     CancelledMoveLeavesLearner,
-    /// The highest operator fence is known to the leader alone.
+    /// Only the leader knows the highest operator fence.
     FenceNotReplicated,
-    /// A leader reports its group's new voters before a majority of them knows that they are.
+    /// A leader reports the new voters before a majority of them knows the new configuration.
     ReportedBeforeKnown,
-    /// A move is over when a report says so, whatever epoch that is of.
+    /// A report ends a move even if its epoch is stale.
     MoveEndedByStaleReport,
-    /// A replica that was dropped and comes back with nothing has a vote.
+    /// A replica that was removed and recreated empty can vote.
     BlankReplicaVotes,
-    /// An answer to what a member had sent on before it died is taken for that to another request.
+    /// A response to a request that was forwarded before a restart is matched to a new request.
     AnswerOfEarlierLife,
-    /// A lock is given to the second in its queue.
+    /// A lock is granted to the second waiter in its queue.
     QueueSkipsWaiter,
-    /// A member forgets the fences that it has not seen since it was started.
+    /// A member forgets fences when it restarts.
     FenceOnlyInMemory,
-    /// Leases end by whatever the leader's own clock shows.
+    /// Lock leases expire by the leader's local clock.
     LockExpiredByLocalClock,
-    /// A lock's tokens count from 1 again when nobody has held it for a moment.
+    /// The tokens of a lock restart at 1 after the lock was free.
     TokenCountedAnew,
-    /// A partition says that it has prepared before its entry is committed.
+    /// A partition acknowledges a prepare before its entry is committed.
     PrepareNotDurable,
     /// A transaction is committed when all but one of its partitions have prepared.
     CommittedWithoutAllPrepares,
-    /// Whoever finds an abandoned transaction that is prepared at its anchor aborts it, and asks nobody.
+    /// Recovery aborts an abandoned transaction that is prepared at its anchor, without querying the other partitions.
     RecoveryAbortsCommitted,
-    /// A member forgets which transactions it has refused when it is started.
+    /// A member forgets prevented transactions when it restarts.
     PreventedForgottenOnRestart,
-    /// A read passes over what an open transaction holds.
+    /// A read ignores the holds of an open transaction.
     ReadPastIntent,
-    /// A partition that has heard what became of a transaction does it again when it hears so again.
+    /// A partition applies a transaction again when it receives the decision a second time.
     ResolveAppliedTwice,
     /// The format level rises before all members have reported that they support it.
     LevelRisesTooEarly,
 }
 
-/// All of them with the names that they are planted by.
+/// All bugs, with the names that enable them.
 pub const ALL: [(&str, Bug); 31] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
@@ -129,7 +129,7 @@ pub const ALL: [(&str, Bug); 31] = [
     ("level-rises-too-early", Bug::LevelRisesTooEarly),
 ];
 
-/// Whether this bug is in force.
+/// Returns `false`, because the feature `known-bugs` is off.
 #[cfg(not(feature = "known-bugs"))]
 #[inline]
 pub fn planted(_: Bug) -> bool {

@@ -1,14 +1,14 @@
-//! What goes over a peer link: a hello, then frames. One frame holds everything that one round has for one peer.
+//! Wire format of peer links: a hello, then frames. A frame contains all items of one round for one peer.
 //!
 //! ```text
 //! frame   := length:u32 crc32:u32 payload[length]        (the checksum is of the payload)
 //! payload := version:u8 item*
 //! item    := 1 cluster[16] from:u64 to:u64 epoch:u64                             hello
 //!          | 2 message                                                           to a replica (see `message`)
-//!          | 3 life:u64 number:u64 group:u32 timeout_ms:u32 operation            a request, sent on (see `request`)
-//!          | 4 life:u64 number:u64 reply                                         its answer (see `request`)
+//!          | 3 life:u64 number:u64 group:u32 timeout_ms:u32 operation            a forwarded request (see `request`)
+//!          | 4 life:u64 number:u64 reply                                         its response (see `request`)
 //!          | 5 map:bytes                                                         the sender's map (`docs/storage.md`)
-//!          | 6 life:u64 number:u64 group:u32                                       nobody waits for its answer any more
+//!          | 6 life:u64 number:u64 group:u32                                       cancels a forwarded request
 //!          | 7 level:u16                                                           highest format level that the sender supports
 //!          | 8 client:bytes peer:bytes admin:bytes                                 addresses that the sender advertises
 //!          | 9                                                                     the link continues on another connection
@@ -16,7 +16,22 @@
 //!
 //! Item 8 is sent only if the map has at least format level 2, and item 9 from level 5.
 //!
-//! Payloads that begin with item 7 have version 3, all others version 2. Releases of format level 0 know only version 2.
+//! Payloads that begin with item 7 have version 3, all others version 2. Releases of format level 0 know only version
+//! 2.
+//!
+//! # Invariants
+//!
+//! - A response to a request of an earlier process is never matched to a request of this process (see [`Ticket`]).
+//!
+//! # Why a ticket identifies the process
+//!
+//! Request numbers start again in each process. Responses use the responder's own link, which outlives the requesting
+//! process. With numbers alone, a member that restarts quickly could match an old response to a new request, and
+//! acknowledge a write that is not committed.
+//!
+//! A random start for the 24-bit numbers would only make that less likely. Dropping responses together with the link
+//! would require both sides to agree on which two connections belong together. Responding on the connection of the
+//! request would require two-way links.
 
 use annulus_types::id::{ClusterId, GroupId, MemberId};
 use bytes::Bytes;
@@ -28,18 +43,17 @@ use crate::message::{PeerMessage, read_message, write_message};
 use crate::request::codec::{read_operation, read_reply, write_operation, write_reply};
 use crate::request::{Operation, Reply};
 
-/// A member's name for a request that it has sent on to another, by which it knows the answer. Members die and come back, and
-/// answers to what they had asked before may come then: a number alone would name another request by that time.
+/// Id of a forwarded request, returned with its response. It is unique across restarts of the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Ticket {
-    /// Which of the member's processes has sent it on: a random number of its own.
+    /// Random id of the sending process.
     pub life: u64,
-    /// That process's number for it.
+    /// Request number within that process.
     pub number: u64,
 }
 
 impl Ticket {
-    /// The number, if it is of this process.
+    /// Returns the request number if the ticket belongs to the process `life`.
     pub fn number_in(&self, life: u64) -> Option<u64> {
         (self.life == life || planted(Bug::AnswerOfEarlierLife)).then_some(self.number)
     }
@@ -49,9 +63,10 @@ impl Ticket {
 pub const VERSION: u8 = 3;
 /// Version of frames that begin with a format level. Later releases must keep this form, so that older ones can read their level.
 const VERSION_WITH_LEVEL: u8 = 3;
-/// Version of frames without a format level. In version 1, a response could be mistaken for that to another request.
+/// Version of frames without a format level. Version 1 is rejected, because it could match a response to the wrong
+/// request.
 const VERSION_WITHOUT_LEVEL: u8 = 2;
-/// Bytes before the payload.
+/// Size of the header: length and checksum.
 pub const HEADER_BYTES: usize = 8;
 /// Largest payload that is sent or accepted, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
@@ -65,74 +80,61 @@ const SUPPORTED_LEVEL: u8 = 7;
 const ADVERTISED: u8 = 8;
 const HANDOVER: u8 = 9;
 
-/// One thing in a frame.
+/// An element of a frame's payload.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Item {
-    /// The first item of the first frame on a link: who speaks, and whom it takes the other side for.
+    /// The first item of the first frame on a link.
     Hello(Hello),
     /// A message between two replicas of a group.
     Group(PeerMessage),
-    /// A client's request, sent on to a member that should know better.
     Forward(Forward),
-    /// The answer to a `Forward` with this ticket.
+    /// The response to the `Forward` with this ticket.
     Forwarded {
-        /// The ticket of the `Forward`.
         ticket: Ticket,
-        /// What came of it.
         reply: Reply,
     },
-    /// Nobody waits for the answer to this `Forward` any more.
+    /// The sender no longer waits for the response to this `Forward`.
     Cancel {
-        /// Its ticket.
         ticket: Ticket,
-        /// The group that it was for.
         group: GroupId,
     },
     /// Highest format level that the sender supports (see [`crate::map::level`]).
     SupportedLevel(u16),
-    /// Addresses at which the sender says that it is reached. The map may have older ones.
+    /// Addresses that the sender advertises. The map may have older ones.
     Advertised(Advertised),
     /// The last item of a connection. The link continues on one that the sender has opened, and no frame is lost.
     Handover,
-    /// The sender's map (see [`crate::map::Map`]). It comes right after the hello on every link, so that a member that
-    /// has no map yet gets one from whoever reaches it first.
+    /// The sender's [`crate::map::Map`]. It follows the hello on every link, so a member without a map gets one from
+    /// the first peer that connects.
     Map(Bytes),
 }
 
-/// Who speaks on a link, and whom it takes the other side for. A receiver that is someone else closes the link.
+/// Identifies both ends of a link. The receiver closes the link if it is not the intended member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hello {
-    /// The sender's cluster.
     pub cluster: ClusterId,
-    /// The sender.
     pub from: MemberId,
-    /// The member that the sender means to reach.
+    /// The intended receiver.
     pub to: MemberId,
     /// The epoch of the sender's map.
     pub epoch: u64,
 }
 
-/// The `host:port` addresses of a member, as it is configured.
+/// The configured `host:port` addresses of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advertised {
-    /// For clients.
     pub client_address: String,
-    /// For other members.
     pub peer_address: String,
-    /// For the operator.
     pub admin_address: String,
 }
 
-/// A client's request, sent on to a member that should know better.
+/// A client request that is forwarded to another member.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Forward {
-    /// The sender's name for it.
     pub ticket: Ticket,
-    /// The group it is for.
     pub group: GroupId,
-    /// How long the client still waits, in milliseconds.
+    /// Remaining timeout of the client.
     pub timeout_ms: u32,
-    /// What is asked.
     pub operation: Operation,
 }
 
@@ -157,7 +159,7 @@ impl FrameWriter {
         Self::with_supported_level(level::SUPPORTED)
     }
 
-    /// The same frame from a release that supports this level.
+    /// Like [`Self::with_level`], for a release that supports `level`.
     pub fn with_supported_level(level: u16) -> Self {
         let mut writer = Writer::with_capacity(512);
         writer.u64(0);
@@ -172,7 +174,7 @@ impl FrameWriter {
         self.writer.len() <= HEADER_BYTES + 1
     }
 
-    /// Bytes so far, with the header.
+    /// Returns the current size in bytes, including the header.
     pub fn len(&self) -> usize {
         self.writer.len()
     }
@@ -227,7 +229,7 @@ impl FrameWriter {
         }
     }
 
-    /// The finished frame, header and payload.
+    /// Fills in the header and returns the encoded frame.
     pub fn finish(mut self) -> Bytes {
         let buffer = self.writer.written();
         let payload = &buffer[HEADER_BYTES..];
@@ -239,7 +241,7 @@ impl FrameWriter {
     }
 }
 
-/// Reads a header: how long the payload is, and its checksum.
+/// Parses a header into the length and the checksum of the payload.
 pub fn read_header(header: [u8; HEADER_BYTES]) -> Result<(usize, u32)> {
     let [l0, l1, l2, l3, c0, c1, c2, c3] = header;
     let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;

@@ -1,6 +1,11 @@
-//! A Raft group as all its replicas see it: positions in its log, its voters and learners, and the steps that change them.
+//! Types that all replicas of a Raft group share, and their encodings: log positions, configurations and configuration
+//! steps.
 //!
-//! Each type has its byte form here.
+//! # Why the member id is the Raft id
+//!
+//! Raft is unsafe if a voter forgets its votes. A member id is a random 64-bit number that is generated with the
+//! volume, so an empty volume is always a different voter, even under the same member name. The cost is that a lost
+//! volume requires a membership change instead of a restart.
 
 use std::collections::BTreeSet;
 
@@ -12,18 +17,15 @@ use crate::codec::{Reader, Result, Result as CodecResult, Writer, read_member};
 /// The index and term of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogPosition {
-    /// Its place in the log.
     pub index: u64,
-    /// The term in which it was appended.
     pub term: u64,
 }
 
-/// Who votes and who learns, and the epoch of the map that this was last decided under.
+/// The voters and learners of a group, with the map epoch of the last change.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Configuration {
-    /// Who votes and who learns.
     pub state: ConfState,
-    /// The highest epoch of a map that a step was taken under.
+    /// Highest map epoch of any applied step.
     pub epoch: u64,
 }
 
@@ -32,32 +34,27 @@ pub struct Configuration {
 pub struct Configure {
     /// The epoch of the map that the leader acted on.
     pub epoch: u64,
-    /// What changes.
     pub step: Step,
 }
 
-/// One step of a configuration.
+/// A single change of a configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing changes but the epoch.
+    /// Changes only the epoch.
     Fence,
-    /// A member begins to learn.
     AddLearner(MemberId),
-    /// A member learns no more.
     RemoveLearner(MemberId),
-    /// A learner becomes a voter, a voter goes, or both at once (then the configuration is joint).
+    /// Promotes a learner, removes a voter, or both. Doing both enters a joint configuration.
     Swap {
-        /// Who becomes a voter.
         add: Option<MemberId>,
-        /// Who goes.
         remove: Option<MemberId>,
     },
-    /// The joint configuration is left for the new one.
+    /// Leaves the joint configuration.
     LeaveJoint,
 }
 
 impl Configure {
-    /// Writes the byte form.
+    /// Encodes the epoch and the step.
     pub fn write(&self, writer: &mut Writer) {
         writer.u64(self.epoch);
         match self.step {
@@ -79,7 +76,7 @@ impl Configure {
         }
     }
 
-    /// Reads the byte form.
+    /// Decodes the epoch and the step.
     pub fn read(reader: &mut Reader) -> CodecResult<Self> {
         let epoch = reader.u64()?;
         let step = match reader.u8()? {
@@ -95,7 +92,7 @@ impl Configure {
 }
 
 impl Step {
-    /// The step as Raft takes it; `None` when nothing changes for Raft.
+    /// Converts the step for raft-rs. Returns `None` if the Raft configuration does not change.
     pub(crate) fn for_raft(self) -> Option<ConfChangeV2> {
         let single =
             |kind, id: MemberId| ConfChangeSingle { change_type: kind, node_id: id.get(), ..Default::default() };
@@ -108,7 +105,7 @@ impl Step {
                 let add = add.map(|id| single(ConfChangeType::AddNode, id));
                 let remove = remove.map(|id| single(ConfChangeType::RemoveNode, id));
                 if add.is_some() && remove.is_some() {
-                    // Left by an entry of our own, never by itself.
+                    // Only our own `LeaveJoint` entry leaves the joint configuration.
                     change.set_transition(ConfChangeTransition::Explicit);
                 }
                 add.into_iter().chain(remove).collect()
@@ -120,12 +117,12 @@ impl Step {
     }
 }
 
-/// What remains of a replica that was dropped: what it has promised, so that it is never promised to somebody else.
+/// The term and vote of a removed replica, kept so that the member never votes twice in one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tombstone {
-    /// The highest term that it knew of.
+    /// Highest term that the replica has seen.
     pub term: u64,
-    /// Whom it has given its vote in that term; 0: nobody.
+    /// The candidate that it voted for in that term, or 0.
     pub vote: u64,
 }
 
@@ -140,7 +137,7 @@ pub fn read_position(reader: &mut Reader) -> Result<LogPosition> {
     Ok(LogPosition { index: reader.u64()?, term: reader.u64()? })
 }
 
-/// Writes who votes and who learns.
+/// Writes the voters and learners.
 pub fn write_conf_state(writer: &mut Writer, conf: &ConfState) {
     for ids in [&conf.voters, &conf.learners, &conf.voters_outgoing, &conf.learners_next] {
         writer.list(ids, |writer, id| writer.u64(*id));
@@ -148,7 +145,7 @@ pub fn write_conf_state(writer: &mut Writer, conf: &ConfState) {
     writer.bool(conf.auto_leave);
 }
 
-/// Reads who votes and who learns.
+/// Reads the voters and learners.
 pub fn read_conf_state(reader: &mut Reader) -> Result<ConfState> {
     Ok(ConfState {
         voters: reader.list(Reader::u64)?,
@@ -171,13 +168,13 @@ pub fn read_configuration(reader: &mut Reader) -> Result<Configuration> {
     Ok(Configuration { state: read_conf_state(reader)?, epoch: reader.u64()? })
 }
 
-/// Reads a configuration as it was written before groups followed the map.
+/// Reads the old encoding of a configuration, which has no epoch.
 pub fn read_configuration_without_epoch(reader: &mut Reader) -> Result<Configuration> {
     Ok(Configuration { state: read_conf_state(reader)?, epoch: 0 })
 }
 
-/// Whether this can be the configuration of a group, and of one that this member is in.
-pub(super) fn is_sound(conf_state: &ConfState, member: Option<MemberId>) -> bool {
+/// Returns whether the configuration is valid and contains `member`, if one is given.
+pub(super) fn is_valid_conf_state(conf_state: &ConfState, member: Option<MemberId>) -> bool {
     let ConfState { voters, learners, voters_outgoing, learners_next, auto_leave, .. } = conf_state;
     let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
     let lists = [voters, learners, voters_outgoing, learners_next];
@@ -190,18 +187,18 @@ pub(super) fn is_sound(conf_state: &ConfState, member: Option<MemberId>) -> bool
         && learners.is_disjoint(&outgoing)
         && next.is_disjoint(&voters)
         && next.is_subset(&outgoing)
-        // Raft would leave such a configuration by an entry of a kind that no log here may hold.
+        // With `auto_leave`, raft-rs would append an entry type that our logs do not allow.
         && !auto_leave
         && member.is_none_or(|member| named(member.get()))
 }
 
-/// Writes what a dropped replica had promised.
+/// Writes the term and vote of a removed replica.
 pub fn write_tombstone(writer: &mut Writer, tombstone: Tombstone) {
     writer.u64(tombstone.term);
     writer.u64(tombstone.vote);
 }
 
-/// Reads what a dropped replica had promised.
+/// Reads the term and vote of a removed replica.
 pub fn read_tombstone(reader: &mut Reader) -> Result<Tombstone> {
     Ok(Tombstone { term: reader.u64()?, vote: reader.u64()? })
 }

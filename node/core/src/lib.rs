@@ -11,9 +11,15 @@
 //! bytes.
 //!
 //! This crate is internal to Annulus and can change in every release. Programs use `annulus-client`.
+//!
+//! # Invariants
+//!
+//! - `Cargo.toml` lists no crate that can do I/O, read a clock, draw random numbers or start threads. The only
+//!   exceptions are dependencies of raft-rs that are never called (see `Replica::reseed`).
 
 pub mod bugs;
 pub mod codec;
+mod compat;
 pub mod frame;
 pub mod group;
 pub mod id;

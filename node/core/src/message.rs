@@ -1,5 +1,5 @@
-//! Messages between the replicas of a group. Raft's own protobuf never touches the network: this is the whole of it. The
-//! forms that `docs/storage.md` has too (`position`, `records`, `configuration`, `entry`) are not told again.
+//! Messages between the replicas of a group. The protobuf encoding of raft-rs is never used on the network.
+//! `docs/storage.md` defines `position`, `records`, `configuration` and `entry`.
 //!
 //! ```text
 //! message := group:u32 body
@@ -26,65 +26,59 @@ use crate::group::{
 };
 use crate::map::report::{Report, read_report, write_report};
 
-/// A message between two replicas of a group. Who sent it is known from the link.
+/// A message between two replicas of a group. The link identifies the sender.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PeerMessage {
-    /// The group.
     pub group: GroupId,
-    /// What is said.
     pub body: Body,
 }
 
-/// What one replica says to another.
+/// The content of a [`PeerMessage`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Body {
     /// A Raft message. `from` and `to` are not sent: the receiver fills them in from the link.
     Raft {
-        /// The message.
         message: Message,
-        /// On a heartbeat: when it was sent, on the leader's clock, in microseconds. On its answer: the latest such
-        /// stamp of this term's leader that the follower has accepted. 0 on all others.
+        /// In a heartbeat, the send time on the leader's clock, in microseconds. In a heartbeat response, the latest
+        /// stamp that the follower has accepted in this term. Otherwise 0.
         stamp: u64,
     },
-    /// A piece of a snapshot.
     Chunk(Chunk),
-    /// How much of a snapshot has arrived and is durable.
+    /// Acknowledges the snapshot chunks that are durable.
     ChunkAck {
-        /// The snapshot.
         stream: Stream,
-        /// The number of the next chunk that is wanted.
+        /// Number of the next expected chunk.
         next: u32,
     },
-    /// To the map group: what the sender's lane knows of the groups that it leads.
+    /// A status report for the map group.
     Report(Report),
 }
 
-/// Names one sending of a snapshot.
+/// Identifies one transfer of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stream {
     /// The leader's term.
     pub term: u64,
     /// The last entry that the snapshot holds.
     pub position: LogPosition,
-    /// Counts the leader's streams, so that a second try is told from the first.
+    /// Sequence number on the leader, which distinguishes retries.
     pub attempt: u32,
 }
 
-/// A piece of a snapshot: some records in key order, and on the last one the group's configuration.
+/// A part of a snapshot, with records in key order.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Chunk {
-    /// The snapshot.
     pub stream: Stream,
-    /// Counts the chunks from 0.
+    /// Position in the stream, starting at 0.
     pub number: u32,
     /// Records of the group's table.
     pub records: Vec<(Bytes, Bytes)>,
-    /// On the last chunk: who votes and who learns, as of the snapshot's last entry.
+    /// Set on the last chunk: the configuration as of the snapshot's last entry.
     pub last: Option<Configuration>,
 }
 
 impl Chunk {
-    /// Bytes of its records.
+    /// Returns the total size of the keys and values.
     pub fn bytes(&self) -> usize {
         self.records.iter().map(|(key, value)| key.len() + value.len()).sum()
     }
@@ -174,7 +168,7 @@ pub fn read_records(reader: &mut Reader) -> Result<Vec<(Bytes, Bytes)>> {
 
 /// Writes a log entry.
 pub fn write_entry(writer: &mut Writer, entry: &Entry) {
-    assert_eq!(entry.get_entry_type(), EntryType::EntryNormal, "configuration changes are entries of our own");
+    assert_eq!(entry.get_entry_type(), EntryType::EntryNormal, "configuration changes use normal entries");
     writer.u8(0);
     writer.u64(entry.term);
     writer.u64(entry.index);
@@ -208,7 +202,7 @@ const KINDS: [(u8, MessageType); 9] = [
     (9, MessageType::MsgTimeoutNow),
 ];
 
-/// Whether this kind of Raft message may go over a link.
+/// Returns whether this kind of Raft message can be sent to a peer.
 pub fn is_sendable(kind: MessageType) -> bool {
     KINDS.iter().any(|(_, known)| *known == kind)
 }

@@ -1,8 +1,8 @@
-//! The seam between the machines and the place where their records live.
+//! The storage interface of the state machines.
 //!
-//! A machine (partition, map) reads and writes records through [`State`]; it never knows whether they are in an overlay,
-//! in redb, on a simulated disk or in a [`MemoryState`]. Writes cannot fail: they go to memory and reach the disk with
-//! the next checkpoint, while the WAL already holds the entries that made them. Reads can: the disk may be damaged.
+//! Partitions and the map access their records through [`State`], which can be an overlay over redb, a simulated disk
+//! or a [`MemoryState`]. Writes cannot fail, because they go to memory until the next checkpoint, and the WAL already
+//! has their entries. Reads can fail if the disk is damaged.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -10,39 +10,36 @@ use std::ops::{Bound, ControlFlow};
 use annulus_types::id::GroupId;
 use bytes::Bytes;
 
-/// One table of records: the state of one group, in one generation. A snapshot is received into the next generation
-/// while the old one still stands, and takes its place in one step.
+/// Identifies the records of one group in one generation. A snapshot is received into the next generation, which then
+/// replaces the current one atomically.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct TableId {
-    /// The group whose records these are.
     pub group: GroupId,
     /// Counts the snapshots that the group has been restored from.
     pub generation: u32,
 }
 
 impl TableId {
-    /// The lane's own table: one record per group, which says what the group's tables stand for.
+    /// The lane's metadata table, with one [`GroupRecord`](crate::replica::GroupRecord) per group.
     pub const GROUPS: Self = Self { group: GroupId(u32::MAX), generation: 0 };
 }
 
-/// Reading a record failed. The lane that meets this stops: it must not go on from a state that it cannot read.
+/// A failed read. It stops the lane, which must not continue with an unreadable state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("state of {group} cannot be read: {reason}")]
 pub struct Error {
-    /// The group whose record was asked for.
     pub group: GroupId,
-    /// What the storage said.
     pub reason: String,
 }
 
-/// What `range` calls for each record; `Break` ends the walk.
+/// Callback of `range`. Returning `Break` ends the iteration.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// The records of a lane's groups. Synchronous; the caller is the only writer.
 pub trait State {
-    /// The record under `key`, as last put.
+    /// Returns the current record under `key`.
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error>;
-    /// Puts a record; an older one under the same key is gone.
+    /// Inserts or replaces a record.
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes);
     /// Deletes a record, if there is one.
     fn delete(&mut self, table: TableId, key: Bytes);
@@ -50,17 +47,17 @@ pub trait State {
     fn range(&self, table: TableId, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error>;
     /// Deletes every record of a table.
     fn clear(&mut self, table: TableId);
-    /// The table as it stands now, unmoved by later writes.
+    /// Returns a point-in-time view of the table.
     fn view(&self, table: TableId) -> Result<Box<dyn View>, Error>;
 }
 
-/// A frozen table: what a snapshot is streamed from.
+/// An immutable view of a table, from which a snapshot is streamed.
 pub trait View: Send {
     /// Visits the records with `from <= key` in key order.
     fn range(&self, from: &[u8], visit: Visit<'_>) -> Result<(), Error>;
 }
 
-/// State in memory alone: for scripts and unit tests.
+/// An in-memory [`State`] for scripts and unit tests.
 #[derive(Debug, Default, Clone)]
 pub struct MemoryState {
     tables: BTreeMap<TableId, BTreeMap<Bytes, Bytes>>,

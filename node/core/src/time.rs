@@ -1,4 +1,4 @@
-//! Time as the core sees it: a number that the shell hands in. The core never reads a clock.
+//! Monotonic time as a number. The runtime passes it in, because the core never reads a clock.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -9,7 +9,7 @@ use std::time::Duration;
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// How long ago `earlier` was; zero if it is still to come.
+    /// Returns the time since `earlier`, or zero if that is in the future.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }

@@ -17,7 +17,7 @@ const INSTALLED: u8 = 1;
 /// Only from format level 4.
 const REBASED: u8 = 2;
 
-/// Writes the writes of a round.
+/// Encodes the writes of a round.
 pub fn write_groups(writer: &mut Writer, groups: &[GroupWrite]) {
     writer.list(groups, |writer, write| {
         writer.u32(write.group.0);
@@ -53,10 +53,10 @@ pub fn write_groups(writer: &mut Writer, groups: &[GroupWrite]) {
     });
 }
 
-/// The version of this form that is written. Version 1 had no dropped replicas, and no epoch beside a configuration.
+/// Current version of the encoding. Version 1 had no tombstones and no configuration epochs.
 pub const VERSION: u8 = 2;
 
-/// Reads the writes of a round, in this version of their form.
+/// Decodes the writes of a round in the given version.
 pub fn read_groups(payload: Bytes, version: u8) -> Result<Vec<GroupWrite>> {
     let mut reader = Reader::new(payload, "WAL record");
     let groups = reader.list(|reader| read_group(reader, version))?;

@@ -1,37 +1,26 @@
-//! The one bounded codec: peer frames, log entries, WAL records and stored records are all made of these few forms.
+//! Binary encoding shared by peer frames, log entries, WAL records and stored records.
 //!
-//! Integers are little-endian and fixed in width. Byte strings carry a 32-bit length. Every kind of thing has a stable
-//! id byte that is never reused. Decoding never panics, never allocates more than the input is long, and refuses what
-//! it does not know. What is stored is laid out byte for byte in `docs/storage.md`.
+//! Integers are little-endian and have a fixed width. Byte strings have a 32-bit length prefix. Every variant has a
+//! stable id byte that is never reused. Decoding never panics, limits allocations by the length of the input, and
+//! rejects unknown ids. `docs/storage.md` specifies the stored formats.
 
 use annulus_types::id::MemberId;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Bytes that are not what they should be.
+/// A decoding error. `what` names the structure that was being decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The input ended early.
-    #[error("{what} is cut short")]
-    Truncated {
-        /// What was being read.
-        what: &'static str,
-    },
+    #[error("{what} is truncated")]
+    Truncated { what: &'static str },
     /// An id or a flag that this version does not know.
     #[error("{what} has the unknown id {id}")]
-    UnknownId {
-        /// What was being read.
-        what: &'static str,
-        /// The id that stood there.
-        id: u8,
-    },
+    UnknownId { what: &'static str, id: u8 },
     /// Written by a newer program.
     #[error("{what} has format version {found}, and this program reads up to {known}")]
     NewerVersion {
-        /// What was being read.
         what: &'static str,
-        /// Its version.
         found: u8,
-        /// The newest version that is known here.
+        /// Highest version that this release reads.
         known: u8,
     },
     /// Written in a store whose format level this release does not support.
@@ -45,17 +34,11 @@ pub enum Error {
         /// Highest format level that this release supports.
         supported: u16,
     },
-    /// A field has a value that it can't have.
     #[error("{what} is out of range")]
-    OutOfRange {
-        /// What was being read.
-        what: &'static str,
-    },
-    /// Bytes are left over at the end.
+    OutOfRange { what: &'static str },
     #[error("{0} bytes are left over")]
     Trailing(usize),
-    /// The checksum does not fit the bytes.
-    #[error("the checksum does not fit")]
+    #[error("the checksum does not match")]
     Checksum,
 }
 
@@ -69,19 +52,19 @@ impl Error {
 /// The result of decoding.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Writes the forms of the codec to the end of a buffer.
+/// Appends encoded values to a buffer.
 #[derive(Debug, Default)]
 pub struct Writer {
     buffer: BytesMut,
 }
 
 impl Writer {
-    /// An empty buffer with room for this many bytes.
+    /// Creates a writer with the given capacity in bytes.
     pub fn with_capacity(bytes: usize) -> Self {
         Self { buffer: BytesMut::with_capacity(bytes) }
     }
 
-    /// How many bytes were written.
+    /// Returns the number of bytes written.
     pub fn len(&self) -> usize {
         self.buffer.len()
     }
@@ -91,43 +74,43 @@ impl Writer {
         self.buffer.is_empty()
     }
 
-    /// One byte.
+    /// Writes one byte.
     pub fn u8(&mut self, value: u8) {
         self.buffer.put_u8(value);
     }
 
-    /// Two bytes.
+    /// Writes a little-endian `u16`.
     pub fn u16(&mut self, value: u16) {
         self.buffer.put_u16_le(value);
     }
 
-    /// Four bytes.
+    /// Writes a little-endian `u32`.
     pub fn u32(&mut self, value: u32) {
         self.buffer.put_u32_le(value);
     }
 
-    /// Eight bytes.
+    /// Writes a little-endian `u64`.
     pub fn u64(&mut self, value: u64) {
         self.buffer.put_u64_le(value);
     }
 
-    /// A flag.
+    /// Writes one byte, 0 or 1.
     pub fn bool(&mut self, value: bool) {
         self.buffer.put_u8(u8::from(value));
     }
 
-    /// A byte string with its length.
+    /// Writes a length-prefixed byte string.
     pub fn bytes(&mut self, value: &[u8]) {
         self.buffer.put_u32_le(u32::try_from(value.len()).expect("no byte string is 4 GiB long"));
         self.buffer.put_slice(value);
     }
 
-    /// Bytes as they are; the reader must know how many.
+    /// Writes bytes without a length prefix.
     pub fn raw(&mut self, value: &[u8]) {
         self.buffer.put_slice(value);
     }
 
-    /// A flag, then the value if there is one.
+    /// Writes a presence flag, then the value if there is one.
     pub fn option<T>(&mut self, value: Option<T>, write: impl FnOnce(&mut Self, T)) {
         self.bool(value.is_some());
         if let Some(value) = value {
@@ -135,7 +118,7 @@ impl Writer {
         }
     }
 
-    /// A count, then each value.
+    /// Writes a count, then each value.
     pub fn list<T>(&mut self, values: &[T], mut write: impl FnMut(&mut Self, &T)) {
         self.u32(u32::try_from(values.len()).expect("no list has 2^32 values"));
         for value in values {
@@ -143,18 +126,18 @@ impl Writer {
         }
     }
 
-    /// Everything written so far, for patching a length or checksum in afterwards.
+    /// Returns the bytes written so far, so that the caller can fill in a length or checksum.
     pub fn written(&mut self) -> &mut [u8] {
         &mut self.buffer
     }
 
-    /// The finished bytes.
+    /// Returns the encoded bytes.
     pub fn finish(self) -> Bytes {
         self.buffer.freeze()
     }
 }
 
-/// Reads the forms of the codec from the front of a buffer. Byte strings share the buffer, they are not copied.
+/// Decodes values from the front of a buffer. Byte strings share the buffer and are not copied.
 #[derive(Debug)]
 pub struct Reader {
     buffer: Bytes,
@@ -162,12 +145,12 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads `buffer`, which should hold `what`.
+    /// Creates a reader. `what` names the content in errors.
     pub fn new(buffer: Bytes, what: &'static str) -> Self {
         Self { buffer, what }
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.buffer.len()
     }
@@ -176,17 +159,17 @@ impl Reader {
         if self.buffer.len() < bytes { Err(Error::Truncated { what: self.what }) } else { Ok(()) }
     }
 
-    /// The error for a value that can't be.
+    /// Returns the error for an invalid value.
     pub fn out_of_range(&self) -> Error {
         Error::OutOfRange { what: self.what }
     }
 
-    /// The error for an id that nobody knows.
+    /// Returns the error for an unknown id.
     pub fn unknown(&self, id: u8) -> Error {
         Error::UnknownId { what: self.what, id }
     }
 
-    /// The version that a form begins with: one that is known here (1 to `known`).
+    /// Reads a version byte, which must be in `1..=known`.
     pub fn version(&mut self, known: u8) -> Result<u8> {
         match self.u8()? {
             0 => Err(self.unknown(0)),
@@ -195,31 +178,31 @@ impl Reader {
         }
     }
 
-    /// One byte.
+    /// Reads one byte.
     pub fn u8(&mut self) -> Result<u8> {
         self.need(1)?;
         Ok(self.buffer.get_u8())
     }
 
-    /// Two bytes.
+    /// Reads a little-endian `u16`.
     pub fn u16(&mut self) -> Result<u16> {
         self.need(2)?;
         Ok(self.buffer.get_u16_le())
     }
 
-    /// Four bytes.
+    /// Reads a little-endian `u32`.
     pub fn u32(&mut self) -> Result<u32> {
         self.need(4)?;
         Ok(self.buffer.get_u32_le())
     }
 
-    /// Eight bytes.
+    /// Reads a little-endian `u64`.
     pub fn u64(&mut self) -> Result<u64> {
         self.need(8)?;
         Ok(self.buffer.get_u64_le())
     }
 
-    /// A flag: 0 or 1, nothing else.
+    /// Reads one byte, which must be 0 or 1.
     pub fn bool(&mut self) -> Result<bool> {
         match self.u8()? {
             0 => Ok(false),
@@ -228,29 +211,30 @@ impl Reader {
         }
     }
 
-    /// A byte string.
+    /// Reads a length-prefixed byte string.
     pub fn bytes(&mut self) -> Result<Bytes> {
         let length = self.u32()? as usize;
         self.raw(length)
     }
 
-    /// This many bytes as they are.
+    /// Reads exactly `length` bytes.
     pub fn raw(&mut self, length: usize) -> Result<Bytes> {
         self.need(length)?;
         Ok(self.buffer.split_to(length))
     }
 
-    /// A text.
+    /// Reads a length-prefixed UTF-8 string.
     pub fn text(&mut self) -> Result<String> {
         String::from_utf8(self.bytes()?.to_vec()).map_err(|_| self.out_of_range())
     }
 
-    /// A flag, then a value if it was set.
+    /// Reads a presence flag, then the value if the flag is set.
     pub fn option<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
         if self.bool()? { read(self).map(Some) } else { Ok(None) }
     }
 
-    /// A count, then that many values. Each value takes at least one byte, so a forged count cannot make it allocate.
+    /// Reads a count, then each value. A value takes at least one byte, so a forged count cannot cause a large
+    /// allocation.
     pub fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let count = self.u32()? as usize;
         self.need(count)?;
@@ -261,7 +245,7 @@ impl Reader {
         Ok(values)
     }
 
-    /// Nothing may be left.
+    /// Fails if unread bytes remain.
     pub fn end(self) -> Result<()> {
         if self.buffer.is_empty() { Ok(()) } else { Err(Error::Trailing(self.buffer.len())) }
     }

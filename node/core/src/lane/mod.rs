@@ -1,4 +1,4 @@
-//! A lane: some of a member's groups, driven as one.
+//! A lane drives a subset of a member's replicas together.
 //!
 //! ```text
 //!           ┌──────────────────────── Lane ────────────────────────┐
@@ -7,9 +7,15 @@
 //!  many inputs                                                         one round: see `output`
 //! ```
 //!
-//! A round is: any number of [`Lane::step`], then one [`Lane::take_output`]. Between two rounds [`Lane::send_snapshots`] reads
-//! the next pieces of the snapshots that are being sent. The lane never waits, never sends and never writes: its shell does, in
-//! the order that the types of `output` leave it. Lanes share nothing.
+//! A round is any number of calls to [`Lane::step`], followed by one [`Lane::take_output`]. Between rounds,
+//! [`Lane::send_snapshots`] reads the next chunks of outgoing snapshots. The lane never blocks, sends or writes. The
+//! runtime does that, in the order that the types in `output` enforce. Lanes share no state.
+//!
+//! # Invariants
+//!
+//! - A member never follows a map that is not on its disk, or that is older than its current map.
+//! - A replica that replaces a removed one keeps the old vote, and does not vote before it has received a snapshot.
+//! - A read is never checked against a time before its arrival.
 
 mod output;
 mod recovery;
@@ -42,50 +48,39 @@ pub use crate::replica::{
 };
 pub use crate::request::{MAX_TXNS_LISTED, Operation, Refusal, Reply, Request, UnknownCause};
 
-/// A shell that was away for longer than this many ticks does not make up for all of them.
-const MOST_TICKS_AT_ONCE: u32 = 20;
-/// Where the log of a group that was just made begins. Not 0: a replica that has nothing at all is at 0, and needs a
-/// snapshot even from a leader whose log is whole.
+/// Maximum number of missed ticks that are processed after a pause.
+const MAX_TICKS_AT_ONCE: u32 = 20;
+/// Initial log position of a new group. Index 0 is reserved for blank replicas, so that they need a snapshot even if
+/// the leader's log is complete.
 const FIRST_POSITION: LogPosition = LogPosition { index: 1, term: 1 };
 
-/// One thing that a lane is told.
+/// An input to [`Lane::step`].
 #[derive(Debug)]
 pub enum Input {
     /// A client's request.
     Request(Request),
     /// A message from a replica on another member.
-    Peer {
-        /// That member.
-        from: MemberId,
-        /// The message.
-        message: PeerMessage,
-    },
-    /// Time has passed. At least every tick (see [`Settings::tick`]); more often does no harm.
+    Peer { from: MemberId, message: PeerMessage },
+    /// Advances timers. Required at least once per [`Settings::tick`]. Extra ticks are harmless.
     Tick,
-    /// Writes that the lane gave out are durable.
+    /// The writes of an earlier output are durable.
     Persisted(Durable),
     /// A link to this member is down.
     Unreachable(MemberId),
-    /// The client of a request that was not answered yet is gone. A request that waits for a lock leaves the queue.
-    Cancel {
-        /// The group that it is for.
-        group: GroupId,
-        /// The request.
-        request: RequestId,
-    },
+    /// The client of a pending request has disconnected. A request that waits for a lock leaves the queue.
+    Cancel { group: GroupId, request: RequestId },
 }
 
-/// How far behind the disk is.
+/// Level of backpressure from the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Pressure {
-    /// Not at all.
     #[default]
     None,
-    /// Pieces of snapshots wait until it has fallen.
+    /// Incoming snapshot chunks are queued until the pressure falls.
     HoldSnapshots,
-    /// Clients' writes are turned away, too, but not those that only delete.
+    /// Client writes are rejected too, except deletes.
     RefuseWrites,
-    /// Everything that changes keys is turned away, and leaders' entries, too; they come again.
+    /// All changes of keys are rejected. Entries from leaders are dropped, and the leaders resend them.
     RefuseEntries,
 }
 
@@ -99,40 +94,39 @@ enum Mode {
     Paused,
 }
 
-/// Some of a member's groups, driven as one.
+/// A subset of a member's replicas that share one WAL and one state.
 pub struct Lane<S> {
     mode: Mode,
     settings: Settings,
     state: S,
-    /// By group number; groups of other lanes and members are `None`.
+    /// Indexed by group number. `None` for groups that this lane does not hold.
     replicas: Vec<Option<Replica>>,
-    /// Groups that `take_output` must look at, and whether each is in the list.
+    /// Groups that `take_output` must process. `is_dirty` is the same set, indexed by group number.
     dirty: Vec<GroupId>,
     is_dirty: Vec<bool>,
     last_tick: Instant,
-    /// Counts the ticks.
     ticks: u64,
     round: Round,
     number: u64,
     /// Rounds whose writes are not durable yet.
     in_flight: VecDeque<InFlight>,
     pressure: Pressure,
-    /// Pieces of snapshots that wait for it to fall.
+    /// Snapshot chunks that wait for the pressure to fall.
     waiting_chunks: WaitingChunks,
     disk: (DiskState, u64),
     /// The newest map that this lane was given.
     map: Option<Arc<Map>>,
-    /// What replicas that were dropped had promised.
-    graves: BTreeMap<GroupId, GroupRecord>,
-    /// Whether this member takes no leadership.
+    /// Terms and votes of removed replicas.
+    tombstones: BTreeMap<GroupId, GroupRecord>,
+    /// Whether this member declines leadership.
     evicted: bool,
     /// Members that were found to have an older map.
     outdated: Vec<MemberId>,
-    /// Whether a piece of a snapshot may go as soon as the pace allows it.
-    has_pieces: bool,
+    /// Whether a snapshot chunk is ready to be sent as soon as the rate limit allows.
+    has_chunks: bool,
 }
 
-/// A round whose writes are not durable yet, and what waits for them.
+/// A round whose writes are not durable yet, with the messages that depend on them.
 struct InFlight {
     number: u64,
     gated: Vec<(MemberId, PeerMessage)>,
@@ -140,7 +134,7 @@ struct InFlight {
 }
 
 impl<S: State> Lane<S> {
-    /// The lane as its disk has it: the state of the last checkpoint, and the rounds of the WAL in order.
+    /// Restores a lane from the state of the last checkpoint and the rounds of the WAL, in order.
     pub fn recover(
         settings: Settings,
         mut state: S,
@@ -175,14 +169,14 @@ impl<S: State> Lane<S> {
             waiting_chunks: WaitingChunks::default(),
             disk: (DiskState::default(), u64::MAX),
             map: None,
-            graves: BTreeMap::new(),
+            tombstones: BTreeMap::new(),
             evicted: false,
             outdated: Vec::new(),
-            has_pieces: false,
+            has_chunks: false,
         };
         for recovered in recovering.into_iter().flatten() {
-            match recovered.grave() {
-                Some(grave) => drop(lane.graves.insert(recovered.group(), grave)),
+            match recovered.tombstone_record() {
+                Some(tombstone_record) => drop(lane.tombstones.insert(recovered.group(), tombstone_record)),
                 None => lane.add(recovered, Life::Recovered, now)?,
             }
         }
@@ -210,16 +204,16 @@ impl<S: State> Lane<S> {
         Ok(())
     }
 
-    /// Makes the replicas that the first map of a store gives this member, of those groups that `mine` says are this
-    /// lane's. Those that are there already, or were and are not any more, are left alone, so that this can be repeated.
-    /// Then take the output.
+    /// Creates the replicas that the first map of a store assigns to this member. `mine` selects the groups of this
+    /// lane. Existing and removed replicas are skipped, so the call is idempotent. Call [`Self::take_output`]
+    /// afterwards.
     pub fn bootstrap(&mut self, map: &Arc<Map>, mine: impl Fn(GroupId) -> bool, now: Instant) -> Result<(), Error> {
-        assert_eq!(map.epoch, 1, "only the first map of a store makes replicas that may vote at once");
+        assert_eq!(map.epoch, 1, "only the first map of a store creates replicas that can vote immediately");
         for group in map.groups_of(self.settings.member).into_iter().filter(|group| mine(*group)) {
-            if self.replica(group).is_some() || self.graves.contains_key(&group) {
+            if self.replica(group).is_some() || self.tombstones.contains_key(&group) {
                 continue;
             }
-            let (voters, leader) = map.group(group).expect("the map knows the groups that it gives out");
+            let (voters, leader) = map.group(group).expect("the map contains its own groups");
             let write = first_write(group, voters, map);
             let mut recovering = Recovering::new(group, None);
             recovering.replay(write.clone(), &mut self.state)?;
@@ -231,15 +225,15 @@ impl<S: State> Lane<S> {
         self.adopt(map, mine, now)
     }
 
-    /// Takes a newer map: drops the replicas that this member is not to have any more (unless the group has already acted on
-    /// a newer one: then the map that says so is still to come), makes those that it is to have, and
-    /// tells the others how their groups should stand. A map that is not newer is passed over. Then take the output.
+    /// Switches to a newer map: removes unassigned replicas, creates newly assigned ones, and updates the target
+    /// configuration of each. A replica is kept if its group has already acted on this epoch or a later one. A map that
+    /// is not newer is ignored. Call [`Self::take_output`] afterwards.
     ///
-    /// The shell must have the map on disk before: a member that acts on a map must never come back with an older one, or it
-    /// would drop what it has got since.
+    /// The caller must persist the map first. A member that restarts with an older map would delete the replicas it has
+    /// received since.
     ///
-    /// A replica that is made here is blank. If an earlier one was dropped it gives no vote before its group's leader has told
-    /// it of the group, and it remembers what the earlier one had promised.
+    /// New replicas are blank. If one replaces a removed replica, it inherits the term and vote, and does not vote
+    /// before it has received a snapshot.
     pub fn adopt(&mut self, map: &Arc<Map>, mine: impl Fn(GroupId) -> bool, now: Instant) -> Result<(), Error> {
         let is_newer = self.map.as_ref().is_none_or(|known| known.epoch < map.epoch);
         if !is_newer {
@@ -247,16 +241,17 @@ impl<S: State> Lane<S> {
         }
         self.map = Some(Arc::clone(map));
         let me = self.settings.member;
-        let is_over = |replica: &&Replica| !map.holds(me, replica.group()) && replica.configuration().epoch < map.epoch;
-        for group in self.replicas().filter(is_over).map(Replica::group).collect::<Vec<_>>() {
-            self.bury(group);
+        let is_obsolete =
+            |replica: &&Replica| !map.holds(me, replica.group()) && replica.configuration().epoch < map.epoch;
+        for group in self.replicas().filter(is_obsolete).map(Replica::group).collect::<Vec<_>>() {
+            self.remove(group);
         }
         for group in map.groups_of(me).into_iter().filter(|group| mine(*group)) {
             if self.replica(group).is_some() {
                 continue;
             }
-            let grave = self.graves.remove(&group);
-            self.add(Recovering::new(group, grave), Life::Recovered, now)?;
+            let tombstone_record = self.tombstones.remove(&group);
+            self.add(Recovering::new(group, tombstone_record), Life::Recovered, now)?;
             let round = self.number + 1;
             self.replica_mut(group).expect("just added").begins_blank_in(round);
         }
@@ -267,17 +262,17 @@ impl<S: State> Lane<S> {
         Ok(())
     }
 
-    /// Ends a replica; whoever waits for an answer of it gets one.
-    fn bury(&mut self, group: GroupId) {
+    /// Removes a replica and replies to its pending requests.
+    fn remove(&mut self, group: GroupId) {
         let Some(mut replica) = self.replicas[group.0 as usize].take() else { return };
         self.waiting_chunks.forget(group);
         replica.abandon(&mut self.round);
-        // Whoever sends requests on by what it has heard of leaders would go on sending them here.
+        // Otherwise the router would keep sending requests to this member.
         self.round.leaders.push(LeaderChange { group, leader: None, term: replica.term() });
-        let (write, grave) = replica.bury(&mut self.state);
+        let (write, tombstone_record) = replica.remove(&mut self.state);
         self.round.writes.push(write);
         self.round.readies.push((group, None));
-        self.graves.insert(group, grave);
+        self.tombstones.insert(group, tombstone_record);
     }
 
     /// The newest map that this lane was given.
@@ -285,7 +280,8 @@ impl<S: State> Lane<S> {
         self.map.as_ref()
     }
 
-    /// Hands all leaderships over and takes none, or not any more. Then take the output.
+    /// While `evicted` is set, transfers all leaderships and accepts no new ones. Call [`Self::take_output`]
+    /// afterwards.
     pub fn evict(&mut self, evicted: bool) {
         self.evicted = evicted;
         for replica in self.replicas.iter_mut().flatten() {
@@ -294,10 +290,10 @@ impl<S: State> Lane<S> {
         }
     }
 
-    /// What time it is among people, in milliseconds since 1970: written beside changes of the map, and never decided by.
-    pub fn tell_wall_clock(&mut self, wall_ms: u64) {
+    /// Sets the Unix time in milliseconds. It timestamps map changes and never affects a decision.
+    pub fn set_wall_clock(&mut self, wall_ms: u64) {
         if let Some(replica) = self.replica_mut(GroupId::MAP) {
-            replica.tell_wall_clock(wall_ms);
+            replica.set_wall_clock(wall_ms);
         }
     }
 
@@ -310,12 +306,14 @@ impl<S: State> Lane<S> {
         }
     }
 
-    /// Tells the map group how groups that are led here stand: all of them, or only these, if any of them is led here.
+    /// Reports the state of the groups that this lane leads to the map group. With `only`, reports just those groups,
+    /// and sends nothing if it leads none of them.
     fn report(&mut self, now: Instant, only: Option<&[GroupId]>) -> Result<(), Error> {
         let Some(map) = self.map.clone() else { return Ok(()) };
-        let tells = |replica: &Replica| replica.leads() && replica.is_established();
-        let told = |replica: &&Replica| tells(replica) && only.is_none_or(|groups| groups.contains(&replica.group()));
-        let groups: Vec<_> = self.replicas().filter(told).map(|replica| replica.report(now)).collect();
+        let can_report = |replica: &Replica| replica.leads() && replica.is_established();
+        let is_selected =
+            |replica: &&Replica| can_report(replica) && only.is_none_or(|groups| groups.contains(&replica.group()));
+        let groups: Vec<_> = self.replicas().filter(is_selected).map(|replica| replica.report(now)).collect();
         if only.is_some() && groups.is_empty() {
             return Ok(());
         }
@@ -331,8 +329,8 @@ impl<S: State> Lane<S> {
         Ok(())
     }
 
-    /// Takes one input. `now` must have been read after the input had arrived: a read is judged by it. After an error the
-    /// lane is not to be used again: what it holds of the round is incomplete.
+    /// Processes one input. `now` must be read after the input arrived, because reads check the lease against it. After
+    /// an error the round is incomplete, and the lane must not be used again.
     pub fn step(&mut self, now: Instant, input: Input) -> Result<(), Error> {
         match input {
             Input::Request(request) if self.mode != Mode::Serving => {
@@ -368,7 +366,7 @@ impl<S: State> Lane<S> {
             Operation::Write(_) | Operation::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_)) => {
                 self.pressure >= Pressure::RefuseEntries
             }
-            // The others end something: they free memory.
+            // The remaining operations complete earlier work, which frees memory.
             _ => false,
         };
         let group = request.group;
@@ -392,8 +390,8 @@ impl<S: State> Lane<S> {
             Body::Chunk(_) => false,
             Body::ChunkAck { .. } | Body::Report(_) => false,
         };
-        let is_stranger = self.map.as_ref().is_some_and(|map| map.member(from).is_none());
-        if is_stranger {
+        let is_unknown_member = self.map.as_ref().is_some_and(|map| map.member(from).is_none());
+        if is_unknown_member {
             return Ok(());
         }
         if let (Body::Report(report), Some(map)) = (&message.body, &self.map)
@@ -405,7 +403,7 @@ impl<S: State> Lane<S> {
         if entries && self.pressure >= Pressure::RefuseEntries {
             return Ok(());
         }
-        // A message for a group that is not here: the sender has a newer map, and will say so.
+        // If this lane has no such replica, the sender has a newer map and will send it.
         let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(Option::as_mut) else { return Ok(()) };
         let body = match message.body {
             Body::Chunk(chunk) if self.pressure >= Pressure::HoldSnapshots => {
@@ -422,11 +420,11 @@ impl<S: State> Lane<S> {
     fn tick(&mut self, now: Instant) -> Result<(), Error> {
         let tick = self.settings.tick();
         let mut ticks = 0;
-        while self.last_tick + tick <= now && ticks < MOST_TICKS_AT_ONCE {
+        while self.last_tick + tick <= now && ticks < MAX_TICKS_AT_ONCE {
             self.last_tick = self.last_tick + tick;
             ticks += 1;
         }
-        if ticks == MOST_TICKS_AT_ONCE {
+        if ticks == MAX_TICKS_AT_ONCE {
             self.last_tick = now;
         }
         self.round.pace.tick(now);
@@ -461,7 +459,7 @@ impl<S: State> Lane<S> {
         }
     }
 
-    /// Ends the round: everything that is to be done because of the inputs since the last one.
+    /// Ends the round and returns the effects of all inputs since the previous round.
     pub fn take_output(&mut self, now: Instant) -> Result<Output, Error> {
         let number = self.number + 1;
         while self.pressure < Pressure::HoldSnapshots
@@ -498,7 +496,7 @@ impl<S: State> Lane<S> {
             snapshots,
         } = std::mem::take(&mut self.round);
         self.round.pace = pace;
-        self.has_pieces |= snapshots;
+        self.has_chunks |= snapshots;
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();
         let writes = if writes.is_empty() {
             match self.in_flight.back_mut() {
@@ -516,11 +514,11 @@ impl<S: State> Lane<S> {
         Ok(Output { sends, replies, writes, leaders, map, outdated, abandoned })
     }
 
-    /// Brings the state up to date for a checkpoint, and returns what the WAL segment that begins with it must hold
-    /// first. Call it right after `take_output`, then freeze the state, before anything else is stepped.
+    /// Updates the state for a checkpoint and returns the base, the first record of the new WAL segment. Call this
+    /// right after `take_output`, and freeze the state before the next step.
     ///
-    /// The base must be durable before the frozen state is: a snapshot may be installed in the state whose round is not
-    /// durable yet, and a state that is ahead of its WAL can't be told from a WAL that has lost its end.
+    /// The base must be durable before the frozen state is. The state may contain a snapshot whose round is not durable
+    /// yet, and a state that is ahead of its WAL looks the same as a truncated WAL.
     pub fn begin_checkpoint(&mut self) -> Vec<GroupWrite> {
         assert!(self.dirty.is_empty() && self.round.writes.is_empty(), "a checkpoint begins between two rounds");
         let Self { replicas, state, settings, .. } = self;
@@ -535,88 +533,90 @@ impl<S: State> Lane<S> {
             .collect()
     }
 
-    /// What may be sent by now of snapshots, of the one that is wanted for longest first: the sooner one is whole, the less log
-    /// must be kept for it, and the sooner another has its turn. Call it between two rounds, and send what it returns like an
-    /// output's sends. It reads the records that are sent, so it takes longer than a step.
+    /// Returns the snapshot chunks that the rate limit allows now. The caller sends them like [`Output::sends`]. Call
+    /// this between rounds. It reads records, so it takes longer than a step.
+    ///
+    /// The oldest snapshot request goes first. The sooner a snapshot completes, the less log must be kept for it, and
+    /// the sooner the next one starts.
     pub fn send_snapshots(&mut self, now: Instant) -> Result<Vec<(MemberId, PeerMessage)>, Error> {
         self.round.pace.tick(now);
         let mut wanted: Vec<_> = self.replicas().flat_map(Replica::wanted_snapshots).collect();
         wanted.sort_unstable();
         let Self { replicas, state, round, .. } = self;
-        let (mut sends, mut has_pieces) = (Vec::new(), false);
+        let (mut sends, mut has_chunks) = (Vec::new(), false);
         for (_, group, to) in wanted {
-            let replica = replicas[group.0 as usize].as_mut().expect("it was just asked");
-            has_pieces |= replica.take_pieces(now, to, state, &mut round.pace, &mut sends)?;
+            let replica = replicas[group.0 as usize].as_mut().expect("the replica was listed above");
+            has_chunks |= replica.take_chunks(now, to, state, &mut round.pace, &mut sends)?;
         }
-        self.has_pieces = has_pieces;
+        self.has_chunks = has_chunks;
         Ok(sends)
     }
 
-    /// How long until [`Self::send_snapshots`] has something to send, if nothing comes; `None`: until something comes.
+    /// Returns the time until [`Self::send_snapshots`] has something to send, or `None` if that requires new input.
     pub fn sends_snapshots_in(&self, now: Instant) -> Option<Duration> {
-        self.has_pieces.then(|| self.round.pace.wait(now))
+        self.has_chunks.then(|| self.round.pace.wait(now))
     }
 
-    /// Never sends snapshots faster than this many bytes a second.
+    /// Sets the maximum rate of outgoing snapshots.
     pub fn limit_moves(&mut self, bytes_per_second: u64) {
         self.round.pace.set_limit(bytes_per_second);
     }
 
-    /// How many bytes of snapshots a second may be sent now.
+    /// Returns the current rate limit of outgoing snapshots, in bytes per second.
     pub fn move_rate(&self) -> u64 {
         self.round.pace.rate()
     }
 
-    /// How many snapshots from here were begun anew because the log that would have followed was not kept for so long.
+    /// Returns the number of outgoing snapshots that restarted because the log after them was compacted.
     pub fn snapshots_overtaken(&self) -> u64 {
         self.round.pace.times_overtaken()
     }
 
-    /// Whether no client's write was heard of here lately.
-    pub fn is_alone(&self, now: Instant) -> bool {
-        self.round.pace.is_alone(now)
+    /// Returns whether this lane has seen no recent client writes.
+    pub fn is_idle(&self, now: Instant) -> bool {
+        self.round.pace.is_idle(now)
     }
 
-    /// Says how far behind the disk is.
+    /// Sets the level of backpressure from the disk.
     pub fn set_pressure(&mut self, pressure: Pressure) {
         self.pressure = pressure;
     }
 
-    /// Sets how full the disk of this member is, and how many bytes are free. Leaders here refuse what needs space, and followers report
-    /// the state to their leaders.
+    /// Sets the disk state and the free space of this member. Leaders reject requests that need more space, and
+    /// followers report the state to their leaders.
     pub fn set_disk(&mut self, state: DiskState, free_bytes: u64) {
         if std::mem::replace(&mut self.disk, (state, free_bytes)) != (state, free_bytes) {
             self.replicas.iter_mut().flatten().for_each(|replica| replica.set_disk(state, free_bytes));
         }
     }
 
-    /// Says whether the disk is full.
+    /// Marks the disk as full, or as having unlimited space.
     pub fn set_disk_full(&mut self, full: bool) {
         let (state, free_bytes) = if full { (DiskState::Full, 0) } else { (DiskState::Enough, u64::MAX) };
         self.set_disk(state, free_bytes);
     }
 
-    /// The state, for its shell to freeze.
+    /// Returns the state, so that the runtime can freeze it.
     pub fn state_mut(&mut self) -> &mut S {
         &mut self.state
     }
 
-    /// The state.
+    /// Returns the applied state of all replicas.
     pub fn state(&self) -> &S {
         &self.state
     }
 
-    /// How many rounds' writes are not durable yet.
+    /// Returns the number of rounds whose writes are not durable yet.
     pub fn rounds_in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// The replica of a group, if there is one here.
+    /// Returns this lane's replica of `group`.
     pub fn replica(&self, group: GroupId) -> Option<&Replica> {
         self.replicas.get(group.0 as usize)?.as_ref()
     }
 
-    /// All replicas, by rising group.
+    /// Returns all replicas, ordered by group.
     pub fn replicas(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().flatten()
     }
@@ -629,7 +629,7 @@ impl<S: State> Lane<S> {
         mark(&mut self.dirty, &mut self.is_dirty, group);
     }
 
-    /// Panics when the lane or one of its replicas contradicts itself.
+    /// Panics if an invariant of the lane or of a replica is violated.
     pub fn check(&self) -> Result<(), Error> {
         self.check_records_of(|_| true)
     }
@@ -655,7 +655,7 @@ fn mark(dirty: &mut Vec<GroupId>, is_dirty: &mut Vec<bool>, group: GroupId) {
     }
 }
 
-/// Every so many ticks a lane tells the map group how all the groups that it leads stand: about once a second.
+/// Returns the number of ticks between full reports to the map group (about one second).
 fn report_ticks(settings: &Settings) -> u64 {
     let ticks = REPORT_EVERY.as_millis() / settings.tick().as_millis().max(1);
     u64::try_from(ticks).map_or(1, |ticks| ticks.max(1))
@@ -684,7 +684,7 @@ fn group_records(state: &dyn State) -> Result<Vec<(GroupId, GroupRecord)>, Error
     records.into_iter().map(read).collect()
 }
 
-/// A new group is a snapshot of nothing at its first position; the map group's holds the map.
+/// Returns the initial snapshot of a new group. It is empty for a partition, and contains the map for the map group.
 fn first_write(group: GroupId, voters: &[MemberId], map: &Map) -> GroupWrite {
     let records = match group.partition() {
         None => map::machine::Machine::first_records(map),

@@ -1,17 +1,20 @@
-//! What a lane wants done, and the types that force the order in which it is done.
+//! The effects of a round, and the types that enforce their order.
 //!
 //! ```text
 //! Lane::take_output ─▶ Output { sends, replies, writes, leaders, map, outdated }
 //!                                  │        │       │
-//!                       may go now ┘────────┘       ▼
+//!                         send now ┘────────┘       ▼
 //!                                            append + fdatasync
 //!                                                   │ Writes::into_durable(self)
 //!                                                   ▼
 //!                         Lane::step(Input::Persisted(Durable)) ─▶ the messages and replies that waited for it
 //! ```
 //!
-//! Acknowledgements and votes stay inside the lane until it is handed the [`Durable`] of the round that they speak of.
-//! A `Durable` can be had only by giving up the [`Writes`] it proves, so no shell can send one early by mistake.
+//! # Invariants
+//!
+//! - No acknowledgement or vote leaves a lane before its round is durable. Only [`Writes::into_durable`] creates the
+//!   [`Durable`] that releases them, so the runtime cannot send one early by mistake.
+//! - No reply depends on an entry that is not committed and applied.
 
 use std::sync::Arc;
 
@@ -23,28 +26,28 @@ use crate::partition::txn::Pointer;
 use crate::replica::{GroupWrite, LeaderChange};
 use crate::request::Reply;
 
-/// What one round of a lane wants done. The parts may be done in any order or at once.
+/// The effects of one round. The runtime can perform them in any order or concurrently.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Messages that may leave now: a leader's appends and heartbeats, and whatever earlier rounds have made durable.
+    /// Messages to send now: a leader's appends and heartbeats, and messages of earlier rounds that are now durable.
     pub sends: Vec<(MemberId, PeerMessage)>,
-    /// Answers that may leave now.
+    /// Replies to send now.
     pub replies: Vec<(RequestId, Reply)>,
-    /// Must become durable, after the writes of all rounds before; then the proof goes back into the lane.
+    /// Writes to persist after those of all earlier rounds. The runtime then passes the [`Durable`] to the lane.
     pub writes: Option<Writes>,
     /// Groups whose leader, as this member sees it, has changed.
     pub leaders: Vec<LeaderChange>,
-    /// The newest map, when the map group's replica in this lane has applied one, or was recovered with one. To be handed
-    /// to all lanes of this member ([`crate::lane::Lane::adopt`]) and to all other members.
+    /// The newest map, if this lane's replica of the map group has applied or recovered one. The runtime passes it to
+    /// all local lanes ([`crate::lane::Lane::adopt`]) and all other members.
     pub map: Option<Arc<Map>>,
-    /// Members that have an older map than this lane: they should be sent it.
+    /// Members with an older map, which should be sent the current one.
     pub outdated: Vec<MemberId>,
-    /// Transactions that nobody seems to end, each with the group that it was found in: somebody should
-    /// ([`crate::txn::Recovery`]). They are told of again at each tick for as long as they are open.
+    /// Abandoned transactions that need a [`crate::txn::Recovery`], with the group that found them. They are reported
+    /// on every tick while they are open.
     pub abandoned: Vec<(GroupId, Pointer)>,
 }
 
-/// The writes of one round, for the WAL. Not cloneable: there is one proof to be had for each.
+/// The WAL writes of one round. Not `Clone`, so that each round yields exactly one [`Durable`].
 #[derive(Debug)]
 pub struct Writes {
     pub(crate) round: u64,
@@ -65,17 +68,17 @@ impl Durable {
 }
 
 impl Writes {
-    /// What is to be written.
+    /// Returns the writes of each group.
     pub fn groups(&self) -> &[GroupWrite] {
         &self.groups
     }
 
-    /// The number of the round; consecutive writes have rising numbers.
+    /// Returns the round number, which increases with each `Writes`.
     pub fn round(&self) -> u64 {
         self.round
     }
 
-    /// Gives the writes up for the proof that they are durable. Call it when they are, and never before.
+    /// Exchanges the writes for the proof that they are durable. Call this only after they were synced.
     pub fn into_durable(self) -> Durable {
         Durable { round: self.round }
     }

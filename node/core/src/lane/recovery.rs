@@ -38,7 +38,7 @@ impl<S: State> Lane<S> {
 
     /// Rebases the copies that the plan uses, and removes the others. The plan's map must be on the disk. Then take the output.
     pub fn rebase(&mut self, plan: &Plan, mine: impl Fn(GroupId) -> bool, now: Instant) -> Result<(), Error> {
-        assert_eq!(self.mode, Mode::Paused, "a plan is made for logs that do not change");
+        assert_eq!(self.mode, Mode::Paused, "logs must not change during a recovery");
         for group in plan.map.groups_of(self.settings.member).into_iter().filter(|group| mine(*group)) {
             let (voters, _) = plan.map.group(group).expect("the map knows its groups");
             let mut write = GroupWrite::new(group);
@@ -49,7 +49,7 @@ impl<S: State> Lane<S> {
             }));
             let mut recovering = match self.replicas.get_mut(group.0 as usize).and_then(Option::take) {
                 Some(replica) => replica.into_recovering(),
-                None => Recovering::new(group, self.graves.remove(&group)),
+                None => Recovering::new(group, self.tombstones.remove(&group)),
             };
             recovering.replay(write.clone(), &mut self.state)?;
             self.add_written(recovering, write, Life::Recovered, now)?;

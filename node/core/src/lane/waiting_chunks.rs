@@ -11,9 +11,9 @@ use bytes::Bytes;
 use crate::message::{Body, Chunk, PeerMessage};
 
 /// Maximum number of chunks: the windows of five senders.
-const MOST: usize = 64;
+const MAX_CHUNKS: usize = 64;
 /// Maximum number of bytes, enough for these chunks unless values are large. A single chunk can be larger.
-const MOST_BYTES: usize = 4 * 1024 * 1024;
+const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// Memory of a record in addition to its bytes: the handles of its key and its value.
 const RECORD_BYTES: usize = 2 * size_of::<Bytes>();
 
@@ -25,14 +25,14 @@ pub struct WaitingChunks {
 }
 
 impl WaitingChunks {
-    /// Adds a chunk, unless it is there already or there is no room. Removes chunks of earlier streams to the same replica, because their
-    /// sender has abandoned them.
+    /// Adds a chunk, unless it is a duplicate or the queue is full. Removes chunks of earlier streams to the same
+    /// replica, because their sender has abandoned them.
     pub fn push(&mut self, from: MemberId, group: GroupId, chunk: Chunk) {
         self.retain(|(other, of, held)| (*other, *of) != (from, group) || held.stream == chunk.stream);
         let is_same =
             |(other, of, held): &(MemberId, GroupId, Chunk)| (*other, *of, held.number) == (from, group, chunk.number);
         let bytes = self.bytes + size(&chunk);
-        let has_room = self.chunks.len() < MOST && (self.bytes == 0 || bytes <= MOST_BYTES);
+        let has_room = self.chunks.len() < MAX_CHUNKS && (self.bytes == 0 || bytes <= MAX_BYTES);
         if has_room && !self.chunks.iter().any(is_same) {
             // A reference to the received frame would keep all of it in memory.
             let copy = |(key, value): &(Bytes, Bytes)| (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
@@ -92,15 +92,15 @@ mod tests {
     }
 
     #[test]
-    fn chunks_wait_in_order_once_each_and_no_more_than_there_is_room_for() {
+    fn queue_is_ordered_deduplicated_and_bounded() {
         let (mut waiting, member, group) = (WaitingChunks::default(), MemberId::new(1).unwrap(), GroupId(1));
         for number in [0, 1, 0, 2, 1] {
             waiting.push(member, group, chunk(number));
         }
         assert_eq!(numbers(&mut waiting), [0, 1, 2]);
         (0..1000).for_each(|number| waiting.push(member, group, chunk(number)));
-        assert_eq!(numbers(&mut waiting).len(), MOST);
-        let large = vec![(Bytes::new(), Bytes::from(vec![0; MOST_BYTES / 2 + 1]))];
+        assert_eq!(numbers(&mut waiting).len(), MAX_CHUNKS);
+        let large = vec![(Bytes::new(), Bytes::from(vec![0; MAX_BYTES / 2 + 1]))];
         (0..3).for_each(|number| waiting.push(member, group, Chunk { records: large.clone(), ..chunk(number) }));
         assert_eq!(numbers(&mut waiting), [0]);
         (0..3).for_each(|number| waiting.push(member, group, chunk(number)));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_of_a_stream_that_was_given_up_and_of_a_replica_that_was_dropped_go() {
+    fn drops_chunks_of_abandoned_streams_and_removed_replicas() {
         let (mut waiting, member) = (WaitingChunks::default(), MemberId::new(1).unwrap());
         let again = |number| Chunk { stream: Stream { attempt: 2, ..Stream::default() }, ..chunk(number) };
         waiting.push(member, GroupId(1), chunk(7));

@@ -1,4 +1,4 @@
-//! A change of the map, as the map group replicates it: what is different, and why.
+//! Log entries of the map group. A change is replicated as a diff with a reason.
 
 use annulus_types::id::{GroupId, MemberId, PartitionId};
 use annulus_types::member::MAX_REPLICATION_FACTOR;
@@ -12,14 +12,13 @@ use crate::map::codec::{
 use crate::map::model::{Assignment, Map, Member, Move};
 use crate::map::policy;
 
-/// What is different in the next map, and why.
+/// The difference between a map and its successor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The epoch of the map that it changes. Applied to any other map it does nothing.
+    /// Epoch of the map that this change applies to. It has no effect on any other map.
     pub base: u64,
-    /// When it was worked out, in milliseconds since 1970 on the leader's wall clock; 0: not known. For people only.
+    /// Unix time of the proposal on the leader, or 0 if unknown. Informational only.
     pub at_ms: u64,
-    /// Why.
     pub reason: Reason,
     /// The highest operator fence.
     pub fence: u64,
@@ -27,50 +26,43 @@ pub struct Change {
     pub level: Option<u16>,
     /// The new replication factor, if it changes.
     pub replication_factor: Option<usize>,
-    /// All members, if any of them is different.
+    /// All members, if any of them changes.
     pub members: Option<Vec<Member>>,
-    /// The partitions that are held by others.
+    /// Partitions whose current assignment changes.
     pub assignments: Vec<(PartitionId, Assignment)>,
-    /// The map group's voters, if they are others.
+    /// Voters of the map group, if they change.
     pub map_voters: Option<Vec<MemberId>>,
-    /// The partitions that are to be held by others in the end; `None`: it is where it is to be.
+    /// Partitions whose target assignment changes. `None` means that the partition is at its target.
     pub targets: Vec<(PartitionId, Option<Assignment>)>,
-    /// The map group's voters to be, if they are others.
+    /// Target voters of the map group, if they change.
     pub map_target: Option<Vec<MemberId>>,
-    /// Moves that begin or are different now; `None`: it has ended.
+    /// Moves that start or change. `None` means that the move has ended.
     pub moves: Vec<(GroupId, Option<Move>)>,
 }
 
-/// Why the map changed, for people.
+/// The cause of a map change, shown in the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// The store was made.
     Bootstrap,
-    /// The operator has stated the members, or how many of them hold each key.
+    /// The operator set the member list or the replication factor.
     Members(String),
-    /// A member is to be drained.
     Drain(String),
-    /// A drain was taken back.
     Undrain(String),
-    /// A member was removed.
     Remove(String),
     /// The format level has risen.
     Level(u16),
-    /// Moves began or ended; several such changes in a row are told as one.
+    /// Moves started or ended. The history merges consecutive changes of this kind.
     Moves {
-        /// How many began.
         started: u32,
-        /// How many ended as they were meant to.
         finished: u32,
-        /// How many were taken back.
         cancelled: u32,
-        /// What else happened because of that: who joined, who left.
+        /// Describes the members that joined or left as a result.
         message: String,
     },
 }
 
 impl Change {
-    /// What makes `new` of `old`. `None` when they do not differ but for the epoch.
+    /// Returns the change from `old` to `new`, or `None` if they differ only in the epoch.
     pub fn between(old: &Map, new: &Map, reason: Reason, at_ms: u64) -> Option<Self> {
         fn differing<K: Ord + Copy, V: PartialEq + Clone>(
             old: &std::collections::BTreeMap<K, V>,
@@ -107,7 +99,7 @@ impl Change {
             || !(self.assignments.is_empty() && self.targets.is_empty() && self.moves.is_empty())
     }
 
-    /// The next map. `None` when this is a change of another map, or would make one that breaks the map's rules.
+    /// Returns the next map, or `None` if the epoch does not match or the result would be invalid.
     pub fn apply(&self, map: &Map) -> Option<Map> {
         if map.epoch != self.base {
             return None;
@@ -263,7 +255,7 @@ const CONFIGURE: u8 = 2;
 const POLICY: u8 = 3;
 
 impl Entry {
-    /// The byte form: `version:u8 kind:u8 body`, with `level:u16` after version 2 and `replication_factor:u8` after version 3.
+    /// Encodes `version:u8 kind:u8 body`, with `level:u16` after version 2 and `replication_factor:u8` after version 3.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(256);
         match self {
@@ -295,7 +287,7 @@ impl Entry {
         writer.finish()
     }
 
-    /// Reads the byte form.
+    /// Decodes an entry of any supported version.
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "map entry");
         let version = reader.version(VERSION_OF_FACTOR)?;
@@ -312,21 +304,20 @@ impl Entry {
     }
 }
 
-/// What came of a command to change the map.
+/// The result of a map command.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Changed {
-    /// The epoch of the map that says so.
+    /// Epoch of the resulting map.
     pub epoch: u64,
-    /// Members that join.
     pub joined: Vec<MemberId>,
-    /// Members that leave, or are gone.
+    /// Members that are leaving or were removed.
     pub leaving: Vec<MemberId>,
     /// Members that are changed in another way.
     pub updated: Vec<MemberId>,
 }
 
 impl Changed {
-    /// What is different in `new`.
+    /// Compares the members of two maps.
     pub fn between(old: &Map, new: &Map) -> Self {
         use annulus_types::member::MemberState::Leaving;
         let mut changed = Self { epoch: new.epoch, ..Self::default() };
@@ -355,16 +346,16 @@ mod tests {
     }
 
     #[test]
-    fn a_change_makes_the_one_map_of_the_other_and_nothing_of_any_later_one() {
+    fn change_applies_only_to_its_base_map() {
         let before = bootstrap(members(5)).unwrap();
         let mut after = before.clone();
         after.members[0].state = MemberState::Draining;
         command::retarget(&mut after);
         let change = Change::between(&before, &after, reason(), 7).unwrap();
-        let made = change.apply(&before).unwrap();
-        assert_eq!(made, Map { epoch: before.epoch + 1, ..after });
-        assert_eq!(change.apply(&made), None, "it is of another map by now");
-        assert_eq!(Change::between(&made, &made, reason(), 7), None);
+        let next = change.apply(&before).unwrap();
+        assert_eq!(next, Map { epoch: before.epoch + 1, ..after });
+        assert_eq!(change.apply(&next), None, "the epoch no longer matches");
+        assert_eq!(Change::between(&next, &next, reason(), 7), None);
     }
 
     #[test]
@@ -377,7 +368,7 @@ mod tests {
 
     /// The fixture was written by the first release that can change the replication factor.
     #[test]
-    fn an_entry_that_changes_the_replication_factor_keeps_its_form() {
+    fn replication_factor_entry_keeps_its_encoding() {
         let before = Map { level: 2, ..Map::bootstrap(crate::id::ClusterId([1; 16]), 1, 1, members(3)).unwrap() };
         let mut after = Map { replication_factor: 3, ..before.clone() };
         command::retarget(&mut after);
@@ -388,8 +379,12 @@ mod tests {
         assert_eq!(entry.encode(), bytes[..]);
         assert_eq!(bytes[..3], [3, 3, 1], "version, replication factor, command");
         assert_eq!(Entry::decode(Bytes::from_static(bytes)), Ok(entry));
-        let made = change.apply(&before).unwrap();
-        assert_eq!((made.replication_factor, made.assignments[0].replicas.len()), (3, 1), "replicas come one by one");
+        let next = change.apply(&before).unwrap();
+        assert_eq!(
+            (next.replication_factor, next.assignments[0].replicas.len()),
+            (3, 1),
+            "replicas are added by later moves"
+        );
         assert_eq!(
             change.apply(&Map { level: 1, ..before }),
             None,
@@ -398,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_would_break_a_rule_makes_no_map() {
+    fn invalid_change_is_not_applied() {
         let before = bootstrap(members(3)).unwrap();
         let stranger = MemberId::new(77).unwrap();
         let nothing = Change::between(&before, &Map { fence: 4, ..before.clone() }, reason(), 7).unwrap();

@@ -1,4 +1,4 @@
-//! The byte form of a map: `docs/storage.md` has its layout.
+//! Encoding of the map. `docs/storage.md` specifies the layout.
 
 use annulus_types::id::{ClusterId, GroupId, PartitionId};
 use annulus_types::member::MemberState;
@@ -13,7 +13,7 @@ const VERSION: u8 = 3;
 const VERSION_WITHOUT_LEVEL: u8 = 2;
 
 impl Map {
-    /// The byte form of the map.
+    /// Encodes the map in the version that its format level requires.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(64 + self.members.len() * 128 + self.assignments.len() * 40);
         if self.level == 0 {
@@ -24,7 +24,7 @@ impl Map {
         }
         writer.raw(&self.cluster.0);
         writer.u64(self.epoch);
-        writer.u8(u8::try_from(self.replication_factor).expect("checked when made"));
+        writer.u8(u8::try_from(self.replication_factor).expect("the replication factor was validated"));
         writer.list(&self.members, write_map_member);
         writer.list(&self.assignments, write_assignment);
         writer.list(&self.map_voters, |writer, id| writer.u64(id.get()));
@@ -41,7 +41,7 @@ impl Map {
         writer.finish()
     }
 
-    /// Reads the byte form of a map.
+    /// Decodes and validates a map.
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "map");
         let version = reader.version(VERSION)?;
@@ -87,7 +87,6 @@ pub(super) fn read_level(reader: &mut Reader) -> Result<u16> {
     }
 }
 
-/// Writes a member.
 pub(super) fn write_map_member(writer: &mut Writer, member: &Member) {
     writer.u64(member.id.get());
     for text in [&member.name, &member.zone, &member.client_address, &member.peer_address, &member.admin_address] {
@@ -102,7 +101,6 @@ pub(super) fn write_map_member(writer: &mut Writer, member: &Member) {
     });
 }
 
-/// Reads a member.
 pub(super) fn read_map_member(reader: &mut Reader) -> Result<Member> {
     Ok(Member {
         id: read_member(reader)?,
@@ -122,18 +120,15 @@ pub(super) fn read_map_member(reader: &mut Reader) -> Result<Member> {
     })
 }
 
-/// Writes who holds a partition.
 pub(super) fn write_assignment(writer: &mut Writer, assignment: &Assignment) {
     writer.list(&assignment.replicas, |writer, id| writer.u64(id.get()));
     writer.u64(assignment.leader.get());
 }
 
-/// Reads who holds a partition.
 pub(super) fn read_assignment(reader: &mut Reader) -> Result<Assignment> {
     Ok(Assignment { replicas: reader.list(read_member)?, leader: read_member(reader)? })
 }
 
-/// Writes a move.
 pub(super) fn write_move(writer: &mut Writer, moving: &Move) {
     writer.option(moving.add, |writer, id| writer.u64(id.get()));
     writer.option(moving.remove, |writer, id| writer.u64(id.get()));
@@ -141,7 +136,6 @@ pub(super) fn write_move(writer: &mut Writer, moving: &Move) {
     writer.u64(moving.epoch);
 }
 
-/// Reads a move.
 pub(super) fn read_move(reader: &mut Reader) -> Result<Move> {
     Ok(Move {
         add: reader.option(read_member)?,

@@ -1,13 +1,17 @@
-//! What the operator, or a person, may ask of the map, and the next map that comes of it. Pure: a map in, a map out.
+//! Commands that change the map. Each is a pure function from the current map to the next one.
 //!
 //! ```text
-//!  Intent ─▶ fence? epoch? ─▶ members as asked ─▶ would it lose data? ─▶ retarget: solver, moves, leaders ─▶ next map
+//!  Intent ─▶ fence? epoch? ─▶ update members ───▶ would it lose data? ─▶ retarget: solver, moves, leaders ─▶ next map
 //!               │                                      │
 //!               └──────────────▶ Refusal ◀─────────────┘         nothing was changed
 //! ```
 //!
-//! A command says how things should be, never what to do: asked twice it changes nothing the second time, and asked for
-//! the opposite in the middle of its moves it turns them back.
+//! Commands are declarative and idempotent. If a command is reverted while its moves are in progress, the moves are
+//! cancelled.
+//!
+//! # Invariants
+//!
+//! - A command is rejected if its operator fence is older than the highest one seen.
 
 use std::collections::BTreeMap;
 
@@ -19,51 +23,48 @@ use crate::map::change::Reason;
 use crate::map::model::{
     Assignment, Error, MAX_MAP_VOTERS, Map, Member, Move, check_members, check_texts, check_zones,
 };
-use crate::map::moves::{lead_meanwhile, same, who_goes};
+use crate::map::moves::{choose_interim_leaders, same, voter_to_replace};
 use crate::map::report::Reports;
 use crate::ring::solver;
 use crate::time::Instant;
 
-/// Most partitions that a refusal names.
+/// Maximum number of groups that a [`Refusal`] lists.
 pub const MAX_NAMED: usize = 16;
 
-/// A command with what comes along with it.
+/// A command with its preconditions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Intent {
-    /// Who speaks: the operator's lease generation; 0 for a person. An older one than was seen before is refused.
+    /// The operator's lease generation, or 0 for a manual change. Must be at least the highest fence seen.
     pub fence: u64,
-    /// The map's epoch that the command was worked out from, if that matters.
+    /// If set, the command applies only to the map with this epoch.
     pub epoch: Option<u64>,
-    /// What is asked.
     pub command: Command,
 }
 
-/// What is asked of the map.
+/// A requested change of the map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// These are to be the members: others join, those not named leave.
+    /// Sets the member list. New members join, and members that are not listed leave.
     Members(Vec<Desired>),
-    /// Everything is to move away from this member.
+    /// Moves all replicas off the member.
     Drain(MemberId),
-    /// Not any more.
+    /// Cancels a drain.
     Undrain(MemberId),
-    /// This member, which holds nothing, is no member any more: DELETE, and `annulus members remove --now`. (Without `--now`
-    /// that states the others as the members, and the member leaves when it holds nothing.)
+    /// Removes a member that holds no replicas (DELETE, or `annulus members remove --now`). Without `--now`, the CLI
+    /// sends a member list without it, and the member leaves after its replicas have moved.
     Remove(MemberId),
     /// Number of replicas that each partition gets. Only from format level [`RESIZE_LEVEL`](crate::map::RESIZE_LEVEL) on.
     ReplicationFactor(usize),
 }
 
-/// A member as it is to be.
+/// The desired attributes of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Desired {
-    /// Its identity.
     pub id: MemberId,
-    /// Its name among people.
     pub name: String,
-    /// The zone it runs in; empty when zones are not told apart.
+    /// Empty if the store does not use zones.
     pub zone: String,
-    /// Its share of the partitions relative to others (1 to 1000).
+    /// Relative share of the partitions, from 1 to 1000.
     pub weight: u32,
     /// `host:port` for clients.
     pub client_address: String,
@@ -73,32 +74,21 @@ pub struct Desired {
     pub admin_address: String,
 }
 
-/// Why nothing was changed.
+/// The reason why a command was rejected. The map is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// A newer operator has spoken.
+    /// A newer operator has taken over.
     #[error(
-        "the operator fence {given} is older than {highest}, the highest seen: another operator has taken over (a person \
-         who means to act in its place gives {highest})"
+        "the operator fence {given} is older than {highest}, the highest seen: another operator has taken over \
+         (to make a manual change, use fence {highest})"
     )]
-    StaleFence {
-        /// What came along.
-        given: u64,
-        /// The highest seen.
-        highest: u64,
-    },
-    /// The map is not the one that the command was worked out from.
-    #[error("the map has epoch {current}, and the change was meant for epoch {given}; read the map again")]
-    MapChanged {
-        /// What came along.
-        given: u64,
-        /// The epoch now.
-        current: u64,
-    },
-    /// Another command waits to be agreed on.
-    #[error("another change waits to be agreed on at this moment; look at the plan, and ask again")]
+    StaleFence { given: u64, highest: u64 },
+    /// The map no longer has the expected epoch.
+    #[error("the map has epoch {current}, but the change expects epoch {given}; read the map again")]
+    MapChanged { given: u64, current: u64 },
+    /// Another command is not committed yet.
+    #[error("another change is being committed; check the plan and retry")]
     ChangeInProgress,
-    /// There is no such member.
     #[error("there is no member {0}")]
     UnknownMember(MemberId),
     /// Fewer members could hold replicas than each partition would have.
@@ -111,32 +101,28 @@ pub enum Refusal {
         /// Number of replicas of each partition.
         factor: usize,
     },
-    /// The member holds replicas.
     #[error(
         "member {member} still holds {count} replicas (of {}); drain it, and wait until the plan is settled",
-        named(.groups, *.count)
+        list_groups(.groups, *.count)
     )]
     HoldsReplicas {
-        /// The member.
         member: MemberId,
-        /// Some of the groups.
+        /// Up to [`MAX_NAMED`] of the `count` groups.
         groups: Vec<GroupId>,
-        /// How many groups there are.
         count: usize,
     },
-    /// Partitions have no quorum without the members that are to go.
+    /// Leaving members hold replicas of partitions that have no quorum.
     #[error(
-        "{count} partitions ({}) have no quorum now, and members that are to leave hold copies that may be the only \
-         ones with the newest data; bring a majority of their members back first",
-        named(.groups, *.count)
+        "{count} partitions ({}) have no quorum now, and the leaving members may hold the only copies of their \
+         newest data; bring a majority of their members back first",
+        list_groups(.groups, *.count)
     )]
     QuorumAtRisk {
-        /// Some of the groups.
+        /// Up to [`MAX_NAMED`] of the `count` groups.
         groups: Vec<GroupId>,
-        /// How many groups there are.
         count: usize,
     },
-    /// The members can't be such, and why.
+    /// The member list or the replication factor is invalid.
     #[error("{0}")]
     Invalid(String),
 }
@@ -147,14 +133,15 @@ impl From<Error> for Refusal {
     }
 }
 
-fn named(groups: &[GroupId], count: usize) -> String {
+fn list_groups(groups: &[GroupId], count: usize) -> String {
     let names: Vec<String> = groups.iter().map(ToString::to_string).collect();
     let more = count - groups.len();
     let rest = if more == 0 { String::new() } else { format!(" and {more} more") };
     format!("{}{rest}", names.join(", "))
 }
 
-/// The map that comes of what is asked, and why it changes; the map as it is when there is nothing to do.
+/// Returns the map that results from `intent`, and the reason for the history. The map is unchanged if there is nothing
+/// to do.
 pub fn next(map: &Map, intent: &Intent, reports: &Reports, now: Instant) -> Result<(Map, Reason), Refusal> {
     if intent.fence < map.fence {
         return Err(Refusal::StaleFence { given: intent.fence, highest: map.fence });
@@ -164,7 +151,7 @@ pub fn next(map: &Map, intent: &Intent, reports: &Reports, now: Instant) -> Resu
     }
     let mut next = Map { fence: intent.fence, ..map.clone() };
     let reason = match &intent.command {
-        Command::Members(desired) => desire(&mut next, desired)?,
+        Command::Members(desired) => set_members(&mut next, desired)?,
         Command::Drain(id) => Reason::Drain(set_state(&mut next, *id, MemberState::Draining)?),
         Command::Undrain(id) => {
             let drains = next.member(*id).is_some_and(|member| member.state == MemberState::Draining);
@@ -184,7 +171,7 @@ pub fn next(map: &Map, intent: &Intent, reports: &Reports, now: Instant) -> Resu
         return Err(Refusal::TooFewMembers { left, factor: next.replication_factor });
     }
     check_quorums(map, &next, reports, now)?;
-    // A new address moves nothing; worked out anew in the middle of moves, the targets could be others that are as good.
+    // An address change must not run the solver. During moves, it could pick different targets that are equally good.
     if is_resized || next.candidates() != map.candidates() {
         retarget(&mut next);
     }
@@ -211,7 +198,7 @@ fn resize(map: &mut Map, factor: usize) -> Result<Reason, Refusal> {
     Ok(Reason::Members(format!("each key gets {factor} {replicas} {what}")))
 }
 
-/// Whether these could be all members of a store, whatever its map is.
+/// Validates a member list, independently of the current map.
 pub fn check_desired(desired: &[Desired]) -> Result<(), Error> {
     if desired.is_empty() || desired.len() > MAX_MEMBERS {
         return Err(Error::MemberCount(desired.len()));
@@ -222,8 +209,8 @@ pub fn check_desired(desired: &[Desired]) -> Result<(), Error> {
     check_zones(&as_members)
 }
 
-/// Makes the members those that are desired.
-fn desire(map: &mut Map, desired: &[Desired]) -> Result<Reason, Refusal> {
+/// Updates the members of `map` to match `desired`.
+fn set_members(map: &mut Map, desired: &[Desired]) -> Result<Reason, Refusal> {
     check_desired(desired)?;
     let wanted: BTreeMap<MemberId, &Desired> = desired.iter().map(|desired| (desired.id, desired)).collect();
     let (mut joined, mut leaving, mut updated) = (Vec::new(), Vec::new(), Vec::new());
@@ -253,15 +240,16 @@ fn desire(map: &mut Map, desired: &[Desired]) -> Result<Reason, Refusal> {
         return Err(Error::MemberCount(map.members.len()).into());
     }
     check_members(&map.members)?;
-    let told = [(joined, ["joins", "join"]), (leaving, ["leaves", "leave"]), (updated, ["is changed", "are changed"])];
-    let told = told.into_iter().filter(|(names, _)| !names.is_empty());
-    let told: Vec<String> = told.map(|(names, what)| tell(&names, what)).collect();
-    // A change all the same if the fence is a new one.
-    Ok(Reason::Members(if told.is_empty() { "as they are".to_owned() } else { told.join("; ") }))
+    let summary =
+        [(joined, ["joins", "join"]), (leaving, ["leaves", "leave"]), (updated, ["is changed", "are changed"])];
+    let summary = summary.into_iter().filter(|(names, _)| !names.is_empty());
+    let summary: Vec<String> = summary.map(|(names, what)| summarize(&names, what)).collect();
+    // This is still a change if the fence is newer.
+    Ok(Reason::Members(if summary.is_empty() { "members unchanged".to_owned() } else { summary.join("; ") }))
 }
 
 /// `node-4 joins`, `node-4, node-5 join`, `node-4, … and 3 more join`.
-fn tell(names: &[String], [one, many]: [&str; 2]) -> String {
+fn summarize(names: &[String], [one, many]: [&str; 2]) -> String {
     const SHOWN: usize = 10;
     let shown = names.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
     let what = if names.len() == 1 { one } else { many };
@@ -286,7 +274,7 @@ impl Desired {
 
 fn set_state(map: &mut Map, id: MemberId, state: MemberState) -> Result<String, Refusal> {
     let member = map.members.iter_mut().find(|member| member.id == id).ok_or(Refusal::UnknownMember(id))?;
-    // A member that leaves drains already.
+    // A leaving member is already being drained.
     if member.state != MemberState::Leaving {
         member.state = state;
     }
@@ -304,19 +292,20 @@ pub(super) fn remove(map: &mut Map, id: MemberId) -> Result<String, Refusal> {
     Ok(name)
 }
 
-/// Refuses to let members go of groups that have no quorum now: what they hold may be the newest that there is.
+/// Rejects the removal of members from groups without a quorum, because those members may hold the newest data.
 fn check_quorums(before: &Map, next: &Map, reports: &Reports, now: Instant) -> Result<(), Refusal> {
-    let goes = |id: &MemberId| {
+    let is_leaving = |id: &MemberId| {
         let stayed = before.member(*id).is_some_and(Member::stays);
         stayed && !next.member(*id).is_some_and(Member::stays)
     };
     if !reports.is_informed(now) {
-        // A new leader has not heard of everybody yet. The planner's gate holds back each move that could cost a quorum.
+        // A new leader does not have all reports yet. The planner's gate still blocks each move that could break a
+        // quorum.
         return Ok(());
     }
     let at_risk: Vec<GroupId> = before
         .groups()
-        .filter(|group| before.group(*group).is_some_and(|(voters, _)| voters.iter().any(goes)))
+        .filter(|group| before.group(*group).is_some_and(|(voters, _)| voters.iter().any(is_leaving)))
         .filter(|group| *group != GroupId::MAP && reports.group(now, *group).is_none())
         .collect();
     let count = at_risk.len();
@@ -326,7 +315,7 @@ fn check_quorums(before: &Map, next: &Map, reports: &Reports, now: Instant) -> R
     Err(Refusal::QuorumAtRisk { groups: at_risk.into_iter().take(MAX_NAMED).collect(), count })
 }
 
-/// Works out anew who is to hold what in the end, and turns the moves under way towards that.
+/// Recomputes the target assignment and redirects the moves in progress toward it.
 pub fn retarget(map: &mut Map) {
     let candidates = map.candidates();
     let previous: Vec<Vec<MemberId>> = map.assignments.iter().map(|assignment| assignment.replicas.clone()).collect();
@@ -348,28 +337,28 @@ pub fn retarget(map: &mut Map) {
         map.map_voters.clone_from(&map.map_target);
     }
     redirect_moves(map);
-    lead_meanwhile(map);
+    choose_interim_leaders(map);
 }
 
-/// Lets each move under way go on if it leads to the target, or cancels it.
+/// Keeps each move that still leads to the target, and cancels the others.
 fn redirect_moves(map: &mut Map) {
     let mut moves = std::mem::take(&mut map.moves);
     for (group, moving) in &mut moves {
-        let (voters, target) = (map.group(*group).expect("moves are of groups").0, map.target(*group));
-        let comes = moving.add.is_none_or(|id| target.contains(&id));
-        let goes = |id: &MemberId| voters.contains(id) && !target.contains(id);
+        let (voters, target) = (map.group(*group).expect("moves refer to existing groups").0, map.target(*group));
+        let adds_target = moving.add.is_none_or(|id| target.contains(&id));
+        let is_surplus = |id: &MemberId| voters.contains(id) && !target.contains(id);
         let mut wanted = *moving;
-        if comes && moving.remove.is_some() {
-            // The same if that is as good as any; else somebody else, or nobody.
-            let mut going: Vec<MemberId> = voters.iter().copied().filter(goes).collect();
-            going.sort_by_key(|id| Some(*id) != moving.remove);
+        if adds_target && moving.remove.is_some() {
+            // Keep the voter that the move removes, unless another choice is better. There may be none left to remove.
+            let mut surplus: Vec<MemberId> = voters.iter().copied().filter(is_surplus).collect();
+            surplus.sort_by_key(|id| Some(*id) != moving.remove);
             wanted.remove = match moving.add {
-                Some(add) => who_goes(map, voters, &going, add),
-                None => going.first().copied(),
+                Some(add) => voter_to_replace(map, voters, &surplus, add),
+                None => surplus.first().copied(),
             };
         }
-        let useful = comes
-            && wanted.remove.is_none_or(|id| goes(&id))
+        let useful = adds_target
+            && wanted.remove.is_none_or(|id| is_surplus(&id))
             && (wanted.add.is_some() || wanted.remove.is_some())
             && (*group == GroupId::MAP || map.is_resizable() || wanted.remove.is_some());
         wanted.cancelled = !useful;
@@ -389,7 +378,7 @@ mod tests {
     use super::super::{MAX_PARTITIONS, Move};
     use super::*;
 
-    fn made(count: u64) -> Map {
+    fn new_map(count: u64) -> Map {
         bootstrap(members(count)).unwrap()
     }
 
@@ -397,7 +386,7 @@ mod tests {
         MemberId::new(number).unwrap()
     }
 
-    fn ask(map: &Map, command: Command) -> Result<Map, Refusal> {
+    fn apply(map: &Map, command: Command) -> Result<Map, Refusal> {
         let intent = Intent { fence: map.fence, epoch: None, command };
         next(map, &intent, &Reports::new(Instant(0), std::time::Duration::ZERO), Instant(0)).map(|(map, _)| map)
     }
@@ -418,48 +407,48 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_that_is_taken_back_leaves_the_map_as_it_was() {
-        let before = made(5);
+    fn undrain_restores_the_map() {
+        let before = new_map(5);
         for member in 1..=5 {
-            let drained = ask(&before, Command::Drain(id(member))).unwrap();
+            let drained = apply(&before, Command::Drain(id(member))).unwrap();
             assert!(drained.targets.values().all(|target| !target.replicas.contains(&id(member))));
             assert!(!drained.map_target.contains(&id(member)));
-            assert_eq!(ask(&drained, Command::Drain(id(member))).unwrap(), drained, "asked again");
-            assert_eq!(ask(&drained, Command::Undrain(id(member))).unwrap(), before);
+            assert_eq!(apply(&drained, Command::Drain(id(member))).unwrap(), drained, "a drain is idempotent");
+            assert_eq!(apply(&drained, Command::Undrain(id(member))).unwrap(), before);
         }
     }
 
     #[test]
-    fn a_new_address_in_the_middle_of_moves_turns_none_of_them() {
-        let mut map = ask(&made(5), Command::Drain(id(2))).unwrap();
+    fn address_change_does_not_redirect_moves() {
+        let mut map = apply(&new_map(5), Command::Drain(id(2))).unwrap();
         let (partition, target) = map.targets.first_key_value().map(|(at, target)| (*at, target.clone())).unwrap();
         let held = &map.assignments[partition.0 as usize].replicas;
         let add = target.replicas.iter().copied().find(|id| !held.contains(id));
         map.moves.insert(partition.group(), Move { add, remove: Some(id(2)), cancelled: false, epoch: 1 });
         let mut members = desired(&map);
         members[0].client_address.insert(0, '0');
-        let after = ask(&map, Command::Members(members)).unwrap();
+        let after = apply(&map, Command::Members(members)).unwrap();
         assert_eq!((&after.targets, &after.moves, &after.assignments), (&map.targets, &map.moves, &map.assignments));
     }
 
     #[test]
-    fn a_member_that_leaves_may_share_its_name_with_the_one_that_takes_its_place() {
-        let before = made(4);
+    fn leaving_member_can_share_its_name_with_its_replacement() {
+        let before = new_map(4);
         let mut members = desired(&before);
         members[3].id = id(9);
-        let after = ask(&before, Command::Members(members.clone())).unwrap();
+        let after = apply(&before, Command::Members(members.clone())).unwrap();
         after.check();
         assert_eq!(after.member(id(4)).unwrap().state, MemberState::Leaving);
         assert_eq!(after.member(id(9)).unwrap().state, MemberState::Joining);
-        // It can't come back while the other has its name.
+        // The old member cannot rejoin while the new one has its name.
         members.push(desired(&before).remove(3));
-        assert!(matches!(ask(&after, Command::Members(members)), Err(Refusal::Invalid(_))));
+        assert!(matches!(apply(&after, Command::Members(members)), Err(Refusal::Invalid(_))));
     }
 
     #[test]
     fn a_refusal_names_a_few_groups_and_counts_all() {
         let map = Map::bootstrap(crate::id::ClusterId([1; 16]), MAX_PARTITIONS, 3, members(3)).unwrap();
-        let refused = ask(&map, Command::Remove(id(1))).unwrap_err();
+        let refused = apply(&map, Command::Remove(id(1))).unwrap_err();
         let Refusal::HoldsReplicas { groups, count, .. } = &refused else { panic!("{refused}") };
         assert_eq!((groups.len(), *count), (MAX_NAMED, MAX_PARTITIONS as usize + 1));
         assert!(refused.to_string().contains("and 4081 more"), "{refused}");

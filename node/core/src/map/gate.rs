@@ -2,30 +2,29 @@
 
 use annulus_types::id::MemberId;
 
-/// What a move waits for.
+/// The reason why a move is blocked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gate {
-    /// The name of the gate.
     pub kind: GateKind,
-    /// The member that it is about, if it is about one.
+    /// The member that causes the wait, if any.
     pub member: Option<MemberId>,
 }
 
-/// The gates.
+/// The conditions that can block a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GateKind {
-    /// As many moves as may be are under way already.
+    /// The limit on concurrent moves is reached.
     MoveSlots,
-    /// The member that is to receive a replica was not heard of lately.
+    /// The destination member has not reported recently.
     MemberUnreachable,
-    /// The group has no leader, or it was not heard of lately.
+    /// No leader of the group has reported recently.
     NoLeader,
-    /// Too few of the group's voters answer.
+    /// Too few of the group's voters respond.
     NoQuorum,
-    /// The learner has not got everything yet.
+    /// The learner is still receiving data.
     CatchingUp,
-    /// The one that goes leads, and hands over first.
+    /// The outgoing voter is the leader, and must transfer leadership first.
     LeaderMoving,
-    /// The map group's leader is new and has not heard of everybody yet.
+    /// The map group's leader is new and does not have reports from all members yet.
     NotKnownYet,
 }

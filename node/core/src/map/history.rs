@@ -1,7 +1,10 @@
-//! The last changes of the map, each with its reason and the map that it made.
+//! The most recent changes of the map, each with its reason and the resulting map.
 //!
-//! A ring that grows changes its map some hundred times while replicas move. Told one by one they would push everything
-//! else out, so moves that follow on each other are one event, which grows.
+//! # Why consecutive moves are one event
+//!
+//! Growing from three members to five changes the map about 300 times. As separate events, these changes would push out
+//! the ones that matter in an incident: what was requested, when, and by which operator. Consecutive moves are
+//! therefore merged, unless a member became active or left. The cost is that intermediate maps are not kept.
 
 use std::ops::ControlFlow;
 
@@ -13,38 +16,36 @@ use crate::map::model::Map;
 use crate::state::{State, TableId};
 use crate::{codec, state};
 
-/// How many events are kept.
+/// Number of events that are kept.
 pub const MAX_EVENTS: usize = 100;
-/// What the keys of the events begin with; the event's number follows, big-endian.
+/// Key prefix of events, followed by the big-endian event number.
 const PREFIX: &[u8] = b"history/";
 const VERSION: u8 = 1;
 
 /// A change of the map, or several moves in a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The epoch that it began with.
+    /// Epoch after the first change of this event.
     pub first_epoch: u64,
-    /// The epoch of the map that it made.
+    /// Epoch after the last change of this event.
     pub epoch: u64,
-    /// When, in milliseconds since 1970, on the wall clock of whoever led then; 0: not known.
+    /// Unix time on the leader, or 0 if unknown.
     pub at_ms: u64,
-    /// The highest operator fence then.
+    /// The highest operator fence at that time.
     pub fence: u64,
-    /// Why.
     pub reason: Reason,
 }
 
-/// The numbers of the events that there are.
+/// The range of stored event numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct History {
-    /// The oldest; meaningless when there is none.
+    /// The oldest event. Unused if the history is empty.
     first: u64,
     /// One more than the newest.
     end: u64,
 }
 
 impl History {
-    /// The history in this table.
     pub(super) fn load(state: &dyn State, table: TableId) -> Result<Self, state::Error> {
         let (mut first, mut end) = (None, 0);
         state.range(table, PREFIX, None, &mut |key, _| {
@@ -56,7 +57,7 @@ impl History {
         Ok(Self { first: first.unwrap_or_default(), end })
     }
 
-    /// Takes note of a change and the map that it made.
+    /// Records a change and the resulting map.
     pub(super) fn note(
         &mut self,
         state: &mut dyn State,
@@ -91,7 +92,7 @@ impl History {
         events.filter_map(Result::transpose).map(|read| read.map(|(event, _)| event)).collect()
     }
 
-    /// The map as some event has left it.
+    /// Returns the encoded map of the event that ended at `epoch`.
     pub(super) fn map_at(&self, state: &dyn State, table: TableId, epoch: u64) -> Result<Option<Bytes>, state::Error> {
         for number in (self.first..self.end).rev() {
             if let Some((event, map)) = self.read(state, table, number)?
@@ -110,13 +111,13 @@ impl History {
     }
 }
 
-/// Moves after moves are one event.
+/// Merges two consecutive move events.
 fn join(last: &Event, next: &Event) -> Option<Event> {
     let Reason::Moves { started, finished, cancelled, message } = &last.reason else { return None };
     let Reason::Moves { started: more, finished: done, cancelled: undone, message: new } = &next.reason else {
         return None;
     };
-    // Who came and who went is told apart.
+    // An event in which a member joined or left stays separate.
     if !message.is_empty() || !new.is_empty() {
         return None;
     }
@@ -186,13 +187,13 @@ mod tests {
         Reason::Moves { started: 1, finished: 2, cancelled: 3, message: message.to_owned() }
     }
 
-    /// Notes changes with these reasons, each of a map of its own.
+    /// Records one change for each reason.
     fn history(reasons: impl IntoIterator<Item = Reason>) -> (MemoryState, History) {
         let (mut state, mut history) = (MemoryState::default(), History::default());
         let mut map = bootstrap(members(3)).unwrap();
         for reason in reasons {
             let next = Map { epoch: map.epoch + 1, fence: map.fence + 1, ..map.clone() };
-            let change = Change::between(&map, &next, reason, 5).expect("the fence is another");
+            let change = Change::between(&map, &next, reason, 5).expect("the fence differs");
             history.note(&mut state, TABLE, &change, &next).unwrap();
             map = next;
         }
@@ -200,22 +201,22 @@ mod tests {
     }
 
     #[test]
-    fn moves_after_moves_are_one_event_unless_somebody_came_or_went() {
+    fn consecutive_moves_are_merged_unless_members_changed() {
         let drain = Reason::Drain("m1".to_owned());
         let (state, history) =
             history([moves(""), moves(""), moves("m4 is active"), moves(""), drain.clone(), moves("")]);
         let events = history.events(&state, TABLE).unwrap();
-        let told: Vec<_> = events.iter().map(|event| (event.first_epoch, event.epoch, &event.reason)).collect();
+        let actual: Vec<_> = events.iter().map(|event| (event.first_epoch, event.epoch, &event.reason)).collect();
         let joined = Reason::Moves { started: 2, finished: 4, cancelled: 6, message: String::new() };
-        let (came, plain) = (moves("m4 is active"), moves(""));
-        assert_eq!(told, [(7, 7, &plain), (6, 6, &drain), (5, 5, &plain), (4, 4, &came), (2, 3, &joined)]);
+        let (activated, plain) = (moves("m4 is active"), moves(""));
+        assert_eq!(actual, [(7, 7, &plain), (6, 6, &drain), (5, 5, &plain), (4, 4, &activated), (2, 3, &joined)]);
     }
 
     #[test]
-    fn the_last_hundred_events_are_kept_with_the_maps_that_they_made() {
+    fn keeps_the_last_hundred_events_with_their_maps() {
         let reasons = (0..150).map(|number| Reason::Drain(number.to_string()));
         let (state, history) = history(reasons);
-        assert_eq!(History::load(&state, TABLE).unwrap(), history, "what is read back is the same");
+        assert_eq!(History::load(&state, TABLE).unwrap(), history, "the history can be reloaded");
         let events = history.events(&state, TABLE).unwrap();
         assert_eq!((events.len(), events[0].epoch, events[MAX_EVENTS - 1].epoch), (MAX_EVENTS, 151, 52));
         let at = |epoch| history.map_at(&state, TABLE, epoch).unwrap().map(|map| Map::decode(map).unwrap().epoch);

@@ -30,8 +30,8 @@ use crate::map::model::Map;
 /// The highest level that each connected member supports.
 pub type MemberLevels = BTreeMap<MemberId, u16>;
 
-/// The map with the highest level that all its members support, if that is higher than the current one. Without an entry in `levels`, `own`,
-/// which is the member that calls this, supports [`SUPPORTED`], and the others support level 0.
+/// Returns the map with the highest level that all members support, if that raises the level. If `levels` has no entry
+/// for a member, the calling member `own` counts as [`SUPPORTED`], and any other member as level 0.
 pub fn next(map: &Map, own: MemberId, levels: &MemberLevels) -> Option<(Map, Reason)> {
     if map.level >= SUPPORTED {
         return None;

@@ -1,5 +1,5 @@
-//! The map group's machine: entries in, the next map out. It decides nothing: a change was worked out by the leader, and is
-//! applied if the map is still the one that it was worked out from.
+//! State machine of the map group. The leader computes each change, and the machine applies it if the epoch still
+//! matches.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::map::policy;
 use crate::state::{State, TableId};
 use crate::{codec, state};
 
-/// The key of the record that the map stands in.
+/// Key of the record that stores the map.
 pub const RECORD_KEY: &[u8] = b"map";
 const POLICY_KEY: &[u8] = b"policy";
 
-/// The map group's state. Its records are in the `State` that each call is given.
+/// State machine of the map group. Its records are in the `State` that is passed to each call.
 #[derive(Debug)]
 pub struct Machine {
     table: TableId,
@@ -25,19 +25,19 @@ pub struct Machine {
     policy: policy::Record,
 }
 
-/// Why the map group's state can't be used. The lane that meets this stops.
+/// A fatal error in the map group's state. It stops the lane.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The records can't be read.
     #[error(transparent)]
     State(#[from] state::Error),
-    /// A record or an entry is not what it should be.
+    /// A record or an entry cannot be decoded.
     #[error("the map's record or an entry of the map group can't be read")]
     Damaged(#[source] codec::Error),
 }
 
 impl Machine {
-    /// The machine whose records are in this table. Without a map while its first snapshot is still to come.
+    /// Loads the machine from `table`. It has no map before its first snapshot.
     pub fn load(state: &dyn State, table: TableId) -> Result<Self, Error> {
         let map = match state.get(table, RECORD_KEY)? {
             None => None,
@@ -47,7 +47,7 @@ impl Machine {
         Ok(Self { table, map, history: History::load(state, table)?, policy: policy.unwrap_or_default() })
     }
 
-    /// The records that a new store's map group begins with.
+    /// Returns the initial records of a new store's map group.
     pub fn first_records(map: &Map) -> Vec<(Bytes, Bytes)> {
         let mut state = state::MemoryState::default();
         let table = TableId { group: crate::id::GroupId::MAP, generation: 1 };
@@ -62,12 +62,12 @@ impl Machine {
         records
     }
 
-    /// The map as of everything applied.
+    /// Returns the map as of the last applied entry.
     pub fn map(&self) -> Option<&Arc<Map>> {
         self.map.as_ref()
     }
 
-    /// Applies a change. Returns what is different now; `None` when it was a change of another map.
+    /// Applies a change. Returns `None` if it does not apply to the current map.
     pub fn apply(&mut self, state: &mut dyn State, change: &Change) -> Result<Option<Changed>, Error> {
         let Some(map) = &self.map else { return Ok(None) };
         let Some(next) = change.apply(map) else { return Ok(None) };
@@ -78,7 +78,7 @@ impl Machine {
         Ok(Some(changed))
     }
 
-    /// The policy as of everything applied.
+    /// Returns the policy as of the last applied entry.
     pub fn policy(&self) -> &policy::Record {
         &self.policy
     }
@@ -102,12 +102,12 @@ impl Machine {
         Ok(())
     }
 
-    /// The last changes, the newest first.
+    /// Returns the history, newest first.
     pub fn events(&self, state: &dyn State) -> Result<Vec<Event>, Error> {
         Ok(self.history.events(state, self.table)?)
     }
 
-    /// The map as it was at some epoch, if that is still known.
+    /// Returns the encoded map of `epoch`, if it is still stored.
     pub fn map_at(&self, state: &dyn State, epoch: u64) -> Result<Option<Bytes>, Error> {
         if let Some(map) = self.map.as_ref().filter(|map| map.epoch == epoch) {
             return Ok(Some(map.encode()));
@@ -115,10 +115,10 @@ impl Machine {
         Ok(self.history.map_at(state, self.table, epoch)?)
     }
 
-    /// Panics when the map breaks one of its rules or is not what its record says.
+    /// Panics if the map is invalid or differs from its record.
     pub fn check(&self, state: &dyn State) -> Result<(), Error> {
         let record = state.get(self.table, RECORD_KEY)?;
-        assert_eq!(record, self.map.as_ref().map(|map| map.encode()), "the map is what its record says");
+        assert_eq!(record, self.map.as_ref().map(|map| map.encode()), "the map equals its record");
         let policy = state.get(self.table, POLICY_KEY)?.unwrap_or_else(|| policy::Record::default().encode());
         assert_eq!(policy, self.policy.encode(), "the policy equals its record");
         if let Some(map) = &self.map {

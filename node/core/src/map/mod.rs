@@ -1,20 +1,24 @@
-//! The map: the versioned statement of who the members are, which of them hold which partition, and what is moving.
+//! The map: a versioned record of the members, the assignment of partitions, and the moves in progress.
 //!
 //! ```text
 //!  command ─▶ command::next ───┐                          ┌─▶ map (one record, the epoch rises by one)
 //!                              ├─▶ Change ─entry─▶ machine ┼─▶ history (the last changes and their reasons)
-//!  reports ─▶ planner::next ───┘   of group 0             └─▶ every member: who holds what, and what to do about it
+//!  reports ─▶ planner::next ───┘   of group 0             └─▶ every member (creates and removes replicas)
 //! ```
 //!
-//! Group 0 (the map group) replicates it, and the [`policy`]. Every member keeps a copy of the newest map it has seen; the epoch
-//! tells which of two is newer. A store's first map is made by [`Map::bootstrap`], a pure function: asked twice with the
-//! same members it makes the same bytes, so that a bootstrap that was cut short can be repeated. Every later one is an
-//! older one with a [`Change`], worked out by the map group's leader alone and replicated as such, so that no two
-//! versions of the program ever work out different maps.
+//! Group 0, the map group, replicates the map and the [`policy`]. Every member stores the map with the highest epoch
+//! that it has seen. [`Map::bootstrap`] creates the first map. It is deterministic, so an interrupted bootstrap can be
+//! repeated. Every later map results from a [`Change`]. Only the map group's leader computes changes, so members of
+//! different releases cannot compute different maps.
 //!
-//! **What a move is.** [`Move`] says that a group's configuration is to change by one voter. The group's own leader
-//! carries it out (see `replica::configure`) and reports how its configuration stands; the planner records that here
-//! when the group has fenced off everything that was decided under an older epoch.
+//! A [`Move`] adds, removes or replaces one voter of a group. The group's leader performs it (see `replica::configure`)
+//! and reports its configuration. The planner records the result once the group has fenced off all older epochs.
+//!
+//! # Invariants
+//!
+//! - `command`, `planner` and `plan` read only the map and the reports that are passed to them.
+//! - A report alone never removes a replica. Only a committed map does.
+//! - A report from an epoch before a move never ends that move.
 
 pub mod change;
 mod codec;

@@ -1,4 +1,4 @@
-//! The map itself: members, assignments and moves, and the rules that every map obeys.
+//! Data model of the map: members, assignments, moves and their validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
@@ -9,50 +9,48 @@ use annulus_types::member::{MAX_MEMBERS, MAX_PARTITIONS, MAX_REPLICATION_FACTOR,
 use crate::ring;
 use crate::ring::solver;
 
-/// Most voters of the map group.
+/// Maximum number of voters of the map group.
 pub const MAX_MAP_VOTERS: usize = 5;
-/// Lowest format level at which the replication factor can change. At lower levels each partition always has as many voters as it says.
+/// Lowest format level at which the replication factor can change. At lower levels, each partition has exactly
+/// `replication_factor` voters.
 pub const RESIZE_LEVEL: u16 = 2;
 
-/// The versioned statement of members and assignments.
+/// A versioned record of members and assignments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Map {
-    /// The store that this is the map of.
     pub cluster: ClusterId,
-    /// Rises by one with every change.
+    /// Increases with every change.
     pub epoch: u64,
     /// Number of replicas of each partition, once it has no target.
     pub replication_factor: usize,
-    /// The highest operator fence that any change carried; an older one is refused.
+    /// Highest operator fence of any change. Commands with an older fence are rejected.
     pub fence: u64,
     /// Format level of the store: see [`crate::map::level`].
     pub level: u16,
-    /// All members, by rising id.
+    /// All members, sorted by id.
     pub members: Vec<Member>,
-    /// For each partition who holds it; as many as there are partitions.
+    /// Current assignments, indexed by partition.
     pub assignments: Vec<Assignment>,
-    /// Who votes in the map group, preferred leader first.
+    /// Voters of the map group, preferred leader first.
     pub map_voters: Vec<MemberId>,
-    /// Who is to hold a partition in the end, for those where that is somebody else than now.
+    /// Target assignments of the partitions that still have to move.
     pub targets: BTreeMap<PartitionId, Assignment>,
-    /// Who is to vote in the map group in the end.
+    /// Target voters of the map group.
     pub map_target: Vec<MemberId>,
     /// The groups whose configuration is changing.
     pub moves: BTreeMap<GroupId, Move>,
 }
 
-/// A member as the map knows it.
+/// A member's entry in the map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its identity.
     pub id: MemberId,
-    /// Its name among people: unique among those that do not leave.
+    /// Human-readable name. Unique among the members that are not leaving.
     pub name: String,
-    /// The zone it runs in; empty when zones are not told apart.
+    /// Empty if the store does not use zones.
     pub zone: String,
-    /// Its share of the partitions relative to others (1 to 1000; 100 is ordinary).
+    /// Relative share of the partitions, from 1 to 1000 (usually 100).
     pub weight: u32,
-    /// Where it is in its life.
     pub state: MemberState,
     /// `host:port` for clients.
     pub client_address: String,
@@ -62,44 +60,43 @@ pub struct Member {
     pub admin_address: String,
 }
 
-/// Who holds a partition.
+/// The replicas and the preferred leader of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     /// The members that hold a replica, in ring order of preference.
     pub replicas: Vec<MemberId>,
-    /// The one of them that should lead.
+    /// The preferred leader, one of `replicas`.
     pub leader: MemberId,
 }
 
-/// One change of a group's configuration: a voter comes, a voter goes, or both at once.
+/// A configuration change that adds, removes or replaces one voter of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Move {
-    /// Who becomes a voter.
     pub add: Option<MemberId>,
-    /// Who is no voter any more.
     pub remove: Option<MemberId>,
-    /// It is not wanted any more: whatever is not done yet is undone.
+    /// If set, the move is rolled back unless it is already complete.
     pub cancelled: bool,
-    /// The map's epoch when this was last said. What the group has decided under an older one does not end the move.
+    /// Map epoch at which the move was created or last changed. A configuration from an older epoch does not end the
+    /// move.
     pub epoch: u64,
 }
 
-/// How a group's configuration is to stand, by the map.
+/// The configuration that the map prescribes for a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// Who is to vote.
+    /// Voters after the current move.
     pub voters: BTreeSet<MemberId>,
-    /// Who votes when nothing of the move has happened.
+    /// Voters before the current move.
     pub before: BTreeSet<MemberId>,
-    /// The move under way, if there is one.
+    /// The move in progress.
     pub moving: Option<Move>,
-    /// Who should lead.
+    /// The preferred leader.
     pub leader: MemberId,
-    /// The epoch of the map that says so.
+    /// Epoch of the map.
     pub epoch: u64,
 }
 
-/// Why no map can be made of what was asked.
+/// Invalid members or settings for a map.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Not a power of two, or out of range.
@@ -109,16 +106,10 @@ pub enum Error {
     #[error(
         "replication_factor is {factor} with {members} members; it must be from 1 to {MAX_REPLICATION_FACTOR} and at most the number of members"
     )]
-    ReplicationFactor {
-        /// What was asked.
-        factor: usize,
-        /// How many members there are.
-        members: usize,
-    },
-    /// Out of range.
+    ReplicationFactor { factor: usize, members: usize },
     #[error("the replication factor can't be {0}; it must be from 1 to {MAX_REPLICATION_FACTOR}")]
     NewReplicationFactor(usize),
-    /// Some members may run a release that can't do it.
+    /// Some members may run a release that cannot change the replication factor.
     #[error(
         "the replication factor can change from format level {RESIZE_LEVEL} on, and the store has level {level}; the level rises when \
          all members run a release that supports it"
@@ -127,41 +118,31 @@ pub enum Error {
         /// The store's format level.
         level: u16,
     },
-    /// None, or too many.
-    #[error("{0} members were named; a store has 1 to {MAX_MEMBERS}")]
+    #[error("the member list has {0} members; a store has 1 to {MAX_MEMBERS}")]
     MemberCount(usize),
     /// Two members share an id, a name or an address.
     #[error("two members have the same {what} `{value}`")]
-    Duplicate {
-        /// What they share.
-        what: &'static str,
-        /// Its value.
-        value: String,
-    },
-    /// A field of a member can't be what it is.
+    Duplicate { what: &'static str, value: String },
+    /// A field of a member is invalid.
     #[error("member `{member}`: {reason}")]
     Member {
         /// The member's name.
         member: String,
-        /// What is wrong.
         reason: &'static str,
     },
-    /// Zones are told apart for some members and not for others.
-    #[error(
-        "member `{without}` names no zone, and `{with}` is in zone `{zone}`; name a zone for each member, or for none"
-    )]
+    /// Only some members have a zone.
+    #[error("member `{without}` has no zone, but `{with}` is in zone `{zone}`; set a zone for all members or for none")]
     ZoneMissing {
         /// A member without a zone.
         without: String,
         /// A member with one.
         with: String,
-        /// That zone.
         zone: String,
     },
 }
 
 impl Map {
-    /// The first map of a store.
+    /// Creates the first map of a store. The result is deterministic.
     pub fn bootstrap(
         cluster: ClusterId,
         partitions: u32,
@@ -203,17 +184,17 @@ impl Map {
         })
     }
 
-    /// How many partitions the ring is cut into.
+    /// Returns the number of partitions.
     pub fn partitions(&self) -> u32 {
         u32::try_from(self.assignments.len()).expect("MAX_PARTITIONS fits")
     }
 
-    /// The partition that a key lies in.
+    /// Returns the partition that contains `key`.
     pub fn partition_of(&self, key: &[u8]) -> PartitionId {
         ring::partition_of(key, self.partitions())
     }
 
-    /// The member with this id.
+    /// Looks up a member by id.
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.binary_search_by_key(&id, |member| member.id).ok().map(|at| &self.members[at])
     }
@@ -223,7 +204,7 @@ impl Map {
         (0..=self.partitions()).map(GroupId)
     }
 
-    /// The voters of a group, and who should lead it. `None` for a group that the map does not know.
+    /// Returns the voters and the preferred leader of a group, or `None` if it does not exist.
     pub fn group(&self, group: GroupId) -> Option<(&[MemberId], MemberId)> {
         match group.partition() {
             None => {
@@ -237,7 +218,7 @@ impl Map {
         }
     }
 
-    /// Who is to vote in a group in the end.
+    /// Returns the voters that a group will have after all moves.
     pub fn target(&self, group: GroupId) -> &[MemberId] {
         let target = group.partition().and_then(|partition| self.targets.get(&partition));
         match (group.partition(), target) {
@@ -247,23 +228,23 @@ impl Map {
         }
     }
 
-    /// Whether a member is to have a replica of a group: as a voter, or because it becomes one.
+    /// Returns whether `member` is a voter of `group` or is being added to it.
     pub fn holds(&self, member: MemberId, group: GroupId) -> bool {
         self.group(group).is_some_and(|(voters, _)| voters.contains(&member))
             || self.moves.get(&group).is_some_and(|moving| moving.add == Some(member))
     }
 
-    /// The groups that a member is to have a replica of.
+    /// Returns the groups for which `member` must have a replica.
     pub fn groups_of(&self, member: MemberId) -> Vec<GroupId> {
         self.groups().filter(|group| self.holds(member, *group)).collect()
     }
 
-    /// How many partitions a member holds as a voter.
+    /// Returns the number of partitions in which `member` is a voter.
     pub fn held_by(&self, member: MemberId) -> usize {
         self.assignments.iter().filter(|assignment| assignment.replicas.contains(&member)).count()
     }
 
-    /// How a group's configuration is to stand.
+    /// Returns the configuration that the leader of `group` must establish.
     pub fn wanted(&self, group: GroupId) -> Option<Wanted> {
         let (voters, leader) = self.group(group)?;
         let before: BTreeSet<MemberId> = voters.iter().copied().collect();
@@ -278,48 +259,51 @@ impl Map {
         Some(Wanted { voters, before, moving, leader, epoch: self.epoch })
     }
 
-    /// Whether nothing is left to be done: every group is where it is to be, and nobody is about to come or go.
+    /// Returns whether every group is at its target and no member is joining or leaving.
     pub fn is_settled(&self) -> bool {
-        let passing = |member: &Member| matches!(member.state, MemberState::Joining | MemberState::Leaving);
-        self.moves.is_empty() && self.groups_astray().next().is_none() && !self.members.iter().any(passing)
+        let in_transition = |member: &Member| matches!(member.state, MemberState::Joining | MemberState::Leaving);
+        self.moves.is_empty() && self.groups_off_target().next().is_none() && !self.members.iter().any(in_transition)
     }
 
-    /// The groups whose voters are not the ones that they are to have in the end.
-    pub fn groups_astray(&self) -> impl Iterator<Item = GroupId> + '_ {
+    /// Returns the groups whose voters differ from their target.
+    pub fn groups_off_target(&self) -> impl Iterator<Item = GroupId> + '_ {
         let set = |ids: &[MemberId]| ids.iter().copied().collect::<BTreeSet<_>>();
-        let map_astray = set(&self.map_voters) != set(&self.map_target);
+        let map_off_target = set(&self.map_voters) != set(&self.map_target);
         let partitions = self.targets.iter().filter(move |(partition, target)| {
             set(&self.assignments[partition.0 as usize].replicas) != set(&target.replicas)
         });
-        map_astray.then_some(GroupId::MAP).into_iter().chain(partitions.map(|(partition, _)| partition.group()))
+        map_off_target.then_some(GroupId::MAP).into_iter().chain(partitions.map(|(partition, _)| partition.group()))
     }
 
-    /// The members that may hold replicas in the end.
+    /// Returns the members that the solver can assign replicas to.
     pub fn candidates(&self) -> Vec<solver::Candidate> {
         self.members.iter().filter(|member| member.stays()).map(Member::candidate).collect()
     }
 
-    /// Panics when the map breaks one of its own rules.
+    /// Panics if the map is invalid.
     pub fn check(&self) {
         assert_eq!(self.broken_rule(), None);
     }
 
-    /// The first of its own rules that the map breaks. A map from another member or from the disk that breaks one is
-    /// none: everything that looks at a map relies on them.
+    /// Returns the first rule that the map violates. All code that reads a map relies on these rules, so decoding
+    /// rejects a map that violates one.
     pub(crate) fn broken_rule(&self) -> Option<&'static str> {
         let is_member = |id: &MemberId| self.member(*id).is_some();
         let partitions = self.assignments.len();
         let rules = [
-            (!self.members.is_empty() && self.members.len() <= 2 * MAX_MEMBERS, "there are members, and not too many"),
+            (!self.members.is_empty() && self.members.len() <= 2 * MAX_MEMBERS, "the number of members is in range"),
             (self.members.is_sorted_by(|a, b| a.id < b.id), "members are sorted and distinct"),
-            (check_members(&self.members).is_ok(), "each member has what a member must have"),
+            (check_members(&self.members).is_ok(), "all members are valid"),
             (partitions.is_power_of_two() && partitions <= MAX_PARTITIONS as usize, "partitions are a power of two"),
             ((1..=MAX_REPLICATION_FACTOR).contains(&self.replication_factor), "the replication factor is in range"),
-            ((1..=MAX_MAP_VOTERS).contains(&self.map_voters.len()), "the map has voters, and not too many"),
-            ((1..=MAX_MAP_VOTERS).contains(&self.map_target.len()), "the map will have voters, and not too many"),
+            ((1..=MAX_MAP_VOTERS).contains(&self.map_voters.len()), "the number of map voters is in range"),
+            ((1..=MAX_MAP_VOTERS).contains(&self.map_target.len()), "the number of target map voters is in range"),
             (distinct(&self.map_voters) && self.map_voters.iter().all(is_member), "the map's voters are members"),
-            (distinct(&self.map_target) && self.map_target.iter().all(is_member), "the map's voters to be are members"),
-            (self.targets.keys().all(|partition| (partition.0 as usize) < partitions), "targets are of partitions"),
+            (distinct(&self.map_target) && self.map_target.iter().all(is_member), "target map voters are members"),
+            (
+                self.targets.keys().all(|partition| (partition.0 as usize) < partitions),
+                "targets refer to existing partitions",
+            ),
         ];
         let broken = rules.into_iter().find(|(holds, _)| !holds).map(|(_, rule)| rule);
         // While the replication factor changes, partitions have the old number of replicas, the new one, or one in between.
@@ -339,10 +323,10 @@ impl Map {
 
     fn broken_assignment(&self, assignment: &Assignment, may_differ: bool) -> Option<&'static str> {
         let Assignment { replicas, leader } = assignment;
-        let is_whole = replicas.len() == self.replication_factor
+        let is_count_valid = replicas.len() == self.replication_factor
             || (may_differ && (1..=MAX_REPLICATION_FACTOR).contains(&replicas.len()));
-        if !is_whole || !distinct(replicas) {
-            return Some("each partition has as many distinct members as the replication factor says");
+        if !is_count_valid || !distinct(replicas) {
+            return Some("each partition has replication_factor distinct replicas");
         }
         if !replicas.iter().all(|id| self.member(*id).is_some()) {
             return Some("replicas are on members");
@@ -351,17 +335,17 @@ impl Map {
     }
 
     fn broken_move(&self, group: GroupId, moving: &Move) -> Option<&'static str> {
-        let Some((voters, _)) = self.group(group) else { return Some("moves are of groups") };
-        let comes = moving.add.is_none_or(|id| self.member(id).is_some() && !voters.contains(&id));
-        let goes = moving.remove.is_none_or(|id| voters.contains(&id));
+        let Some((voters, _)) = self.group(group) else { return Some("moves refer to existing groups") };
+        let is_add_valid = moving.add.is_none_or(|id| self.member(id).is_some() && !voters.contains(&id));
+        let is_remove_valid = moving.remove.is_none_or(|id| voters.contains(&id));
         let keeps_factor =
             group == GroupId::MAP || self.is_resizable() || (moving.add.is_some() && moving.remove.is_some());
         let rules = [
-            (comes, "who comes is a member and no voter yet"),
-            (goes, "who goes is a voter"),
-            (moving.add.is_some() || moving.remove.is_some(), "a move moves something"),
+            (is_add_valid, "a move adds a member that is not a voter"),
+            (is_remove_valid, "a move removes a voter"),
+            (moving.add.is_some() || moving.remove.is_some(), "a move is not empty"),
             (keeps_factor, "a partition keeps its number of copies"),
-            (moving.epoch <= self.epoch, "a move is of this epoch or an earlier one"),
+            (moving.epoch <= self.epoch, "a move is not newer than the map"),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map(|(_, rule)| rule)
     }
@@ -372,7 +356,7 @@ impl Member {
         solver::Candidate { id: self.id, zone: self.zone.clone(), weight: self.weight }
     }
 
-    /// Whether it may hold replicas in the end.
+    /// Returns whether the member is joining or active, so that replicas can be assigned to it.
     pub fn stays(&self) -> bool {
         matches!(self.state, MemberState::Joining | MemberState::Active)
     }
@@ -382,8 +366,7 @@ fn distinct(ids: &[MemberId]) -> bool {
     ids.iter().collect::<BTreeSet<_>>().len() == ids.len()
 }
 
-/// What must hold of the members of one map. A member that leaves may share its name and its addresses with the one that
-/// takes its place.
+/// Validates the members of a map. A leaving member may share its name and addresses with its replacement.
 pub(super) fn check_members(members: &[Member]) -> Result<(), Error> {
     type Field = (&'static str, fn(&Member) -> String);
     let fields: [Field; 5] = [
@@ -419,8 +402,8 @@ pub(super) fn check_members(members: &[Member]) -> Result<(), Error> {
     })
 }
 
-/// Refuses names that could be taken for something else, and addresses that nobody could be reached at. Only when they are
-/// asked for: a map that has them is read all the same.
+/// Rejects ambiguous names and unusable addresses. This applies only to commands, so existing maps that contain them
+/// stay readable.
 pub(super) fn check_texts(members: &[Member]) -> Result<(), Error> {
     for member in members {
         let is_plain = |text: &str| !text.chars().any(|letter| letter.is_control() || letter.is_whitespace());
@@ -430,11 +413,11 @@ pub(super) fn check_texts(members: &[Member]) -> Result<(), Error> {
         } else if member.zone.chars().any(char::is_control) {
             "its zone must have no control character"
         } else if !is_address(&member.client_address) {
-            "its client address must be `host:port`, a name or an address that others can reach it at"
+            "its client address must be `host:port`, with a reachable host name or IP address"
         } else if !is_address(&member.peer_address) {
-            "its peer address must be `host:port`, a name or an address that others can reach it at"
+            "its peer address must be `host:port`, with a reachable host name or IP address"
         } else if !is_address(&member.admin_address) {
-            "its admin address must be `host:port`, a name or an address that others can reach it at"
+            "its admin address must be `host:port`, with a reachable host name or IP address"
         } else {
             continue;
         };
@@ -443,7 +426,7 @@ pub(super) fn check_texts(members: &[Member]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether this is `host:port`; `[address]:port` for IPv6. An address that only means "all of this machine" is none.
+/// Returns whether `text` is `host:port`, or `[address]:port` for IPv6. Wildcard addresses are not accepted.
 fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let is_port = port.bytes().all(|byte| byte.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|port| port > 0);
@@ -457,7 +440,7 @@ fn is_address(text: &str) -> bool {
     is_port && is_host
 }
 
-/// Refuses members of which some name a zone and some do not.
+/// Fails if only some members have a zone.
 pub(super) fn check_zones(members: &[Member]) -> Result<(), Error> {
     let without = members.iter().find(|member| member.zone.is_empty());
     let with = members.iter().find(|member| !member.zone.is_empty());
@@ -495,9 +478,9 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn an_address_is_a_host_and_a_port_that_can_be_reached() {
-        for good in ["a:1", "node-1.annulus.default.svc:7070", "10.0.0.1:65535", "[fd00::1]:7070", "my_host:1"] {
-            assert!(is_address(good), "{good}");
+    fn address_needs_a_reachable_host_and_a_port() {
+        for valid in ["a:1", "node-1.annulus.default.svc:7070", "10.0.0.1:65535", "[fd00::1]:7070", "my_host:1"] {
+            assert!(is_address(valid), "{valid}");
         }
         for bad in
             ["", "a", ":1", "a:", "a:0", "a:65536", "a:+1", "http://a:1", "a b:1", "0.0.0.0:1", "[::]:1", "fd00::1:1"]
@@ -507,7 +490,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn a_name_or_a_zone_that_would_mislead_is_refused() {
+    fn rejects_ambiguous_names_and_zones() {
         let refused = |change: fn(&mut Member)| {
             let mut members = members(3);
             change(&mut members[1]);
@@ -526,7 +509,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn bootstrap_makes_the_same_bytes_again_however_the_members_are_listed() {
+    fn bootstrap_is_deterministic_for_any_member_order() {
         let map = bootstrap(members(5)).unwrap();
         map.check();
         assert_eq!(bootstrap(members(5)).unwrap().encode(), map.encode());
@@ -534,7 +517,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn the_first_map_gives_every_partition_its_copies_and_every_member_its_share() {
+    fn first_map_is_fully_replicated_and_balanced() {
         let map = bootstrap(members(6)).unwrap();
         assert_eq!((map.epoch, map.partitions(), map.assignments.len()), (1, 16, 16));
         for assignment in &map.assignments {
@@ -552,7 +535,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn bootstrap_refuses_partitions_that_are_not_a_power_of_two_in_range() {
+    fn bootstrap_rejects_invalid_partition_counts() {
         for partitions in [0, 3, 8192] {
             let error = Map::bootstrap(CLUSTER, partitions, 1, members(1)).unwrap_err();
             assert_eq!(error, Error::Partitions(partitions));
@@ -563,7 +546,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn bootstrap_refuses_more_copies_than_members_and_members_out_of_range() {
+    fn bootstrap_rejects_invalid_replica_and_member_counts() {
         for (factor, count) in [(0, 3), (4, 3), (8, 9)] {
             let error = Map::bootstrap(CLUSTER, 16, factor, members(count)).unwrap_err();
             assert_eq!(error, Error::ReplicationFactor { factor, members: count as usize });
@@ -573,7 +556,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn bootstrap_refuses_members_that_share_an_id_a_name_or_an_address() {
+    fn bootstrap_rejects_duplicate_ids_names_and_addresses() {
         type Share = fn(&mut Member, &Member);
         let shared: [(&str, Share); 5] = [
             ("id", |member, other| member.id = other.id),
@@ -591,7 +574,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn bootstrap_refuses_a_member_without_a_name_or_with_a_weight_out_of_range() {
+    fn bootstrap_rejects_invalid_member_fields() {
         let broken: [fn(&mut Member); 5] = [
             |member| member.name.clear(),
             |member| member.peer_address.clear(),
@@ -607,7 +590,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn a_map_is_read_back_as_it_was_written() {
+    fn map_round_trips() {
         let mut map = bootstrap(members(5)).unwrap();
         map.members[1].state = MemberState::Joining;
         map.members[2].state = MemberState::Leaving;
@@ -616,7 +599,7 @@ pub(in crate::map) mod tests {
     }
 
     #[test]
-    fn bytes_that_are_not_a_whole_map_are_refused() {
+    fn decode_rejects_malformed_maps() {
         let bytes = bootstrap(members(3)).unwrap().encode();
         for length in 0..bytes.len() {
             assert!(Map::decode(bytes.slice(..length)).is_err(), "cut to {length}");

@@ -1,4 +1,4 @@
-//! Moves of replicas: what the commands and the planner share.
+//! Helpers for moves, shared by the commands and the planner.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +12,9 @@ pub(super) fn same(a: &[MemberId], b: &[MemberId]) -> bool {
     a.len() == b.len() && a.iter().all(|id| b.contains(id))
 }
 
-/// Says who should lead the partitions whose leader to be does not hold them yet: whoever does already if that stays, else
-/// the one that stays and leads least.
-pub(super) fn lead_meanwhile(map: &mut Map) {
+/// Picks interim leaders for partitions whose target leader has no replica yet. The current leader is kept if it stays
+/// in the partition. Otherwise the remaining replica with the fewest leaderships is chosen.
+pub(super) fn choose_interim_leaders(map: &mut Map) {
     let mut led: BTreeMap<MemberId, usize> = BTreeMap::new();
     let mut open = Vec::new();
     for (at, assignment) in map.assignments.iter_mut().enumerate() {
@@ -42,15 +42,15 @@ pub(super) fn lead_meanwhile(map: &mut Map) {
     }
 }
 
-/// Who of `going` is to go when `add` comes.
-pub(super) fn who_goes(map: &Map, voters: &[MemberId], going: &[MemberId], add: MemberId) -> Option<MemberId> {
+/// Picks the voter of `going` that `add` replaces, for the best spread over zones.
+pub(super) fn voter_to_replace(map: &Map, voters: &[MemberId], going: &[MemberId], add: MemberId) -> Option<MemberId> {
     let first = going.first().copied()?;
     let spread = |remove: MemberId| pair_spread(map, voters, Some(add), Some(remove));
     Some(going[1..].iter().fold(first, |best, id| if spread(*id) > spread(best) { *id } else { best }))
 }
 
-/// How well a group is spread when one has come and another gone: over how many zones, with how few in the fullest, and
-/// whether the two are of the same zone.
+/// Scores the zone spread of a group after a move. Higher is better. The score compares the number of zones, then the
+/// size of the fullest zone, then whether `add` and `remove` share a zone.
 pub(super) fn pair_spread(
     map: &Map,
     voters: &[MemberId],

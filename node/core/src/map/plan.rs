@@ -1,5 +1,5 @@
-//! The plan: what is about to happen to the ring, and what each step waits for. For people and for the operator; nothing is
-//! decided from it.
+//! The plan lists the remaining moves and what blocks each of them. It is a status report for users and the operator.
+//! The store makes no decisions from it.
 
 pub use super::gate::{Gate, GateKind};
 
@@ -13,81 +13,76 @@ use crate::map::planner::{behind, final_voters, gate, next_move};
 use crate::map::report::Reports;
 use crate::time::Instant;
 
-/// Most moves that a plan lists; it counts all.
+/// Maximum number of moves that a plan lists. Its counters include all moves.
 pub const MAX_LISTED: usize = 1000;
 
-/// What is about to happen.
+/// The remaining moves and their progress.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// The epoch of the map that it was made of.
+    /// Epoch of the map that the plan describes.
     pub epoch: u64,
-    /// Whether nothing is left to be done.
+    /// See [`Map::is_settled`].
     pub settled: bool,
-    /// How many moves are left, those under way included.
+    /// Number of remaining moves, including those in progress.
     pub moves_left: u32,
-    /// How many are under way.
     pub moves_under_way: u32,
-    /// About how many bytes are still to be copied.
+    /// Estimated number of bytes left to copy.
     pub bytes_left: u64,
-    /// How many are copied in a second, lately; 0: not known.
+    /// Recent copy rate, or 0 if unknown.
     pub bytes_per_second: u64,
-    /// Those under way first, then in order of need.
+    /// Moves in progress first, then waiting moves.
     pub moves: Vec<Planned>,
-    /// How each member was heard of, by id.
-    pub members: Vec<Heard>,
+    /// The last report of each member, sorted by id.
+    pub members: Vec<MemberStatus>,
 }
 
 /// One move of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// The group.
     pub group: GroupId,
-    /// Whose replica goes.
     pub from: Option<MemberId>,
-    /// Who gets one.
     pub to: Option<MemberId>,
-    /// How far it is.
     pub step: Step,
-    /// What it waits for.
     pub gate: Option<Gate>,
-    /// About how many bytes are to be copied.
+    /// Estimated number of bytes to copy.
     pub bytes: u64,
-    /// How many were sent.
+    /// Number of bytes already sent.
     pub sent: u64,
 }
 
-/// How far a move is.
+/// The phase of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// It has not begun.
     Waiting,
-    /// The one that comes is made a learner.
+    /// The new member is being added as a learner.
     Adding,
-    /// The learner gets what the others have.
+    /// The learner is receiving data.
     Copying,
-    /// The learner becomes a voter, and the one that goes ceases to be one.
+    /// The learner is being promoted and the old voter removed.
     Switching,
-    /// It is not wanted any more, and is being undone.
+    /// The move is being rolled back.
     Cancelling,
-    /// It is done, and the map is about to say so.
+    /// The move is complete, but not yet recorded in the map.
     Recording,
 }
 
-/// What the map group's leader knows of a member.
+/// Status of a member, as seen by the map group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Heard {
-    /// The member.
+pub struct MemberStatus {
     pub member: MemberId,
-    /// How long ago it was heard of, in milliseconds; `None`: never.
+    /// Time since the member's last report, or `None` if it has not reported.
     pub ago_ms: Option<u64>,
-    /// The epoch of the map that it had then.
+    /// Map epoch in that report.
     pub epoch: u64,
-    /// How many groups it leads, as their reports say.
+    /// Number of groups that the member reports to lead.
     pub leads: u32,
 }
 
+#[doc(hidden)]
+pub use MemberStatus as Heard;
+
 impl Plan {
-    /// The plan as the map and the reports have it.
+    /// Builds the plan from the map and the latest reports.
     pub fn of(map: &Map, reports: &Reports, now: Instant) -> Self {
         let mut moves: Vec<Planned> =
             map.moves.iter().map(|(group, moving)| under_way(map, *group, moving, reports, now)).collect();
@@ -103,7 +98,7 @@ impl Plan {
         }
         let members = map.members.iter().map(|member| {
             let heard = reports.heard(now, member.id);
-            Heard {
+            MemberStatus {
                 member: member.id,
                 ago_ms: heard.map(|(ago, _)| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
                 epoch: heard.map_or(0, |(_, epoch)| epoch),
@@ -122,7 +117,7 @@ impl Plan {
         }
     }
 
-    /// In how many seconds the copying will be done at the rate of late; `None`: nobody can tell.
+    /// Estimates the remaining time from the recent copy rate. Returns `None` if the rate is unknown.
     pub fn seconds_left(&self) -> Option<u64> {
         if self.moves_left == 0 {
             return Some(0);
@@ -137,7 +132,7 @@ fn count(length: usize) -> u32 {
 
 fn under_way(map: &Map, group: GroupId, moving: &Move, reports: &Reports, now: Instant) -> Planned {
     let report = reports.group(now, group);
-    // Nobody has to learn anything when nobody comes.
+    // A move that adds no voter needs no learner.
     let (mut step, mut wait) = (if moving.add.is_some() { Step::Adding } else { Step::Switching }, None);
     let gate = |kind, member| Some(Gate { kind, member });
     match report {
@@ -151,11 +146,11 @@ fn under_way(map: &Map, group: GroupId, moving: &Move, reports: &Reports, now: I
                 step = Step::Recording;
             } else if !state.voters_outgoing.is_empty() {
                 step = Step::Switching;
-                // Only a sole voter gets as far as this: see `replica::configure`.
+                // A leader removes itself like this only if it is the sole voter (see `replica::configure`).
                 wait = gate(GateKind::LeaderMoving, moving.remove).filter(|_| is_leader);
             } else if is(&state.learners, moving.add) {
                 (step, wait) = (Step::Copying, gate(GateKind::CatchingUp, moving.add));
-                if moving.add.is_some_and(|add| !reports.is_there(now, add)) {
+                if moving.add.is_some_and(|add| !reports.is_reachable(now, add)) {
                     wait = gate(GateKind::MemberUnreachable, moving.add);
                 } else if is_leader && report.sent.is_none() && state.voters.len() > 1 {
                     wait = gate(GateKind::LeaderMoving, moving.remove);
@@ -179,23 +174,23 @@ fn under_way(map: &Map, group: GroupId, moving: &Move, reports: &Reports, now: I
     Planned { group, from: moving.remove, to: moving.add, step, gate: wait, bytes, sent }
 }
 
-/// The moves that have not begun: one for each voter that is still to change.
+/// Returns the moves that have not started, one for each voter that must still change.
 fn waiting(map: &Map, reports: &Reports, now: Instant) -> Vec<Planned> {
     let mut planned = Vec::new();
-    for group in map.groups_astray() {
+    for group in map.groups_off_target() {
         let voters = map.group(group).map_or(Vec::new(), |(voters, _)| voters.to_vec());
-        let mut ahead = Ahead { map, group, voters, behind: behind(reports, now, group) };
+        let mut projection = Projection { map, group, voters, behind: behind(reports, now, group) };
         if let Some(moving) = map.moves.get(&group).filter(|moving| !moving.cancelled) {
-            ahead.step(moving.add, moving.remove);
+            projection.step(moving.add, moving.remove);
         }
         let mut is_first = !map.moves.contains_key(&group);
-        // What the group's first move waits for holds up the others, too.
-        let mut first_waits = None;
-        while let Some((add, remove)) = ahead.next_move(|id| reports.is_there(now, id)) {
+        // The gate of a group's first move also blocks its later moves.
+        let mut first_gate = None;
+        while let Some((add, remove)) = projection.next_move(|id| reports.is_reachable(now, id)) {
             if is_first {
-                first_waits = gate(map, group, add, remove, reports, now);
+                first_gate = gate(map, group, add, remove, reports, now);
             }
-            let wait = first_waits.unwrap_or(Gate { kind: GateKind::MoveSlots, member: add });
+            let wait = first_gate.unwrap_or(Gate { kind: GateKind::MoveSlots, member: add });
             let bytes = add.and_then(|_| reports.last(group)).map_or(0, |report| report.bytes);
             planned.push(Planned {
                 group,
@@ -206,7 +201,7 @@ fn waiting(map: &Map, reports: &Reports, now: Instant) -> Vec<Planned> {
                 bytes,
                 sent: 0,
             });
-            ahead.step(add, remove);
+            projection.step(add, remove);
             is_first = false;
         }
     }
@@ -214,16 +209,16 @@ fn waiting(map: &Map, reports: &Reports, now: Instant) -> Vec<Planned> {
 }
 
 /// A group's voters as they will be after some of its moves.
-struct Ahead<'a> {
+struct Projection<'a> {
     map: &'a Map,
     group: GroupId,
     voters: Vec<MemberId>,
     behind: &'a [MemberId],
 }
 
-impl Ahead<'_> {
-    fn next_move(&self, is_there: impl Fn(MemberId) -> bool) -> Option<(Option<MemberId>, Option<MemberId>)> {
-        next_move(self.map, &self.voters, self.map.target(self.group), self.behind, is_there)
+impl Projection<'_> {
+    fn next_move(&self, is_reachable: impl Fn(MemberId) -> bool) -> Option<(Option<MemberId>, Option<MemberId>)> {
+        next_move(self.map, &self.voters, self.map.target(self.group), self.behind, is_reachable)
     }
 
     fn step(&mut self, add: Option<MemberId>, remove: Option<MemberId>) {
@@ -312,7 +307,7 @@ pub fn read_plan(reader: &mut Reader) -> Result<Plan> {
             })
         })?,
         members: reader.list(|reader| {
-            Ok(Heard {
+            Ok(MemberStatus {
                 member: read_member(reader)?,
                 ago_ms: reader.option(Reader::u64)?,
                 epoch: reader.u64()?,

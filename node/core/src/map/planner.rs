@@ -1,8 +1,8 @@
-//! The next step of the moves: which have ended, which may begin, and what the others wait for. Pure: the map and what its
-//! leader has heard go in, the next map comes out.
+//! Schedules moves: records those that have ended and starts new ones. It is a pure function from the map and the
+//! reports to the next map.
 //!
-//! It never decides where replicas go (that is [`super::command::retarget`]'s), and never lets more than one voter of a
-//! group change at a time. Asked about a settled map it answers nothing.
+//! The planner never chooses where replicas go ([`super::command::retarget`] does), and never changes more than one
+//! voter of a group at a time. It leaves a settled map unchanged.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use crate::group::Configuration;
 use crate::map::change::Reason;
 use crate::map::gate::{Gate, GateKind};
 use crate::map::model::{Map, Member, Move};
-use crate::map::moves::{lead_meanwhile, pair_spread, same, who_goes};
+use crate::map::moves::{choose_interim_leaders, pair_spread, same, voter_to_replace};
 use crate::map::report::Reports;
 use crate::time::Instant;
 
-/// Most moves that a member takes part in at once on each side: as the one that receives, or the one that sends.
+/// Maximum number of concurrent moves per member, counted separately for sending and receiving.
 pub const MOVES_PER_MEMBER: usize = 2;
-/// Most moves under way at once.
+/// Maximum number of concurrent moves in the store.
 pub const MOVES_AT_ONCE: usize = 64;
 
-/// The next map, if anything has ended or may begin.
+/// Returns the next map, or `None` if nothing has ended and nothing can start.
 pub fn next(map: &Map, reports: &Reports, now: Instant) -> Option<(Map, Reason)> {
     if map.is_settled() {
         return None;
@@ -31,18 +31,18 @@ pub fn next(map: &Map, reports: &Reports, now: Instant) -> Option<(Map, Reason)>
     let mut next = map.clone();
     let (finished, cancelled) = end_moves(&mut next, reports, now);
     let blocked = cancel_blocked_removals(&mut next, reports, now);
-    let message = match (grow_up_and_go(&mut next), blocked) {
+    let message = match (update_member_states(&mut next), blocked) {
         (message, 0) => message,
         (message, _) if message.is_empty() => format!("{blocked} being cancelled: too few replicas respond"),
         (message, _) => format!("{blocked} being cancelled: too few replicas respond, {message}"),
     };
     let started = begin_moves(&mut next, reports, now);
-    lead_meanwhile(&mut next);
+    choose_interim_leaders(&mut next);
     (next != *map).then_some((next, Reason::Moves { started, finished, cancelled, message }))
 }
 
-/// Ends the moves whose group has a final configuration that it decided under the move's epoch or a later one. What that
-/// configuration is, the map now says, whatever was meant.
+/// Ends each move whose group reports a final configuration from the move's epoch or later. The map records the
+/// reported voters, even if they are not the intended ones. Returns the numbers of finished and cancelled moves.
 fn end_moves(map: &mut Map, reports: &Reports, now: Instant) -> (u32, u32) {
     let (mut finished, mut cancelled) = (0, 0);
     for (group, moving) in map.moves.clone() {
@@ -52,7 +52,7 @@ fn end_moves(map: &mut Map, reports: &Reports, now: Instant) -> (u32, u32) {
         let before = map.group(group).map(|(voters, _)| voters.to_vec()).unwrap_or_default();
         let unchanged = same(&voters, &before);
         if unchanged && !moving.cancelled {
-            // It has not begun: whoever leads the group next may still begin it.
+            // The move has not started, and a later leader of the group could still start it.
             continue;
         }
         cancelled += u32::from(unchanged);
@@ -67,7 +67,7 @@ fn end_moves(map: &mut Map, reports: &Reports, now: Instant) -> (u32, u32) {
             None => map.map_voters = in_order(voters),
             Some(partition) => {
                 let assignment = &mut map.assignments[partition.0 as usize];
-                // A move that came through after all leads away from what was right where it was.
+                // A cancelled move may have completed anyway. The old assignment then becomes the target.
                 let target = map.targets.remove(&partition).unwrap_or_else(|| assignment.clone());
                 assignment.replicas = in_order(voters);
                 if arrived {
@@ -85,7 +85,7 @@ fn end_moves(map: &mut Map, reports: &Reports, now: Instant) -> (u32, u32) {
     (finished, cancelled)
 }
 
-/// The voters that the group has come to, if that is final.
+/// Returns the voters of `configuration` if it is final for this move.
 pub(super) fn final_voters(
     map: &Map,
     group: GroupId,
@@ -100,13 +100,13 @@ pub(super) fn final_voters(
     }
     let voters: Option<Vec<MemberId>> =
         state.voters.iter().map(|id| MemberId::new(*id).filter(|id| map.member(*id).is_some())).collect();
-    let is_whole =
+    let is_count_valid =
         |voters: &Vec<MemberId>| group == GroupId::MAP || map.is_resizable() || voters.len() == map.replication_factor;
-    voters.filter(|voters| !voters.is_empty() && is_whole(voters))
+    voters.filter(|voters| !voters.is_empty() && is_count_valid(voters))
 }
 
-/// Cancels the removal of a voter if too few of the others respond. The group's leader would not begin it, and another voter can be removed
-/// first: one that does not respond. Returns the number of cancelled moves.
+/// Cancels the removal of a voter if too few of the others respond. The group's leader would not start it, and an
+/// unresponsive voter can be removed first. Returns the number of cancelled moves.
 fn cancel_blocked_removals(map: &mut Map, reports: &Reports, now: Instant) -> usize {
     let epoch = map.epoch + 1;
     let is_blocked = |group: GroupId, moving: &Move| {
@@ -122,9 +122,10 @@ fn cancel_blocked_removals(map: &mut Map, reports: &Reports, now: Instant) -> us
     blocked.len()
 }
 
-/// Members that have all they were to get are active; members that leave and hold nothing are gone.
-fn grow_up_and_go(map: &mut Map) -> String {
-    let mut told = Vec::new();
+/// Activates joining members that have all their replicas, and removes leaving members that have none. Returns a
+/// message for the history.
+fn update_member_states(map: &mut Map) -> String {
+    let mut events = Vec::new();
     let lacks = |map: &Map, id: MemberId| {
         map.targets.iter().any(|(partition, target)| {
             target.replicas.contains(&id) && !map.assignments[partition.0 as usize].replicas.contains(&id)
@@ -133,7 +134,7 @@ fn grow_up_and_go(map: &mut Map) -> String {
     for at in 0..map.members.len() {
         if map.members[at].state == MemberState::Joining && !lacks(map, map.members[at].id) {
             map.members[at].state = MemberState::Active;
-            told.push(format!("{} is active", map.members[at].name));
+            events.push(format!("{} is active", map.members[at].name));
         }
     }
     let gone: Vec<Member> = map
@@ -144,27 +145,27 @@ fn grow_up_and_go(map: &mut Map) -> String {
         .collect();
     for member in gone {
         map.members.retain(|other| other.id != member.id);
-        told.push(format!("{} is gone", member.name));
+        events.push(format!("{} is gone", member.name));
     }
-    told.join(", ")
+    events.join(", ")
 }
 
 fn is_idle(map: &Map, id: MemberId) -> bool {
-    let to_come = map.map_target.contains(&id) || map.targets.values().any(|target| target.replicas.contains(&id));
-    !to_come && map.groups_of(id).is_empty()
+    let is_target = map.map_target.contains(&id) || map.targets.values().any(|target| target.replicas.contains(&id));
+    !is_target && map.groups_of(id).is_empty()
 }
 
-/// Begins as many moves as may be under way at once.
+/// Starts as many moves as the limits allow.
 fn begin_moves(map: &mut Map, reports: &Reports, now: Instant) -> u32 {
     let mut slots = Slots::of(map, reports, now);
     let mut started = 0;
-    for group in in_order_of_need(map, reports, now) {
+    for group in groups_by_urgency(map, reports, now) {
         if map.moves.contains_key(&group) {
             continue;
         }
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
-        let is_there = |id| reports.is_there(now, id);
-        let Some((add, remove)) = next_move(map, voters, map.target(group), behind(reports, now, group), is_there)
+        let is_reachable = |id| reports.is_reachable(now, id);
+        let Some((add, remove)) = next_move(map, voters, map.target(group), behind(reports, now, group), is_reachable)
         else {
             continue;
         };
@@ -177,42 +178,46 @@ fn begin_moves(map: &mut Map, reports: &Reports, now: Instant) -> u32 {
     started
 }
 
-/// Groups that have lost a voter come first, then those with an even number of voters on the way to an odd one, because they tolerate
-/// fewer failures than before and after. Then the map group, then those that members wait for to leave.
-fn in_order_of_need(map: &Map, reports: &Reports, now: Instant) -> Vec<GroupId> {
-    let mut astray: Vec<GroupId> = map.groups_astray().collect();
-    astray.sort_by_cached_key(|group| {
-        let hurt = reports.group(now, *group).is_some_and(|(_, report)| !report.behind.is_empty());
+/// Returns the groups that must move, most urgent first:
+///
+/// 1. Groups that have lost a voter.
+/// 2. Groups that temporarily have an even number of voters, because that lowers their fault tolerance.
+/// 3. The map group.
+/// 4. Groups with a leaving or draining member.
+fn groups_by_urgency(map: &Map, reports: &Reports, now: Instant) -> Vec<GroupId> {
+    let mut groups: Vec<GroupId> = map.groups_off_target().collect();
+    groups.sort_by_cached_key(|group| {
+        let is_degraded = reports.group(now, *group).is_some_and(|(_, report)| !report.behind.is_empty());
         let voters = map.group(*group).map_or(&[][..], |(voters, _)| voters);
         let left = voters.iter().any(|id| map.member(*id).is_some_and(|member| !member.stays()));
         let is_halfway = voters.len().is_multiple_of(2) && !map.target(*group).len().is_multiple_of(2);
-        (!hurt, !is_halfway, *group != GroupId::MAP, !left, *group)
+        (!is_degraded, !is_halfway, *group != GroupId::MAP, !left, *group)
     });
-    astray
+    groups
 }
 
-/// Voters of a group that do not answer its leader.
+/// Returns the voters of a group that do not respond to its leader.
 pub(super) fn behind(reports: &Reports, now: Instant, group: GroupId) -> &[MemberId] {
     reports.group(now, group).map_or(&[], |(_, report)| &report.behind)
 }
 
-/// Who comes and who goes next in a group that is not where it is to be: so that it is spread over as many zones as it can
-/// be on the way. Of voters that are as good to lose, those that are `behind` go first, so that the others remain a quorum. Members that can't
-/// be reached come last, so that they do not delay the other moves.
+/// Picks the next `(add, remove)` pair of a group, keeping it spread over as many zones as possible. On a tie, voters
+/// in `behind` are removed first, so that the rest keep a quorum. Unreachable members are added last, so that they do
+/// not delay other moves.
 pub(super) fn next_move(
     map: &Map,
     voters: &[MemberId],
     target: &[MemberId],
     behind: &[MemberId],
-    is_there: impl Fn(MemberId) -> bool,
+    is_reachable: impl Fn(MemberId) -> bool,
 ) -> Option<(Option<MemberId>, Option<MemberId>)> {
     let mut going: Vec<MemberId> = voters.iter().copied().filter(|id| !target.contains(id)).collect();
     going.sort_by_key(|id| !behind.contains(id));
     let coming = target.iter().copied().filter(|id| !voters.contains(id));
-    let mut pairs = coming.map(|add| (Some(add), who_goes(map, voters, &going, add)));
+    let mut pairs = coming.map(|add| (Some(add), voter_to_replace(map, voters, &going, add)));
     let first = pairs.next().or_else(|| going.first().map(|remove| (None, Some(*remove))))?;
     let rank = |(add, remove): (Option<MemberId>, Option<MemberId>)| {
-        (add.is_none_or(&is_there), pair_spread(map, voters, add, remove))
+        (add.is_none_or(&is_reachable), pair_spread(map, voters, add, remove))
     };
     Some(pairs.fold(first, |best, pair| if rank(pair) > rank(best) { pair } else { best }))
 }
@@ -221,7 +226,7 @@ fn sender(reports: &Reports, now: Instant, group: GroupId) -> Option<MemberId> {
     reports.group(now, group).map(|(leader, _)| leader)
 }
 
-/// What a move that has not begun waits for, apart from its turn.
+/// Returns the gate that keeps a move from starting, ignoring the concurrency limits.
 pub(super) fn gate(
     map: &Map,
     group: GroupId,
@@ -235,10 +240,10 @@ pub(super) fn gate(
         let kind = if reports.is_informed(now) { GateKind::NoLeader } else { GateKind::NotKnownYet };
         return gate(kind, None);
     }
-    if let Some(add) = add.filter(|add| !reports.is_there(now, *add)) {
+    if let Some(add) = add.filter(|add| !reports.is_reachable(now, *add)) {
         return gate(GateKind::MemberUnreachable, Some(add));
     }
-    // Without the one that goes, and whoever else does not answer, a majority must be left, the one that comes included.
+    // After the move, a majority of the voters must be responsive. The added member counts as responsive.
     let answering = reports.answering(now, map, group);
     let voters = map.group(group).map_or(0, |(voters, _)| voters.len());
     let stays =
@@ -250,7 +255,7 @@ pub(super) fn gate(
     None
 }
 
-/// How many more moves each member may take part in.
+/// Enforces the limits on concurrent moves.
 pub(super) struct Slots {
     receiving: BTreeMap<MemberId, usize>,
     sending: BTreeMap<MemberId, usize>,
@@ -261,8 +266,8 @@ impl Slots {
     pub(super) fn of(map: &Map, reports: &Reports, now: Instant) -> Self {
         let mut slots = Self { receiving: BTreeMap::new(), sending: BTreeMap::new(), left: MOVES_AT_ONCE };
         for (group, moving) in &map.moves {
-            // Whoever sends to a member that is not there sends nothing, and may begin something else meanwhile.
-            let sends = moving.add.is_none_or(|add| reports.is_there(now, add));
+            // A move to an unreachable member transfers no data, so it does not use a slot of the sender.
+            let sends = moving.add.is_none_or(|add| reports.is_reachable(now, add));
             slots.count(moving.add, sender(reports, now, *group).filter(|_| sends));
         }
         slots
@@ -274,7 +279,7 @@ impl Slots {
         sender.filter(|_| receiver.is_some()).inspect(|id| *self.sending.entry(*id).or_default() += 1);
     }
 
-    /// Whether one more move may begin; then it is counted.
+    /// Reserves slots for a move. Returns `false` if a limit is reached.
     pub(super) fn take(&mut self, receiver: Option<MemberId>, sender: Option<MemberId>) -> bool {
         let busy = |counts: &BTreeMap<MemberId, usize>, id: Option<MemberId>| {
             id.is_some_and(|id| counts.get(&id).copied().unwrap_or_default() >= MOVES_PER_MEMBER)
@@ -310,8 +315,8 @@ mod tests {
         map
     }
 
-    /// Everybody reports that nothing has moved; each group is led by whom the map prefers.
-    fn heard(map: &Map, now: Instant) -> Reports {
+    /// Returns reports from all members in which nothing has moved and each group has its preferred leader.
+    fn idle_reports(map: &Map, now: Instant) -> Reports {
         let mut reports = Reports::new(now, REPORT_EVERY);
         for member in &map.members {
             let led = map.groups().filter(|group| map.group(*group).unwrap().1 == member.id);
@@ -328,16 +333,16 @@ mod tests {
     }
 
     #[test]
-    fn nothing_happens_to_a_settled_map() {
+    fn settled_map_is_unchanged() {
         let map = bootstrap(members(6)).unwrap();
-        assert_eq!(next(&map, &heard(&map, Instant(0)), Instant(0)), None);
-        assert!(Plan::of(&map, &heard(&map, Instant(0)), Instant(0)).settled);
+        assert_eq!(next(&map, &idle_reports(&map, Instant(0)), Instant(0)), None);
+        assert!(Plan::of(&map, &idle_reports(&map, Instant(0)), Instant(0)).settled);
     }
 
     #[test]
-    fn no_member_takes_part_in_more_moves_than_it_may() {
+    fn moves_per_member_are_limited() {
         let map = draining();
-        let (reports, now) = (heard(&map, Instant(0)), Instant(0));
+        let (reports, now) = (idle_reports(&map, Instant(0)), Instant(0));
         let (planned, reason) = next(&map, &reports, now).unwrap();
         assert_eq!(
             reason,
@@ -359,19 +364,20 @@ mod tests {
     }
 
     #[test]
-    fn groups_that_have_lost_a_voter_come_first_then_the_map_group() {
+    fn degraded_groups_move_first_then_the_map_group() {
         let map = draining();
         let now = Instant(0);
-        let mut reports = heard(&map, now);
-        let hurt = *map.targets.last_key_value().unwrap().0;
-        let (leader, mut report) = reports.group(now, hurt.group()).map(|(id, report)| (id, report.clone())).unwrap();
+        let mut reports = idle_reports(&map, now);
+        let degraded = *map.targets.last_key_value().unwrap().0;
+        let (leader, mut report) =
+            reports.group(now, degraded.group()).map(|(id, report)| (id, report.clone())).unwrap();
         report.behind = vec![id(1)];
         reports.take(now, leader, Report { epoch: map.epoch, groups: vec![report] });
-        assert_eq!(in_order_of_need(&map, &reports, now)[..2], [hurt.group(), GroupId::MAP]);
+        assert_eq!(groups_by_urgency(&map, &reports, now)[..2], [degraded.group(), GroupId::MAP]);
     }
 
     #[test]
-    fn who_comes_takes_the_place_of_one_in_its_zone_or_of_whoever_is_missed_least() {
+    fn next_move_keeps_the_best_zone_spread() {
         // Zones by number: 1 2 0 1 2 0.
         let map = bootstrap(members(6)).unwrap();
         let step = |voters: &[u64], target: &[u64]| {
@@ -388,7 +394,7 @@ mod tests {
         assert_eq!(step(&[1, 2], &[1, 6, 2]), Some((Some(6), None)));
         assert_eq!(step(&[1, 2], &[2, 1]), None);
     }
-    /// A settled map at the level from which on the replication factor can change, with another one from now on.
+    /// Returns a map whose replication factor has just changed.
     fn resized(count: u64, from: usize, to: usize) -> Map {
         let map = Map::bootstrap(crate::id::ClusterId([1; 16]), 16, from, members(count)).unwrap();
         let mut map = Map { level: RESIZE_LEVEL, replication_factor: to, ..map };
@@ -403,7 +409,7 @@ mod tests {
         for (from, to) in [(1, 3), (3, 1), (2, 3), (3, 5), (5, 1)] {
             let map = resized(6, from, to);
             assert_eq!(map.targets.len(), 16, "{from} to {to}");
-            let (planned, _) = next(&map, &heard(&map, Instant(0)), Instant(0)).unwrap();
+            let (planned, _) = next(&map, &idle_reports(&map, Instant(0)), Instant(0)).unwrap();
             Map { epoch: map.epoch + 1, ..planned.clone() }.check();
             assert!(!planned.moves.is_empty());
             for moving in planned.moves.values() {
@@ -413,14 +419,14 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_does_not_answer_goes_before_one_that_does() {
+    fn unresponsive_voter_is_removed_first() {
         let map = resized(3, 3, 1);
         for partition in map.targets.keys() {
             let group = partition.group();
             let kept = map.target(group)[0];
             let going: Vec<MemberId> = map.members.iter().map(|member| member.id).filter(|id| *id != kept).collect();
             for silent in going {
-                let mut reports = heard(&map, Instant(0));
+                let mut reports = idle_reports(&map, Instant(0));
                 let (_, mut report) = reports.group(Instant(0), group).map(|(id, it)| (id, it.clone())).unwrap();
                 (report.behind, report.term) = (vec![silent], 3);
                 reports.take(Instant(0), kept, Report { epoch: map.epoch, groups: vec![report] });
@@ -431,15 +437,15 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_would_leave_no_majority_is_cancelled_for_one_that_does() {
+    fn removal_that_breaks_the_quorum_is_replaced() {
         let map = resized(3, 3, 1);
-        let (mut planned, _) = next(&map, &heard(&map, Instant(0)), Instant(0)).unwrap();
+        let (mut planned, _) = next(&map, &idle_reports(&map, Instant(0)), Instant(0)).unwrap();
         planned.epoch += 1;
         let (group, moving) = planned.moves.iter().next().map(|(group, moving)| (*group, *moving)).unwrap();
         let (voters, kept) = (planned.group(group).unwrap().0.to_vec(), planned.target(group)[0]);
         let silent = voters.into_iter().find(|id| Some(*id) != moving.remove && *id != kept).unwrap();
         let report = |map: &Map, epoch| {
-            let mut reports = heard(map, Instant(0));
+            let mut reports = idle_reports(map, Instant(0));
             let mut report = reports.group(Instant(0), group).unwrap().1.clone();
             (report.behind, report.term, report.configuration.epoch) = (vec![silent], 3, epoch);
             reports.take(Instant(0), kept, Report { epoch: map.epoch, groups: vec![report] });
@@ -458,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_with_two_voters_comes_before_one_that_has_not_begun() {
+    fn group_with_two_voters_has_priority() {
         let mut map = resized(3, 1, 3);
         let last = *map.targets.last_key_value().unwrap().0;
         let replicas = map.targets[&last].replicas.clone();
@@ -466,6 +472,6 @@ mod tests {
         let second = replicas.into_iter().find(|id| !assignment.replicas.contains(id)).unwrap();
         assignment.replicas.push(second);
         map.check();
-        assert_eq!(in_order_of_need(&map, &heard(&map, Instant(0)), Instant(0))[0], last.group());
+        assert_eq!(groups_by_urgency(&map, &idle_reports(&map, Instant(0)), Instant(0))[0], last.group());
     }
 }

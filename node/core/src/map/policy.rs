@@ -13,7 +13,7 @@ use crate::codec::{Reader, Result, Writer};
 
 /// Format level from which a store can have a policy.
 pub const POLICY_LEVEL: u16 = 5;
-/// Version of the byte form.
+/// Version of the encoding.
 const FORMAT: u8 = 1;
 
 /// A version of the policy. The default, version 0, means that the store has none.
@@ -55,29 +55,29 @@ pub enum Outcome {
 }
 
 impl Record {
-    /// This version of a document.
+    /// Creates a record and computes its checksum.
     pub fn new(version: u64, document: Bytes) -> Self {
         Self { stamp: Stamp { version, checksum: crc32fast::hash(&document) }, document }
     }
 
-    /// Its version and checksum.
+    /// Returns the version and the checksum.
     pub fn stamp(&self) -> Stamp {
         self.stamp
     }
 
-    /// Its content.
+    /// Returns the serialized policy.
     pub fn document(&self) -> &Bytes {
         &self.document
     }
 
-    /// The byte form: `format:u8 version:u64 document:bytes`.
+    /// Encodes `format:u8 version:u64 document:bytes`.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(16 + self.document.len());
         self.write(&mut writer);
         writer.finish()
     }
 
-    /// Reads the byte form.
+    /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "policy");
         let record = Self::read(&mut reader)?;
@@ -98,7 +98,7 @@ impl Record {
 }
 
 impl Replace {
-    /// The result in a store with this record and operator fence. A repetition succeeds again.
+    /// Returns the result of applying this request to `current`. A retry of a successful request succeeds again.
     pub(super) fn outcome(&self, current: &Record, highest_fence: u64) -> Outcome {
         let version = current.stamp.version;
         if self.record == *current {

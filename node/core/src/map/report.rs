@@ -1,8 +1,8 @@
-//! What leaders of partitions tell the map group's leader, and what it makes of that.
+//! Status reports from group leaders to the map group's leader.
 //!
-//! Reports are said again and again, and any of them may be lost: each says how things stand, never what has happened.
-//! What the map group's leader knows from them is gone with its leadership, and no decision that could cost data rests on
-//! a report alone: what ends a move is told by the epoch that the group itself has replicated.
+//! Reports are periodic and can be lost, so each describes the current state instead of events. The map group's leader
+//! keeps them only in memory, while it leads. No decision that could lose data depends on a report alone: a move ends
+//! based on the epoch that the group itself has replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,35 +15,33 @@ use crate::group::{Configuration, read_configuration, write_configuration};
 use crate::map::model::Map;
 use crate::time::Instant;
 
-/// How often a lane reports, or every tick when ticks are longer.
+/// Interval between the reports of a lane, unless a tick is longer.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// A lower rate than this, in bytes a second, counts as none.
-const LEAST_RATE: u64 = 1024;
+/// Rates below this, in bytes per second, are reported as 0.
+const MIN_RATE: u64 = 1024;
 
-/// What one lane says of the groups that it leads.
+/// A lane's report about the groups that it leads.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Report {
     /// The epoch of the newest map that the lane has.
     pub epoch: u64,
-    /// Groups that it leads: all of them, or only those where something has happened.
+    /// All groups that the lane leads, or only those that changed.
     pub groups: Vec<GroupReport>,
 }
 
-/// How a group stands, as its leader sees it.
+/// The state of a group, as seen by its leader.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupReport {
-    /// The group.
     pub group: GroupId,
     /// The term in which the sender leads it.
     pub term: u64,
-    /// Who votes and who learns, and the epoch of the map that this was last decided under.
     pub configuration: Configuration,
-    /// Voters that do not answer, or need a snapshot.
+    /// Voters that do not respond or need a snapshot.
     pub behind: Vec<MemberId>,
-    /// About how many bytes the group's keys and values take.
+    /// Approximate size of the group's keys and values.
     pub bytes: u64,
-    /// How much of that was sent to the member that is being added, if it gets a snapshot now.
+    /// Bytes sent to the new member, while it receives a snapshot.
     pub sent: Option<u64>,
 }
 
@@ -51,27 +49,26 @@ impl GroupReport {
     /// Bytes that were moved since an earlier report. Most moves begin and end between two reports.
     fn moved_since(&self, earlier: &Self) -> u64 {
         let known = &earlier.configuration.state.voters;
-        let has_come = self.configuration.state.voters.iter().any(|id| !known.contains(id));
-        let moved = if has_come { self.bytes } else { self.sent.unwrap_or_default() };
+        let has_new_voter = self.configuration.state.voters.iter().any(|id| !known.contains(id));
+        let moved = if has_new_voter { self.bytes } else { self.sent.unwrap_or_default() };
         moved.saturating_sub(earlier.sent.unwrap_or_default())
     }
 }
 
-/// What the map group's leader has heard.
+/// The latest reports that the map group's leader has received.
 #[derive(Debug, Default)]
 pub struct Reports {
     since: Instant,
-    /// The time in which everybody that is there reports.
+    /// The report interval.
     every: Duration,
     members: BTreeMap<MemberId, (Instant, u64)>,
     groups: BTreeMap<GroupId, (Instant, MemberId, GroupReport)>,
-    /// Bytes of snapshots and when they were counted, for the rate.
     rate: Rate,
-    /// Whether something was heard since this was last taken.
-    news: bool,
+    /// Whether the planner has new input.
+    has_updates: bool,
 }
 
-/// How many bytes were moved lately.
+/// Moving average of the snapshot bytes that are copied per second.
 #[derive(Debug, Default)]
 struct Rate {
     counted_at: Instant,
@@ -80,7 +77,7 @@ struct Rate {
 }
 
 impl Reports {
-    /// Nothing heard yet. Whoever reports does so each second, or each of its ticks when these are longer.
+    /// Creates an empty set. Reports are expected every [`REPORT_EVERY`] or every `tick`, whichever is longer.
     pub fn new(now: Instant, tick: Duration) -> Self {
         Self {
             since: now,
@@ -90,11 +87,11 @@ impl Reports {
         }
     }
 
-    /// Takes a report. What it says of groups that no store has is passed over.
+    /// Records a report. Groups with invalid numbers are ignored.
     pub fn take(&mut self, now: Instant, from: MemberId, report: Report) {
         let (heard, epoch) = self.members.entry(from).or_insert((now, 0));
         (*heard, *epoch) = (now, report.epoch.max(*epoch));
-        self.news = true;
+        self.has_updates = true;
         for report in report.groups.into_iter().filter(|report| report.group.0 <= MAX_PARTITIONS) {
             let known = self.groups.get(&report.group);
             let age = |report: &GroupReport| (report.term, report.configuration.epoch);
@@ -106,55 +103,55 @@ impl Reports {
         }
     }
 
-    /// There is something to think about anew.
+    /// Marks that the planner must run again.
     pub fn note_news(&mut self) {
-        self.news = true;
+        self.has_updates = true;
     }
 
-    /// Whether something was heard since this was asked last.
+    /// Returns whether the planner has new input, and clears the flag.
     pub fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.news)
+        std::mem::take(&mut self.has_updates)
     }
 
-    /// How long ago a member was heard of, and the epoch of the map that it had.
+    /// Returns the age and the map epoch of a member's last report.
     pub fn heard(&self, now: Instant, member: MemberId) -> Option<(Duration, u64)> {
         self.members.get(&member).map(|(at, epoch)| (now.since(*at), *epoch))
     }
 
-    /// Whether a member was heard of lately.
-    pub fn is_there(&self, now: Instant, member: MemberId) -> bool {
+    /// Returns whether a member has reported recently.
+    pub fn is_reachable(&self, now: Instant, member: MemberId) -> bool {
         self.heard(now, member).is_some_and(|(ago, _)| self.is_recent(ago))
     }
 
-    /// A member or a leader of which three reports are missing counts as not there.
+    /// A member counts as unreachable after three missed reports.
     fn is_recent(&self, ago: Duration) -> bool {
         ago < 3 * self.every
     }
 
-    /// How a group stands, if its leader was heard of lately; and who that is.
+    /// Returns the leader and the report of a group, if the report is recent.
     pub fn group(&self, now: Instant, group: GroupId) -> Option<(MemberId, &GroupReport)> {
         let (at, leader, report) = self.groups.get(&group)?;
         self.is_recent(now.since(*at)).then_some((*leader, report))
     }
 
-    /// How a group stood when it was last heard of.
+    /// Returns the last report of a group, regardless of its age.
     pub fn last(&self, group: GroupId) -> Option<&GroupReport> {
         self.groups.get(&group).map(|(_, _, report)| report)
     }
 
-    /// Whether enough time has passed to tell who is missing: for two reports of everybody.
+    /// Returns whether two report intervals have passed, which is enough to detect missing members.
     pub fn is_informed(&self, now: Instant) -> bool {
         now.since(self.since) >= 2 * self.every
     }
 
-    /// Voters of a group that answer its leader. `None` when no leader was heard of lately.
+    /// Returns the voters that respond to the group's leader, or `None` without a recent report.
     pub fn answering(&self, now: Instant, map: &Map, group: GroupId) -> Option<BTreeSet<MemberId>> {
         let (_, report) = self.group(now, group)?;
         let (voters, _) = map.group(group)?;
         Some(voters.iter().copied().filter(|id| !report.behind.contains(id)).collect())
     }
 
-    /// Bytes of snapshots a second, lately.
+    /// Returns the recent rate of snapshot transfers.
     pub fn bytes_per_second(&self) -> u64 {
         self.rate.per_second
     }
@@ -166,10 +163,10 @@ impl Rate {
         let passed = now.since(self.counted_at);
         if passed >= Duration::from_secs(1) {
             let per_second = (self.bytes as f64 / passed.as_secs_f64()) as u64;
-            // Half of the old figure, so that it does not jump with each group that ends.
+            // Average with the old value, so that the rate does not jump whenever a move ends.
             let rate = if self.per_second == 0 { per_second } else { self.per_second.midpoint(per_second) };
-            // What is left of an earlier move, or the first bytes of the next, says nothing about the time that is left.
-            self.per_second = if rate < LEAST_RATE { 0 } else { rate };
+            // The tail of one move or the start of the next would give a useless estimate of the remaining time.
+            self.per_second = if rate < MIN_RATE { 0 } else { rate };
             (self.bytes, self.counted_at) = (0, now);
         }
     }
@@ -210,9 +207,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_that_was_over_between_two_reports_counts_for_the_rate() {
+    fn move_between_two_reports_counts_for_the_rate() {
         let mut reports = Reports::new(Instant(0), REPORT_EVERY);
-        let mut tell = |second: u64, voters: &[u64], sent: Option<u64>| {
+        let mut report = |second: u64, voters: &[u64], sent: Option<u64>| {
             let mut configuration = Configuration::default();
             configuration.state.voters = voters.to_vec();
             let group =
@@ -221,9 +218,9 @@ mod tests {
             reports.take(now, MemberId::new(1).unwrap(), Report { epoch: 1, groups: vec![group] });
             reports.bytes_per_second()
         };
-        assert_eq!(tell(1, &[1, 2, 3], None), 0);
-        assert_eq!(tell(2, &[1, 2, 3], Some(2000)), 2000);
-        assert_eq!(tell(3, &[1, 2, 4], None), (2000 + 6000) / 2);
-        assert_eq!(tell(4, &[1, 5, 4], None), (4000 + 8000) / 2);
+        assert_eq!(report(1, &[1, 2, 3], None), 0);
+        assert_eq!(report(2, &[1, 2, 3], Some(2000)), 2000);
+        assert_eq!(report(3, &[1, 2, 4], None), (2000 + 6000) / 2);
+        assert_eq!(report(4, &[1, 5, 4], None), (4000 + 8000) / 2);
     }
 }

@@ -1,5 +1,5 @@
-//! Byte forms of what a partition is asked and answers. Writes and outcomes are stored, too: `docs/storage.md` has
-//! their layout. Reads, scans, items and pages only go over links.
+//! Encoding of partition requests and responses. Writes and outcomes are also stored (see `docs/storage.md`). Reads,
+//! scans, items and pages are only sent between members.
 
 use annulus_types::key::{Consistency, Key, MAX_IDEMPOTENCY_KEY_BYTES, MAX_SCAN_KEYS, MAX_TTL_MS, MAX_VALUE_BYTES};
 
@@ -18,7 +18,7 @@ pub fn read_key(reader: &mut Reader) -> Result<Key> {
     Key::new(bytes).map_err(|_| reader.out_of_range())
 }
 
-/// Writes a write, but for its fence.
+/// Encodes a [`Write`] without its fence.
 pub fn write_write(writer: &mut Writer, write: &Write) {
     writer.bytes(write.key.bytes());
     match write.condition {
@@ -72,7 +72,7 @@ pub fn read_fence(reader: &mut Reader) -> Result<Fence> {
     Ok(Fence { lock: read_name(reader)?, token: reader.u64()?, is_held: reader.bool()? })
 }
 
-/// Writes a write and its fence.
+/// Encodes a fence, then the write.
 pub fn write_fenced(writer: &mut Writer, write: &Write, fence: &Fence) {
     write_fence(writer, fence);
     write_write(writer, write);
@@ -84,7 +84,7 @@ pub fn read_fenced(reader: &mut Reader) -> Result<Write> {
     Ok(Write { fence: Some(fence), ..read_write(reader)? })
 }
 
-/// Reads a write without a fence, with every limit checked.
+/// Decodes a [`Write`] without a fence, and checks all limits.
 pub fn read_write(reader: &mut Reader) -> Result<Write> {
     let key = read_key(reader)?;
     let condition = match reader.u8()? {
@@ -183,7 +183,7 @@ pub fn read_item(reader: &mut Reader) -> Result<Item> {
     Ok(Item { version: reader.u64()?, value: reader.bytes()?, ttl_ms: None })
 }
 
-/// Writes who may answer a read.
+/// Writes the consistency level of a read.
 pub fn write_consistency(writer: &mut Writer, consistency: Consistency) {
     writer.u8(match consistency {
         Consistency::Linearizable => 1,
@@ -192,7 +192,7 @@ pub fn write_consistency(writer: &mut Writer, consistency: Consistency) {
     });
 }
 
-/// Reads who may answer a read.
+/// Reads the consistency level of a read.
 pub fn read_consistency(reader: &mut Reader) -> Result<Consistency> {
     Ok(match reader.u8()? {
         1 => Consistency::Linearizable,
@@ -243,19 +243,19 @@ pub fn write_page(writer: &mut Writer, page: &Page, item: fn(&mut Writer, &Item)
     writer.bool(page.more);
 }
 
-/// Writes a question about transactions.
+/// Writes the transaction query of a scan.
 pub fn write_txn_query(writer: &mut Writer, query: &TxnQuery) {
     writer.u64(query.within_us);
     writer.option(query.after_index, Writer::u64);
     writer.u64(query.pause_us);
 }
 
-/// Reads a question about transactions.
+/// Reads the transaction query of a scan.
 pub fn read_txn_query(reader: &mut Reader) -> Result<TxnQuery> {
     Ok(TxnQuery { within_us: reader.u64()?, after_index: reader.option(Reader::u64)?, pause_us: reader.u64()? })
 }
 
-/// Writes what a leader reports about transactions.
+/// Writes the transaction report of a page.
 pub fn write_txn_report(writer: &mut Writer, report: &TxnReport) {
     writer.u64(report.index);
     writer.u64(report.within_us);
@@ -272,7 +272,7 @@ pub fn write_txn_report(writer: &mut Writer, report: &TxnReport) {
     });
 }
 
-/// Reads what a leader reports about transactions.
+/// Reads the transaction report of a page.
 pub fn read_txn_report(reader: &mut Reader) -> Result<TxnReport> {
     let ended =
         |reader: &mut Reader| Ok(EndedKey { key: reader.bytes()?, age_us: reader.u64()?, is_local: reader.bool()? });

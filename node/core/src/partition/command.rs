@@ -1,43 +1,38 @@
-//! What can be asked of a partition, and what it answers. Made once at the edge, where every limit is checked.
+//! Key operations of a partition and their results. The HTTP handlers build them and check all limits.
 
 use annulus_types::key::Key;
 use bytes::Bytes;
 
 use crate::partition::fence::Fence;
 
-/// What must hold of the key for a write to happen. Versions are Raft indexes, so they always rise for a key.
+/// The precondition of a write. Versions are Raft indexes, so the version of a key only increases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
-    /// Nothing.
     Always,
-    /// The key is there (`If-Match: *`).
+    /// `If-Match: *`
     Exists,
-    /// The key is not there (`If-None-Match: *`).
+    /// `If-None-Match: *`
     Absent,
-    /// The key is there with exactly this version (`If-Match: "v"`).
+    /// `If-Match: "v"`
     Version(u64),
 }
 
 /// A change to one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Write {
-    /// The key that changes.
     pub key: Key,
-    /// What must hold for it.
     pub condition: Condition,
-    /// What becomes of it.
     pub change: Change,
-    /// The client's name for this write: the same name with the same write answers the same and writes once.
+    /// A retry with the same key and content returns the first outcome and does not write again.
     pub idempotency_key: Option<Bytes>,
-    /// How long before this request the client first sent the same write, in milliseconds. 0 if it did not say so. Only with an idempotency
-    /// key, and only from format level 2.
+    /// Time since the client first sent this write, or 0 if unknown. Requires an idempotency key and format level 2.
     pub age_ms: u64,
-    /// The lock under which it is done: nothing happens if a newer holder has written here.
+    /// The write is rejected if a newer holder of this lock has written to the partition.
     pub fence: Option<Fence>,
 }
 
 impl Write {
-    /// Bytes that it is about.
+    /// Returns the total size of the key, the value and the idempotency key.
     pub fn size(&self) -> usize {
         let value = match &self.change {
             Change::Put { value, .. } | Change::Update { value } => value.len(),
@@ -47,35 +42,29 @@ impl Write {
     }
 }
 
-/// What becomes of a key.
+/// The effect of a write on its key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// It gets this value.
     Put {
-        /// The value.
         value: Bytes,
-        /// It goes away by itself after this long, never earlier; `None`: it stays.
+        /// The key expires after this time, never earlier. With `None`, it does not expire.
         ttl_ms: Option<u64>,
     },
-    /// It gets this value and keeps its expiry time. A key that does not exist is created without one. Only from format level 2.
+    /// Sets the value and keeps the expiry time. A missing key is created without a TTL. Requires format level 2.
     Update {
-        /// The value.
         value: Bytes,
     },
-    /// It keeps its value and its version, and gets this remaining time. Nothing happens if the key does not exist. Only from format
-    /// level 3.
+    /// Sets the TTL and keeps the value and the version. Has no effect on a missing key. Requires format level 3.
     Touch {
         /// Remaining time in milliseconds; `None`: the key does not expire.
         ttl_ms: Option<u64>,
     },
-    /// It goes away.
     Delete,
 }
 
-/// What came of a [`Write`].
+/// The result of a [`Write`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The value was written.
     Written {
         /// The key's new version.
         version: u64,
@@ -84,23 +73,22 @@ pub enum Outcome {
         /// Remaining time of the key in milliseconds, if it expires. Only from format level 2.
         ttl_ms: Option<u64>,
     },
-    /// The key was deleted.
     Deleted,
-    /// There was no such key to delete. Nothing changed.
+    /// The key does not exist. Nothing changed.
     NotFound,
     /// The condition did not hold. Nothing changed.
     ConditionFailed {
-        /// The key's version now; `None`: there is no such key.
+        /// The current version, or `None` if the key does not exist.
         current: Option<u64>,
     },
     /// The idempotency key was used for another write before. Nothing changed.
     IdempotencyConflict,
-    /// The token does not hold the lock any more, or a write with a newer one was here. Nothing changed.
+    /// The token no longer holds the lock, or the partition has seen a newer token. Nothing changed.
     StaleFence {
-        /// The newest token that was here.
+        /// The newest token that the partition has seen.
         newest: Option<u64>,
     },
-    /// The partition can't remember one more fence. Nothing changed.
+    /// The partition has reached its limit of fences. Nothing changed.
     TooManyFences,
     /// An open transaction holds the key. Nothing changed: try again.
     Blocked,
@@ -114,7 +102,6 @@ pub enum Outcome {
 pub struct Item {
     /// The Raft index at which it was last written.
     pub version: u64,
-    /// The value.
     pub value: Bytes,
     /// Remaining time of the key in milliseconds, if it expires. Only in replies to [`Get`](crate::request::Operation::Get) and
     /// [`Scan`](crate::request::Operation::Scan), and only from format level 2.
@@ -124,10 +111,10 @@ pub struct Item {
 /// The values of some keys of one partition at one moment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Many {
-    /// The values, as far as they are there, in the order in which they were asked for.
+    /// Values in the order of the request, with `None` for missing keys.
     pub items: Vec<Option<Item>>,
-    /// How many values have ever gone away in the partition: a key that is absent twice was absent all the time in between if
-    /// this has not changed.
+    /// Total number of deleted or expired keys in the partition. If it is the same in two reads, a key that is absent
+    /// in both was also absent in between.
     pub deletions: u64,
 }
 
@@ -140,36 +127,36 @@ pub struct Scan {
     pub after: Option<Bytes>,
     /// At most this many keys (1 to [`MAX_SCAN_KEYS`](annulus_types::key::MAX_SCAN_KEYS)).
     pub limit: u32,
-    /// Whether the values come too.
+    /// Whether to return values.
     pub values: bool,
-    /// What the reply should report about transactions. Only from format level 3.
+    /// Requests a [`TxnReport`]. Requires format level 3.
     pub txns: Option<TxnQuery>,
 }
 
-/// A question about transactions with keys of a scan.
+/// A query for recent transactions on the keys of a scan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TxnQuery {
-    /// Asks for transactions that ended within this time, in microseconds.
+    /// Selects transactions that ended within this time, in microseconds.
     pub within_us: u64,
-    /// Asks for transactions that were prepared after this log index.
+    /// Selects transactions that were prepared after this log index.
     pub after_index: Option<u64>,
-    /// Time in which the leader should prepare no transaction over several partitions that writes keys with this prefix, in microseconds. With
-    /// 0 and an index, the leader ends an earlier pause.
+    /// For this duration, the leader should prepare no multi-partition transaction that writes keys with the prefix. 0
+    /// together with `after_index` ends an earlier pause.
     pub pause_us: u64,
 }
 
 /// One page of one partition's keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
-    /// Keys in order. The value is empty when values were not asked for.
+    /// Keys in order. Values are empty unless the scan requested them.
     pub items: Vec<(Bytes, Item)>,
     /// Whether there are more keys after the last one here.
     pub more: bool,
-    /// Transactions with keys of the scan, if they were asked for.
+    /// Set if the scan had a [`TxnQuery`].
     pub txns: Option<TxnReport>,
 }
 
-/// Transactions with keys of a scan.
+/// Recent transactions on the keys of a scan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TxnReport {
     /// Index of the last log entry that the page contains.
@@ -182,10 +169,9 @@ pub struct TxnReport {
     pub prepared: Option<Vec<PreparedKey>>,
 }
 
-/// A key of a transaction that ended lately.
+/// A key of a transaction that ended recently.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EndedKey {
-    /// The key.
     pub key: Bytes,
     /// Time since the end of the transaction, in microseconds.
     pub age_us: u64,
@@ -196,7 +182,6 @@ pub struct EndedKey {
 /// A key that a transaction writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PreparedKey {
-    /// The key.
     pub key: Bytes,
     /// As [`EndedKey::is_local`].
     pub is_local: bool,

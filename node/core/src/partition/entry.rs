@@ -12,11 +12,10 @@ use crate::partition::{lock, txn};
 /// The payload of a log entry: `version:u8 clock_ms:u64 kind:u8 body`. The version names the [`Rules`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The partition's clock as the proposing leader saw it, in milliseconds since the partition was made.
+    /// The partition clock on the proposing leader, in milliseconds since the partition was created.
     pub clock_ms: u64,
     /// Rules by which all replicas apply the entry.
     pub rules: Rules,
-    /// What is to be done.
     pub command: Command,
 }
 
@@ -37,20 +36,20 @@ impl Rules {
     }
 }
 
-/// What an entry does.
+/// The operation in a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// Change one key.
     Write(Write),
-    /// Let go of what has expired by this entry's clock.
+    /// Remove records that have expired at this entry's clock.
     Expire,
     /// Acquire, renew or release a lock.
     Lock(lock::Command),
-    /// Do a transaction, or a part of it, or hear what becomes of some.
+    /// Run, prepare, probe or finish transactions.
     Txn(txn::Command),
-    /// From this entry's clock on every lease lasts at least one whole term.
+    /// Extend every lock lease to at least one full TTL from this entry's clock.
     ExtendLeases,
-    /// Change who votes and who learns: nothing to the machine, all to the replica.
+    /// Change the group's configuration. The replica handles this, not the state machine.
     Configure(Configure),
 }
 
@@ -64,7 +63,7 @@ const EXTEND_LEASES: u8 = 6;
 const TXN: u8 = 7;
 
 impl Entry {
-    /// The byte form.
+    /// Encodes the entry in the version of its rules.
     pub fn encode(&self) -> Bytes {
         let size = match &self.command {
             Command::Write(Write { key, change: Change::Put { value, .. } | Change::Update { value }, .. }) => {
@@ -110,7 +109,7 @@ impl Entry {
         writer.finish()
     }
 
-    /// Reads the byte form.
+    /// Decodes an entry of any supported version.
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "partition entry");
         let rules = if reader.version(VERSION)? == 1 { Rules::First } else { Rules::Second };

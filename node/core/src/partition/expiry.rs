@@ -1,4 +1,4 @@
-//! What has expired goes: by an `Expire` entry, at the clock that the entry carries, and in no other way.
+//! Removes expired records. They expire only through an `Expire` entry, at the clock in that entry.
 
 use std::ops::ControlFlow;
 
@@ -13,13 +13,13 @@ use crate::partition::record::{
 };
 use crate::state::State;
 
-/// Most records that one `Expire` entry lets go.
+/// Maximum number of records that one `Expire` entry removes.
 pub const MAX_EXPIRED_PER_ENTRY: usize = 256;
-/// What an open transaction holds is looked at again after so long.
-const HELD_UP_MS: u64 = 200;
+/// Delay before expiry is retried for a key or lock that an open transaction holds.
+const HELD_RETRY_MS: u64 = 200;
 
 impl Partition {
-    /// Lets go of what is over by the clock. Tells what became of those who wait for locks.
+    /// Removes expired records. Returns the lock waits that ended as a result.
     pub(super) fn expire(&mut self, state: &mut dyn State) -> Result<Vec<lock::WaitEnd>, Error> {
         let mut room = MAX_EXPIRED_PER_ENTRY;
         let mut ended = Vec::new();
@@ -30,14 +30,14 @@ impl Partition {
                 let deadline_ms = split_expiry_key(&expiry).map_or(0, |(deadline_ms, _)| deadline_ms);
                 state.delete(self.table, expiry);
                 match kind {
-                    // Its record stays for as long as anybody is at it.
+                    // The record stays while the lock has holders or waiters.
                     LOCK_EXPIRY => {
-                        let later_ms = self.pins_lock(&record[1..]).map(|_| self.meta.clock_ms + HELD_UP_MS);
+                        let later_ms = self.pins_lock(&record[1..]).map(|_| self.meta.clock_ms + HELD_RETRY_MS);
                         self.expire_lock(state, record, later_ms, &mut ended)?;
                         continue;
                     }
-                    VALUE_EXPIRY if self.is_held_up(&record) => {
-                        self.put_off(state, record)?;
+                    VALUE_EXPIRY if self.is_held_by_txn(&record) => {
+                        self.postpone_expiry(state, record)?;
                         continue;
                     }
                     VALUE_EXPIRY => {
@@ -59,22 +59,22 @@ impl Partition {
     }
 
     /// Whether an open transaction holds the key of this value.
-    fn is_held_up(&self, record_key: &[u8]) -> bool {
+    fn is_held_by_txn(&self, record_key: &[u8]) -> bool {
         let key = Key::new(Bytes::copy_from_slice(&record_key[1..]));
         key.is_ok_and(|key| self.holds_key(&key).is_some())
     }
 
-    /// A value goes a little later than it would have.
-    fn put_off(&mut self, state: &mut dyn State, record_key: Bytes) -> Result<(), Error> {
+    /// Postpones the expiry of a value.
+    fn postpone_expiry(&mut self, state: &mut dyn State, record_key: Bytes) -> Result<(), Error> {
         let record = state.get(self.table, &record_key)?.map(Value::decode).transpose();
         let Some(Value { item, .. }) = record.map_err(|source| self.damaged(source))? else { return Ok(()) };
-        let deadline_ms = self.meta.clock_ms + HELD_UP_MS;
+        let deadline_ms = self.meta.clock_ms + HELD_RETRY_MS;
         state.put(self.table, expiry_key(VALUE_EXPIRY, deadline_ms, &record_key), Bytes::new());
         state.put(self.table, record_key, Value::encode(item.version, Some(deadline_ms), &item.value));
         Ok(())
     }
 
-    /// The keys of the first `most` expiries whose time has come, each with the key of what expires.
+    /// Returns up to `most` due expiries, as pairs of expiry key and record key.
     fn due(&self, state: &dyn State, kind: u8, most: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut due = Vec::new();
         state.range(self.table, &[kind], Some(&[kind + 1]), &mut |key, _| match split_expiry_key(key) {
@@ -87,8 +87,9 @@ impl Partition {
         Ok(due)
     }
 
-    /// Whether the outcome of a write that was first sent at this clock may have been removed. Records are removed from the oldest on: when
-    /// their time is over, or earlier when there are too many. While there are fewer, all that were removed early would be over by now.
+    /// Returns whether the outcome of a write that was first sent at `sent_ms` may have been removed. Records are
+    /// removed oldest first, when they expire or when the limit is reached. Below the limit, any record that was
+    /// evicted early would have expired by now.
     pub(super) fn may_have_forgotten(&self, state: &dyn State, sent_ms: u64) -> Result<bool, Error> {
         if sent_ms.saturating_add(IDEMPOTENCY_KEPT_MS) <= self.meta.clock_ms {
             return Ok(true);

@@ -1,42 +1,51 @@
-//! Fences: the highest token of each lock that a write to this partition has carried. A write with an older one changes
-//! nothing, whoever sends it, and however late it comes.
+//! Fences. A partition records the highest token of each lock that it has seen in a write, and rejects writes with an
+//! older token.
 //!
 //! The record is kept for [`FENCE_KEPT_MS`] after the last write that carried the lock's token. A partition with [`MAX_FENCES`] records
-//! removes older ones early, but none within [`FENCE_LEAST_KEPT_MS`].
+//! removes older ones early, but none within [`FENCE_MIN_KEPT_MS`].
+//!
+//! # Invariants
+//!
+//! - A fenced write changes nothing in a partition that has seen a newer token of the same lock in the last ten
+//!   minutes. With fewer than 16,384 fences in the partition, this holds for a day.
+//!
+//! # Why a fence is checked twice
+//!
+//! The member that receives a write first checks with the lock's partition that the token holds the lock. Otherwise a
+//! mistyped token that was never granted could block all holders for a day. The result is not cached, because a
+//! released token could then still write. A write whose token fails this check is forwarded only if it has an
+//! idempotency key, and only to look up its earlier outcome.
 
 use annulus_types::lock::Name;
 
-/// How long a fence is remembered after the last write that carried it: a day, on the partition's clock. A holder that was
-/// stopped for longer than this finds no fence in its way; its edge still asks whether it holds the lock.
+/// Retention of a fence after its last write: one day on the partition clock. A client that was paused for longer is
+/// still stopped by the check at the lock's partition.
 pub const FENCE_KEPT_MS: u64 = 24 * 3600 * 1000;
-/// Shortest time for which a fence is kept. It must be longer than a write can take from the member that has looked at the lock to the
-/// key's partition: requests have at most a minute, and connections between members end after seconds of silence.
-pub const FENCE_LEAST_KEPT_MS: u64 = 10 * 60 * 1000;
-/// Number of fences from which on a partition removes the oldest with each new one.
+/// Minimum retention of a fence. It must exceed the time between the lock check and the arrival of the write at the
+/// key's partition. Requests last at most a minute, and silent peer connections close after seconds.
+pub const FENCE_MIN_KEPT_MS: u64 = 10 * 60 * 1000;
+/// Soft limit on fences per partition. Above it, each new fence evicts the oldest if that is old enough.
 pub const MAX_FENCES: u64 = 16 * 1024;
-/// Most fences of a partition. If all are younger than ten minutes, writes under other locks are rejected. It takes 1,700 new
-/// locks each second to get there.
+/// Hard limit on fences per partition. If all are younger than ten minutes, writes under other locks are rejected.
+/// Reaching it takes 1,700 new locks per second.
 pub const MAX_YOUNG_FENCES: u64 = 1024 * 1024;
 
 /// A lock's token, carried by a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fence {
-    /// The lock.
     pub lock: Name,
-    /// The token.
     pub token: u64,
-    /// Whether the lock's own partition has said that this token holds it. If not, the write is not done: it was done
-    /// before, under its idempotency key, or never is.
+    /// Whether the lock's partition confirmed that the token holds the lock. If not, the write is not applied, and can
+    /// only return an earlier outcome under its idempotency key.
     pub is_held: bool,
 }
 
-/// What a fence says of a write.
+/// The result of checking a fence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Passed {
-    /// It may go on.
-    Yes,
-    /// It is not the newest: the token that is, as far as anybody knows here.
+pub(super) enum FenceCheck {
+    Passed,
+    /// The token is stale. Contains the newest token that this partition has seen.
     Stale(Option<u64>),
-    /// There is no room to remember it.
+    /// The limit on fences is reached.
     Full,
 }

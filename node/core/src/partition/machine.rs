@@ -1,4 +1,4 @@
-//! The machine itself: entries in, records and outcomes out.
+//! Applies the log entries of a partition, and reads its keys.
 
 use std::ops::ControlFlow;
 
@@ -10,7 +10,7 @@ use crate::group::Configure;
 use crate::partition::codec::write_write;
 use crate::partition::command::{Change, Condition, Item, Many, Outcome, Page, Scan, Write};
 use crate::partition::entry::{Command, Entry, Rules};
-use crate::partition::fence::Passed;
+use crate::partition::fence::FenceCheck;
 use crate::partition::record::{
     EXPIRIES, IDEMPOTENCY_EXPIRY, Idempotency, META, Meta, VALUE, VALUE_EXPIRY, Value, expiry_key, idempotency_key,
     split_expiry_key, value_key,
@@ -19,50 +19,45 @@ use crate::partition::{lock, txn};
 use crate::state::{State, TableId};
 use crate::{codec, state};
 
-/// How long the outcome of a write is kept under its idempotency key, on the partition's clock.
+/// Retention of a write's outcome under its idempotency key, on the partition clock.
 pub const IDEMPOTENCY_KEPT_MS: u64 = 10 * 60 * 1000;
-/// Most idempotency records of one partition; the oldest goes when one more comes.
+/// Maximum number of idempotency records per partition. The oldest is evicted first.
 pub const MAX_IDEMPOTENCY_RECORDS: u64 = 16 * 1024;
-/// Most bytes of keys and values in one scan page; a page holds at least one key.
+/// Size limit of the keys and values in a scan page. A page can always contain one key.
 pub const MAX_PAGE_BYTES: usize = 1024 * 1024;
-/// So many bytes of values that a page of keys passes over count as one of its own.
-const PASSED_OVER: usize = 32;
+/// In a keys-only scan, the size of a skipped value is divided by this before it counts toward the page limit.
+const SKIPPED_VALUE_DIVISOR: usize = 32;
 
-/// Why a committed entry could not be applied. The lane that meets this stops.
+/// A fatal error while applying a committed entry. It stops the lane.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The records can't be read.
     #[error(transparent)]
     State(#[from] state::Error),
-    /// A record or an entry is not what it should be.
+    /// A record or an entry cannot be decoded.
     #[error("{group}: a stored record or entry can't be read", group = .table.group)]
     Damaged {
-        /// Where it was met.
         table: TableId,
-        /// What is wrong with it.
         #[source]
         source: codec::Error,
     },
 }
 
-/// What came of a committed entry.
+/// The result of applying a committed entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Applied {
-    /// Nothing that anybody waits for.
+    /// No request waits for this entry.
     Nothing,
-    /// A write was done, or found that it must not be.
     Write(Outcome),
-    /// A command to a lock was done, or found that it must not be; and what became of others that wait for it.
     Lock(lock::Applied),
-    /// A transaction, or a part of it, was done, or found that it must not be.
     Txn(txn::Applied),
-    /// What has expired is gone; and what became of those that wait for locks.
+    /// Expired records were removed, which ended these lock waits.
     Expired(Vec<lock::WaitEnd>),
-    /// The replica is to do this.
+    /// The replica must apply this configuration step.
     Configure(Configure),
 }
 
-/// One partition's machine. Its records are in the `State` that each call is given.
+/// State machine of one partition. Its records are in the `State` that is passed to each call.
 #[derive(Debug)]
 pub struct Partition {
     pub(super) table: TableId,
@@ -71,18 +66,17 @@ pub struct Partition {
     pub(super) rules: Rules,
     /// Nothing expires before this, on the partition's clock.
     pub(super) next_expiry_ms: u64,
-    /// The clock as it was when the machine was made from its records.
+    /// The partition clock when the machine was loaded.
     pub(super) loaded_ms: u64,
-    /// What open transactions hold.
     pub(super) holds: txn::Holds,
-    /// Where the finished transactions with made-up names are.
+    /// Index of the finished transactions that have generated names.
     pub(super) deadlines: txn::Deadlines,
-    /// The expiry of the finished transaction that was forgotten last to make room; empty: none was.
+    /// Expiry key of the last finished transaction that was evicted, or empty.
     pub(super) oldest_finished: Bytes,
 }
 
 impl Partition {
-    /// The machine whose records are in this table.
+    /// Loads the machine from `table`.
     pub fn load(state: &dyn State, table: TableId) -> Result<Self, Error> {
         let (meta, is_counted) = match state.get(table, &[META])? {
             None => (Meta::default(), false),
@@ -117,17 +111,17 @@ impl Partition {
         self.meta.bytes
     }
 
-    /// When the next record expires, on the partition's clock; `u64::MAX`: never.
+    /// Returns the next expiry time on the partition clock, or `u64::MAX` if there is none.
     pub fn next_expiry_ms(&self) -> u64 {
         self.next_expiry_ms
     }
 
-    /// How many locks are held.
+    /// Returns the number of held locks.
     pub fn locks(&self) -> u64 {
         self.meta.locks
     }
 
-    /// How many wait for a lock.
+    /// Returns the number of clients that wait for a lock.
     pub fn waiting(&self) -> u64 {
         self.meta.waiting
     }
@@ -155,17 +149,17 @@ impl Partition {
         Ok(outcome)
     }
 
-    /// The value of a key, as of everything applied.
+    /// Returns the applied value of a key.
     pub fn get(&self, state: &dyn State, key: &Key) -> Result<Option<Item>, Error> {
         Ok(self.value(state, key)?.map(|value| value.item))
     }
 
-    /// The value of a key and its remaining time at this clock, as of everything applied.
+    /// Returns the applied value of a key, with its remaining TTL at `clock_ms`.
     pub fn get_at(&self, state: &dyn State, key: &Key, clock_ms: u64) -> Result<Option<Item>, Error> {
         Ok(self.value(state, key)?.map(|value| value.item_at(clock_ms)))
     }
 
-    /// The values of some keys, as of everything applied. `None`: they have too many bytes.
+    /// Returns the applied values of several keys, or `None` if they exceed the size limit.
     pub fn get_many(&self, state: &dyn State, keys: &[Key]) -> Result<Option<Many>, Error> {
         let (mut items, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         for key in keys {
@@ -179,7 +173,7 @@ impl Partition {
         Ok(Some(Many { items, deletions: self.meta.deletions }))
     }
 
-    /// One page of keys in order with their remaining time at this clock, as of everything applied.
+    /// Returns one page of keys in order, with their remaining TTLs at `clock_ms`.
     pub fn scan(&self, state: &dyn State, scan: &Scan, clock_ms: u64) -> Result<Page, Error> {
         let from = scan.after.as_ref().filter(|after| after[..] > scan.prefix[..]);
         let from = value_key(from.unwrap_or(&scan.prefix));
@@ -201,8 +195,9 @@ impl Partition {
             match Value::decode(Bytes::copy_from_slice(wanted)) {
                 Ok(value) => {
                     let mut item = value.item_at(clock_ms);
-                    // To pass over a value costs something too: it was read.
-                    bytes += key.len() + if scan.values { item.value.len() } else { record.len() / PASSED_OVER };
+                    // A skipped value still had to be read, so it counts in part.
+                    bytes +=
+                        key.len() + if scan.values { item.value.len() } else { record.len() / SKIPPED_VALUE_DIVISOR };
                     if !scan.values {
                         item.value = Bytes::new();
                     }
@@ -218,7 +213,7 @@ impl Partition {
         damaged.map_or(Ok(page), |source| Err(self.damaged(source)))
     }
 
-    /// Panics when the records contradict each other.
+    /// Panics if the records are inconsistent.
     pub fn check(&self, state: &dyn State) -> Result<(), Error> {
         let (mut idempotency_records, mut fences) = (0, 0);
         let mut first_expiry = u64::MAX;
@@ -230,7 +225,7 @@ impl Partition {
                 kind if EXPIRIES.contains(&kind) => {
                     let (deadline, record) = split_expiry_key(key).expect("expiry keys hold a deadline");
                     first_expiry = first_expiry.min(deadline);
-                    // What became of a transaction with a made-up name stands here itself.
+                    // A transaction with a generated name stores its outcome in the expiry record itself.
                     if value.is_empty() {
                         missing.push(record);
                     }
@@ -240,14 +235,14 @@ impl Partition {
             ControlFlow::Continue(())
         })?;
         for record in missing {
-            assert!(state.get(self.table, &record)?.is_some(), "every expiry names a record that is there");
+            assert!(state.get(self.table, &record)?.is_some(), "every expiry refers to an existing record");
         }
         assert_eq!(idempotency_records, self.meta.idempotency_records, "idempotency records are counted");
         assert_eq!(fences, self.meta.fences, "fences are counted");
         self.check_locks(state)?;
         self.check_txns(state)?;
         assert_eq!(self.count_bytes(state)?, self.meta.bytes, "bytes are counted");
-        assert!(self.next_expiry_ms <= first_expiry, "no expiry comes before the next one");
+        assert!(self.next_expiry_ms <= first_expiry, "no expiry is before next_expiry_ms");
         Ok(())
     }
 
@@ -310,11 +305,11 @@ impl Partition {
         if self.blocks_write(write).is_some() {
             return Ok(Outcome::Blocked);
         }
-        let passed = write.fence.as_ref().map_or(Ok(Passed::Yes), |fence| self.pass_fence(state, fence))?;
+        let passed = write.fence.as_ref().map_or(Ok(FenceCheck::Passed), |fence| self.check_fence(state, fence))?;
         match passed {
-            Passed::Yes => self.write_once(state, index, write),
-            Passed::Stale(newest) => Ok(Outcome::StaleFence { newest }),
-            Passed::Full => Ok(Outcome::TooManyFences),
+            FenceCheck::Passed => self.write_once(state, index, write),
+            FenceCheck::Stale(newest) => Ok(Outcome::StaleFence { newest }),
+            FenceCheck::Full => Ok(Outcome::TooManyFences),
         }
     }
 
@@ -415,7 +410,7 @@ impl Partition {
     }
 }
 
-/// What tells a write from every other: SHA-256 of its byte form without the name the client gave it.
+/// Returns the SHA-256 of the encoded write, excluding its idempotency key, age and fence.
 fn digest_of(write: &Write) -> [u8; 32] {
     let mut writer = codec::Writer::with_capacity(256);
     write_write(&mut writer, &Write { idempotency_key: None, age_ms: 0, fence: None, ..write.clone() });

@@ -1,19 +1,30 @@
-//! The partition machine: what the committed entries of one partition's log do to its records.
+//! State machine of a partition. It applies committed log entries to the partition's records.
 //!
 //! ```text
 //! Command ──encode──▶ log entry ──commit──▶ apply(index, entry) ──▶ records + Outcome
 //!                                                 │
-//!                     kv: put, delete ────────────┤   expiry: keys, leases, idempotency records and fences whose
-//!                     lock: acquire, release … ───┤           time has come
+//!                     kv: put, delete ────────────┤   expiry: keys, leases, idempotency records,
+//!                     lock: acquire, release … ───┤           fences
 //!                     txn: prepare, decide … ─────┘
 //! ```
 //!
-//! A pure function of the entries: replicas that apply the same entries hold the same records. It never reads a clock.
-//! Each entry carries its proposer's clock, the machine keeps the highest it has seen, and a key expires only by an
-//! [`Command::Expire`] entry.
+//! `command` defines the operations on keys, `lock` the locks and `txn` the transactions. `entry` is the log format and
+//! `record` the stored format. `fencing` rejects writes of former lock holders.
 //!
-//! What a client asks of keys is in `command`, of locks in `lock` and of several keys at once in `txn`, what an entry says in `entry`, what is stored in
-//! `record`; `fence` refuses writes of holders that were replaced.
+//! # Invariants
+//!
+//! - The machine is deterministic. Replicas that apply the same entries have the same records.
+//! - The machine never reads a clock. Each entry carries the clock of its proposer, and the machine keeps the highest
+//!   value. Keys expire only through a [`Command::Expire`] entry.
+//!
+//! # Why each partition has its own clock
+//!
+//! A wall clock that jumps forward would expire every key and lease at once, and one that jumps back would keep them
+//! too long. The partition clock instead counts milliseconds since the partition was created. A leader advances it with
+//! its monotonic clock, starting at the highest applied value. While anything has an expiry time, an entry records the
+//! clock at least every 30 s.
+//!
+//! A key never expires early. It can outlive its TTL by the time without a leader, plus up to 30 s per leader change.
 
 pub mod codec;
 mod command;

@@ -1,4 +1,4 @@
-//! The records of a partition's table. The first byte of a record's key tells its kind.
+//! The records of a partition's table. The first byte of a record's key is its kind.
 //!
 //! ```text
 //! 0x00                               meta         see `Meta`
@@ -7,12 +7,12 @@
 //! 0x03 deadline_ms:u64be record_key     expiry of a value        (empty)
 //! 0x04 deadline_ms:u64be record_key     expiry of an idempotency record  (empty)
 //! 0x05 name                          lock         see `lock::codec`
-//! 0x06 deadline_ms:u64be record_key     when a lock is looked at  (empty)
+//! 0x06 deadline_ms:u64be record_key     next deadline of a lock  (empty)
 //! 0x07 lock's name                   fence        version:u8 token:u64 deadline_ms:u64
 //! 0x08 deadline_ms:u64be record_key     expiry of a fence  (empty)
 //! 0x09 length:u8 name coordinator:u64be attempt:u32be  open transaction      see `txn::record`
 //! 0x0a length:u8 name coordinator:u64be attempt:u32be  finished transaction  see `txn::record`
-//! 0x0b deadline_ms:u64be record_key     expiry of a finished transaction  (empty; for a made-up name its record, instead of 0x0a)
+//! 0x0b deadline_ms:u64be record_key     expiry of a finished transaction  (empty; with a generated name, the value of 0x0a)
 //! 0x0c token:u64be                   released lock             version:u8 released_ms:u64 name[..]
 //! ```
 
@@ -36,31 +36,28 @@ pub(super) const OPEN_TXN: u8 = 9;
 pub(super) const FINISHED_TXN: u8 = 10;
 pub(super) const FINISHED_TXN_EXPIRY: u8 = 11;
 pub(super) const RELEASED: u8 = 12;
-/// The kinds of records that say when something is over.
+/// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;
 const META_VERSION: u8 = 3;
 
-/// What the machine remembers beside its records.
+/// The clock and the counters of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Meta {
     /// The highest clock that any applied entry carried.
     pub(super) clock_ms: u64,
-    /// How many idempotency records there are.
     pub(super) idempotency_records: u64,
     /// Bytes of all keys and values.
     pub(super) bytes: u64,
-    /// Since when every lease lasts at least one whole term, on the partition's clock.
+    /// Every lease lasts at least one full TTL from this time on the partition clock.
     pub(super) leases_from_ms: u64,
-    /// How many locks there are.
     pub(super) locks: u64,
-    /// How many wait for one.
+    /// Number of clients that wait for a lock.
     pub(super) waiting: u64,
-    /// How many fences there are.
     pub(super) fences: u64,
-    /// How many finished transactions there are.
+    /// Number of records of finished transactions.
     pub(super) finished: u64,
-    /// How many values have gone away, by whatever means: an absent key was absent all the time if this has not changed.
+    /// Total number of deleted or expired keys. While it is unchanged, an absent key has been absent the whole time.
     pub(super) deletions: u64,
 }
 
@@ -68,15 +65,15 @@ pub(super) struct Meta {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Value {
     pub(super) item: Item,
-    /// When it goes away, on the partition's clock.
+    /// Expiry time on the partition clock.
     pub(super) deadline_ms: Option<u64>,
 }
 
-/// A write that was done under a client's name for it.
+/// The outcome of a write with an idempotency key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Idempotency {
     pub(super) deadline_ms: u64,
-    /// SHA-256 of the write, so that another write under the same name is noticed.
+    /// SHA-256 of the write, to detect reuse of the key for a different write.
     pub(super) digest: [u8; 32],
     pub(super) outcome: Outcome,
 }
@@ -106,7 +103,7 @@ pub(super) fn released_key(token: u64) -> Bytes {
     kind_key(RELEASED, &token.to_be_bytes())
 }
 
-/// What the keys of all attempts at a transaction begin with.
+/// Returns the key prefix that all attempts of a transaction share.
 pub(super) fn txn_prefix(kind: u8, name: &txn::Name) -> BytesMut {
     let name = name.bytes();
     let mut bytes = BytesMut::with_capacity(14 + name.len());
@@ -123,7 +120,7 @@ pub(super) fn txn_key(kind: u8, id: &txn::Id) -> Bytes {
     bytes.freeze()
 }
 
-/// The attempt that the key of a record names.
+/// Parses the attempt id from a record key.
 pub(super) fn split_txn_key(key: &[u8]) -> Result<txn::Id> {
     let mut reader = Reader::new(Bytes::copy_from_slice(key), "key of a transaction");
     reader.u8()?;
@@ -150,7 +147,7 @@ pub(super) fn expiry_key(kind: u8, deadline_ms: u64, record_key: &[u8]) -> Bytes
     bytes.freeze()
 }
 
-/// Takes an expiry key apart: the deadline, and the key of the record that expires.
+/// Splits an expiry key into the deadline and the key of the expiring record.
 pub(super) fn split_expiry_key(key: &[u8]) -> Option<(u64, Bytes)> {
     let deadline = key.get(1..9)?.try_into().ok()?;
     Some((u64::from_be_bytes(deadline), Bytes::copy_from_slice(&key[9..])))
@@ -169,7 +166,7 @@ impl Meta {
         writer.finish()
     }
 
-    /// Reads the byte form; tells whether the bytes are counted in it, as they are since version 2.
+    /// Decodes the record. Also returns whether it contains `bytes`, which was added in version 2.
     pub(super) fn decode(bytes: Bytes) -> Result<(Self, bool)> {
         let mut reader = Reader::new(bytes, "partition meta");
         let version = reader.version(META_VERSION)?;
@@ -190,7 +187,7 @@ impl Meta {
     }
 }
 
-/// Most bytes of a [`Value`]'s record before the value: the format's version, the value's, and when it goes away.
+/// Maximum size of the header of a [`Value`] record: format version, key version and deadline.
 const HEAD_BYTES: usize = 1 + 8 + 1 + 8;
 
 impl Value {
@@ -203,7 +200,7 @@ impl Value {
         writer.finish()
     }
 
-    /// As much of a record as says everything but the value.
+    /// Returns a prefix of `record` that contains the whole header.
     pub(super) fn head(record: &[u8]) -> &[u8] {
         &record[..record.len().min(HEAD_BYTES)]
     }
@@ -251,7 +248,7 @@ impl Idempotency {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FenceRecord {
     pub(super) token: u64,
-    /// When it is forgotten.
+    /// Expiry time on the partition clock.
     pub(super) deadline_ms: u64,
 }
 
@@ -275,7 +272,7 @@ impl FenceRecord {
 /// A lock that was released.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ReleasedRecord {
-    /// When, on the partition's clock.
+    /// Time of the release on the partition clock.
     pub(super) released_ms: u64,
     /// Name of the lock.
     pub(super) name: Bytes,
@@ -320,7 +317,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_are_read_back_as_they_were_written(
+        fn records_round_trip(
             numbers: [u64; 10],
             deadline_ms: Option<u64>,
             value in vec(any::<u8>(), 0..40),
@@ -346,7 +343,7 @@ mod tests {
 
         /// As version 1 wrote it: `version:u8 clock_ms:u64 idempotency_records:u64`.
         #[test]
-        fn what_is_remembered_in_version_1_is_read_without_a_count_of_bytes(clock_ms: u64, idempotency_records: u64) {
+        fn meta_version_1_has_no_byte_count(clock_ms: u64, idempotency_records: u64) {
             let bytes = [&[1][..], &clock_ms.to_le_bytes(), &idempotency_records.to_le_bytes()].concat();
             let meta = Meta { clock_ms, idempotency_records, ..Meta::default() };
             prop_assert_eq!(Meta::decode(bytes.into()), Ok((meta, false)));
@@ -354,29 +351,28 @@ mod tests {
 
         /// As version 2 wrote it: `version:u8 clock_ms:u64 idempotency_records:u64 bytes:u64`.
         #[test]
-        fn what_is_remembered_in_version_2_knows_of_no_locks(clock_ms: u64, idempotency_records: u64, count: u64) {
+        fn meta_version_2_has_no_lock_counts(clock_ms: u64, idempotency_records: u64, count: u64) {
             let numbers = [clock_ms, idempotency_records, count].map(u64::to_le_bytes).concat();
             let meta = Meta { clock_ms, idempotency_records, bytes: count, ..Meta::default() };
             prop_assert_eq!(Meta::decode([&[2][..], &numbers].concat().into()), Ok((meta, true)));
         }
 
         #[test]
-        fn no_bytes_make_reading_a_record_panic(bytes in vec(prop_oneof![Just(1u8), any::<u8>()], 0..80)) {
+        fn decoding_never_panics(bytes in vec(prop_oneof![Just(1u8), any::<u8>()], 0..80)) {
             let bytes = Bytes::from(bytes);
             let _ = (Meta::decode(bytes.clone()), Value::decode(bytes.clone()), Idempotency::decode(bytes.clone()));
             let _ = (split_expiry_key(&bytes), FenceRecord::decode(bytes.clone()), ReleasedRecord::decode(bytes.clone()));
         }
 
         #[test]
-        fn expiries_are_in_order_of_their_deadlines(a: u64, b: u64, key in vec(any::<u8>(), 0..9), other in vec(any::<u8>(), 0..9)) {
+        fn expiry_keys_sort_by_deadline(a: u64, b: u64, key in vec(any::<u8>(), 0..9), other in vec(any::<u8>(), 0..9)) {
             let (first, second) = (expiry_key(VALUE_EXPIRY, a, &key), expiry_key(VALUE_EXPIRY, b, &other));
             prop_assert_eq!(split_expiry_key(&first), Some((a, Bytes::from(key))));
             prop_assert!(a == b || (a < b) == (first < second));
         }
 
-        /// A key and a name never make the record of another key and name.
         #[test]
-        fn an_idempotency_record_belongs_to_one_key_and_name(
+        fn idempotency_record_keys_do_not_collide(
             key in vec(0u8..3, 1..4),
             name in vec(0u8..3, 1..4),
             other_key in vec(0u8..3, 1..4),

@@ -1,4 +1,5 @@
-//! Tokens of locks that were released lately. A client that has lost the response to a release can repeat it, and gets the same response.
+//! Tokens of recently released locks. A client that lost the response to a release can retry and gets the same
+//! response.
 //!
 //! Later releases remove the records, the lowest tokens first. So some of them stay for longer than [`RELEASED_KEPT_MS`], but are no longer
 //! used.
@@ -14,11 +15,11 @@ use crate::state::State;
 
 /// Time for which a release can be repeated, on the partition's clock.
 const RELEASED_KEPT_MS: u64 = 2 * 60 * 1000;
-/// Most records that are removed at once: several times as many as are added in between.
+/// Maximum number of records per cleanup. It is several times the number that is added between two cleanups.
 const MAX_REMOVED: usize = 64;
 
 impl Partition {
-    /// The entry at `index` has released a lock.
+    /// Records that the entry at `index` released a lock.
     pub(super) fn remember_released(
         &mut self,
         state: &mut dyn State,
@@ -34,7 +35,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether this token of the lock was released lately.
+    /// Whether this token of the lock was released recently.
     pub(super) fn was_released(&self, state: &dyn State, name: &Name, token: u64) -> Result<bool, Error> {
         let record = state.get(self.table, &released_key(token))?.map(ReleasedRecord::decode).transpose();
         let record = record.map_err(|source| self.damaged(source))?;
@@ -63,8 +64,8 @@ impl Partition {
     }
 }
 
-/// Whether the release in the entry at `index` removes old records: about every 16th does. All replicas must come to the same result. Some
-/// clients release at odd indexes only, so the multiplication spreads them.
+/// Returns whether the release at `index` also removes old records, which about one in 16 does. The result must be the
+/// same on all replicas. The index is hashed because some clients release only at odd indexes.
 fn removes_old(index: u64) -> bool {
     index.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 60 == 0
 }
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_records_are_removed_whatever_other_entries_are_between_releases() {
+    fn cleanup_runs_for_any_spacing_of_releases() {
         for step in 1..=64 {
             let removals = (0..1024).filter(|at| removes_old(5 + at * step)).count();
             assert!((1024 / MAX_REMOVED * 2..256).contains(&removals), "{step}: {removals}");

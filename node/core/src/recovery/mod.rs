@@ -10,13 +10,13 @@
 //! ```
 //!
 //! Each group continues from its newest log. Copies whose logs end at the same position are equal, and become the voters. The other
-//! copies are removed, and ordinary moves create them again. To rebase a copy is to apply all of its log, and to start an empty log at
+//! copies are removed, and ordinary moves create them again. Rebasing a copy applies its whole log and starts an empty log at
 //! a much higher position. Versions and tokens are log indexes, so they jump with it.
 //!
 //! All groups take part, also those with a quorum. The map may be older than their configurations, or may still change, so a plan for
 //! running groups could remove a replica that they need. Such a group loses nothing: the newest log of a majority has every committed entry.
 //!
-//! Invariants:
+//! # Invariants
 //!
 //! - No log of a paused member changes, also after a restart.
 //! - A member accepts only the plan for its latest pause. An interrupted recovery is repeated with a higher number.

@@ -1,4 +1,4 @@
-//! The part that one member has in a recovery.
+//! State of one member during a recovery.
 //!
 //! ```text
 //!  Normal ──Pause(n)──▶ Paused(n) ──Finish(plan n)──▶ Normal          Paused(n) ──Pause(m > n)──▶ Paused(m)
@@ -71,7 +71,7 @@ impl Phase {
         if number_of(received.epoch) > number_of(own.epoch) && !takes_part { Self::GivenUp } else { self }
     }
 
-    /// Writes the byte form.
+    /// Encodes the phase for the volume and for surveys.
     pub fn write(self, writer: &mut Writer) {
         match self {
             Self::Normal => writer.u8(1),
@@ -83,7 +83,7 @@ impl Phase {
         }
     }
 
-    /// Reads the byte form.
+    /// Decodes the output of [`Self::write`].
     pub fn read(reader: &mut Reader) -> codec::Result<Self> {
         match reader.u8()? {
             1 => Ok(Self::Normal),

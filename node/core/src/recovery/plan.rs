@@ -28,7 +28,7 @@ pub enum Loss {
     Everything,
 }
 
-/// The part of a group that is left.
+/// The surviving copies of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remains<'a> {
     /// The newest first.
@@ -112,7 +112,7 @@ impl Plan {
         Self { map: Arc::new(map), position, at_ms, message: format!("the store was recovered{without}") }
     }
 
-    /// Writes the byte form.
+    /// Encodes the plan for the WAL and for other members.
     pub fn write(&self, writer: &mut Writer) {
         writer.bytes(&self.map.encode());
         write_position(writer, self.position);
@@ -120,7 +120,7 @@ impl Plan {
         writer.bytes(self.message.as_bytes());
     }
 
-    /// Reads the byte form.
+    /// Decodes a plan and validates its map.
     pub fn read(reader: &mut Reader) -> codec::Result<Self> {
         let map = Arc::new(Map::decode(reader.bytes()?)?);
         Ok(Self { map, position: read_position(reader)?, at_ms: reader.u64()?, message: reader.text()? })

@@ -24,12 +24,11 @@ pub enum Step {
 pub struct Request {
     /// The receiver. Another member may have its address by now.
     pub member: MemberId,
-    /// The action that it takes.
     pub step: Step,
 }
 
 impl Request {
-    /// The byte form.
+    /// Encodes the request with a version byte.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::default();
         writer.u8(VERSION);
@@ -48,7 +47,7 @@ impl Request {
         writer.finish()
     }
 
-    /// Reads the byte form.
+    /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "step of a recovery");
         reader.version(VERSION)?;

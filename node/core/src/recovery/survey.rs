@@ -40,7 +40,7 @@ pub struct GroupCopy {
 }
 
 impl Survey {
-    /// The byte form.
+    /// Encodes the survey with a version byte.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::default();
         writer.u8(VERSION);
@@ -56,7 +56,7 @@ impl Survey {
         writer.finish()
     }
 
-    /// Reads the byte form.
+    /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "survey");
         reader.version(VERSION)?;

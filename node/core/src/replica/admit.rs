@@ -1,22 +1,28 @@
-//! What a peer may say. raft-rs trusts its peers: on some messages that no correct replica sends it panics, and a term
-//! of 0 makes it take a message for one of its own. Such messages end here.
+//! Validates peer messages before they reach raft-rs.
 //!
-//! Never judges whether a message is true, only whether it can be: who sent it is known from the link.
+//! raft-rs trusts its peers. It panics on some messages that no correct replica sends, and treats term 0 as a local
+//! message. This module drops such messages. It checks only that a message is plausible. The link identifies the
+//! sender.
+//!
+//! # Invariants
+//!
+//! - No message that would make raft-rs panic reaches it.
+//! - No bytes from another member reach the protobuf parser of raft-rs.
 
 use annulus_types::id::MemberId;
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message, MessageType};
 
-use crate::group::{LogPosition, is_sound};
+use crate::group::{LogPosition, is_valid_conf_state};
 use crate::message::{Chunk, is_sendable};
 use crate::replica::Replica;
 use crate::replica::error::Error;
 
-/// No group ever gets to a term or an index as high as this: Raft may add to them without overflow.
+/// Upper bound on terms and indexes. No group reaches it, and Raft can add to it without overflow.
 const TOO_HIGH: u64 = 1 << 62;
 
 impl Replica {
-    /// Whether Raft may be given this message from this member.
+    /// Returns whether the message is safe to pass to Raft.
     pub(super) fn admits(&self, from: MemberId, message: &Message) -> bool {
         let numbers = [message.log_term, message.index, message.commit, message.commit_term, message.reject_hint];
         let is_plausible = from != self.settings.member
@@ -29,10 +35,10 @@ impl Replica {
             && match message.get_msg_type() {
                 MessageType::MsgAppend => {
                     let before = LogPosition { index: message.index, term: message.log_term };
-                    follow_on(before, &message.entries, message.term)
+                    are_contiguous(before, &message.entries, message.term)
                 }
                 MessageType::MsgAppendResponse => message.reject || message.index <= self.last_index(),
-                // An election is asked for and won only by a log that is durable: see `drain`.
+                // Only a replica with a durable log may start or win an election (see `drain`).
                 MessageType::MsgRequestVoteResponse => {
                     message.reject || raft.state != StateRole::Candidate || self.is_durable()
                 }
@@ -41,10 +47,10 @@ impl Replica {
             }
     }
 
-    /// Whether this replica still has all that it has acknowledged. A leader's heartbeat says how far that is: it names
-    /// what is committed, as far as this replica has said to have it. Only a volume that went back in time (an older copy
-    /// put in its place, a disk that dropped what it had synced) has less, and it must not vote.
-    pub(super) fn check_memory(&self, message: &Message) -> Result<(), Error> {
+    /// Fails if this replica has lost entries that it acknowledged. The commit index in a heartbeat never exceeds the
+    /// follower's acknowledged index. A shorter log means that the volume was restored from an old copy or lost synced
+    /// writes, so it must not vote.
+    pub(super) fn check_no_lost_entries(&self, message: &Message) -> Result<(), Error> {
         let is_leaders = message.get_msg_type() == MessageType::MsgHeartbeat && message.term >= self.term();
         let (acknowledged, last) = (message.commit, self.last_index());
         if is_leaders && acknowledged > last {
@@ -53,20 +59,20 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether this can be a piece of a snapshot for this replica.
+    /// Returns whether a snapshot chunk is plausible for this replica.
     pub(super) fn admits_chunk(&self, from: MemberId, chunk: &Chunk) -> bool {
         let stream = chunk.stream;
         from != self.settings.member
             && (1..TOO_HIGH).contains(&stream.term)
             && (1..=stream.term).contains(&stream.position.term)
             && (1..TOO_HIGH).contains(&stream.position.index)
-            && chunk.last.as_ref().is_none_or(|last| is_sound(&last.state, Some(self.settings.member)))
+            && chunk.last.as_ref().is_none_or(|last| is_valid_conf_state(&last.state, Some(self.settings.member)))
     }
 }
 
-/// Whether entries continue a log that goes up to `before`, none of them from after `term`.
-fn follow_on(before: LogPosition, entries: &[Entry], term: u64) -> bool {
-    // Only the beginning of all logs is in term 0. Raft takes term 0 for that of any index that it does not have.
+/// Returns whether `entries` directly follow `before`, with terms that never decrease and do not exceed `term`.
+fn are_contiguous(before: LogPosition, entries: &[Entry], term: u64) -> bool {
+    // Only index 0 has term 0. Raft also uses term 0 for any index that it does not have.
     if (before.index == 0) != (before.term == 0) || before.term > term {
         return false;
     }
@@ -93,10 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn entries_follow_on_without_gaps_and_their_terms_never_fall() {
-        assert!(follow_on(at(4, 2), &entries(&[(5, 2), (6, 3)]), 3));
-        assert!(follow_on(at(0, 0), &entries(&[(1, 1)]), 1));
-        assert!(follow_on(at(4, 2), &[], 2));
+    fn entries_must_be_contiguous_with_ordered_terms() {
+        assert!(are_contiguous(at(4, 2), &entries(&[(5, 2), (6, 3)]), 3));
+        assert!(are_contiguous(at(0, 0), &entries(&[(1, 1)]), 1));
+        assert!(are_contiguous(at(4, 2), &[], 2));
         for (before, rest, term) in [
             (at(4, 2), vec![(6, 2)], 2),
             (at(4, 2), vec![(5, 2), (5, 2)], 2),
@@ -107,7 +113,7 @@ mod tests {
             (at(0, 1), vec![], 2),
             (at(0, 0), vec![(1, 0)], 2),
         ] {
-            assert!(!follow_on(before, &entries(&rest), term), "{before:?} {rest:?} {term}");
+            assert!(!are_contiguous(before, &entries(&rest), term), "{before:?} {rest:?} {term}");
         }
     }
 
@@ -119,16 +125,16 @@ mod tests {
             ..ConfState::default()
         };
         let member = MemberId::new(1);
-        assert!(is_sound(&conf_state(&[1, 2, 3], &[4]), member));
-        assert!(is_sound(&conf_state(&[2], &[1]), member));
+        assert!(is_valid_conf_state(&conf_state(&[1, 2, 3], &[4]), member));
+        assert!(is_valid_conf_state(&conf_state(&[2], &[1]), member));
         for (voters, learners) in
             [(vec![], vec![1]), (vec![1, 1], vec![]), (vec![1, 0], vec![]), (vec![1], vec![1]), (vec![2], vec![])]
         {
-            assert!(!is_sound(&conf_state(&voters, &learners), member), "{voters:?} {learners:?}");
+            assert!(!is_valid_conf_state(&conf_state(&voters, &learners), member), "{voters:?} {learners:?}");
         }
         let joint = ConfState { voters_outgoing: vec![1, 2], learners_next: vec![2], ..conf_state(&[1, 3], &[]) };
-        assert!(is_sound(&joint, member));
-        assert!(!is_sound(&ConfState { auto_leave: true, ..conf_state(&[1], &[]) }, member));
-        assert!(!is_sound(&ConfState { auto_leave: true, ..joint }, member));
+        assert!(is_valid_conf_state(&joint, member));
+        assert!(!is_valid_conf_state(&ConfState { auto_leave: true, ..conf_state(&[1], &[]) }, member));
+        assert!(!is_valid_conf_state(&ConfState { auto_leave: true, ..joint }, member));
     }
 }

@@ -11,7 +11,7 @@ use annulus_types::id::RequestId;
 use annulus_types::key::Key;
 
 use crate::partition::Partition;
-use crate::partition::txn::{Blocker, Command, Outcome, Prepare, Thing};
+use crate::partition::txn::{Blocker, Command, Outcome, Prepare, Resource};
 use crate::replica::proposed_holds::ProposedHolds;
 use crate::request::{Operation, Request};
 use crate::time::Instant;
@@ -25,14 +25,14 @@ pub enum Admission {
     /// Nothing blocks it.
     Free,
     /// It waits until this key or lock is released.
-    Blocked(Thing),
+    Blocked(Resource),
     /// It must not wait, and gets this response.
     Yields(Outcome),
 }
 
 impl Admission {
-    fn until_free(thing: Option<Thing>) -> Self {
-        thing.map_or(Self::Free, Self::Blocked)
+    fn until_free(resource: Option<Resource>) -> Self {
+        resource.map_or(Self::Free, Self::Blocked)
     }
 }
 
@@ -40,30 +40,30 @@ impl Admission {
 pub fn admission_of(partition: &Partition, proposed: &ProposedHolds, operation: &Operation) -> Admission {
     match operation {
         Operation::Write(write) if proposed.has(&write.key) => {
-            Admission::Blocked(Thing::Key(write.key.bytes().clone()))
+            Admission::Blocked(Resource::Key(write.key.bytes().clone()))
         }
         Operation::Write(write) => Admission::until_free(partition.blocks_write(write)),
         Operation::Get { key, .. } => {
-            Admission::until_free(partition.hides(key).map(|_| Thing::Key(key.bytes().clone())))
+            Admission::until_free(partition.hides(key).map(|_| Resource::Key(key.bytes().clone())))
         }
         Operation::GetMany { keys, .. } => {
             // The values would change soon, and the snapshot or the coordinator would have to read them again.
             let is_hidden = |key: &&Key| proposed.has_exclusively(key) || partition.hides(key).is_some();
-            Admission::until_free(keys.iter().find(is_hidden).map(|key| Thing::Key(key.bytes().clone())))
+            Admission::until_free(keys.iter().find(is_hidden).map(|key| Resource::Key(key.bytes().clone())))
         }
         Operation::Scan { scan, .. } => {
-            // During a pause, no others follow on the proposed ones.
+            // During a pause no new transactions are proposed, so this wait is bounded.
             let is_pause = scan.txns.is_some_and(|query| query.pause_us > 0);
             let proposed = || if is_pause { proposed.writes_under(&scan.prefix) } else { None };
             Admission::until_free(partition.hides_any(&scan.prefix).or_else(proposed))
         }
         Operation::Txn(Command::Alone(alone)) => {
-            let held = partition.blocks_part(&alone.part, 0).or_else(|| proposed.in_way_of(&alone.part, 0));
+            let held = partition.blocks_part(&alone.part, 0).or_else(|| proposed.blocker_of(&alone.part, 0));
             Admission::until_free(held.map(|blocker| blocker.thing))
         }
         Operation::Txn(Command::Prepare(prepare)) => {
             let held = partition.blocks_part(&prepare.part, prepare.priority);
-            admission_of_prepare(prepare, held.or_else(|| proposed.in_way_of(&prepare.part, prepare.priority)))
+            admission_of_prepare(prepare, held.or_else(|| proposed.blocker_of(&prepare.part, prepare.priority)))
         }
         _ => Admission::Free,
     }
@@ -74,7 +74,7 @@ fn admission_of_prepare(prepare: &Prepare, blocker: Option<Blocker>) -> Admissio
         // The same transaction: a repeated request, or a new attempt that replaces an earlier one. The state machine rejects a prepare
         // of another coordinator.
         Some(Blocker { by, .. }) if by.id.name == prepare.id.name => Admission::Free,
-        Some(Blocker { thing, waits, .. }) if waits || prepare.is_patient => Admission::Blocked(thing),
+        Some(Blocker { thing: resource, waits, .. }) if waits || prepare.is_patient => Admission::Blocked(resource),
         Some(Blocker { by, .. }) => Admission::Yields(Outcome::Blocked { by, waits: false }),
         None => Admission::Free,
     }
@@ -87,11 +87,11 @@ type Rank = (u8, u64, u64);
 #[derive(Debug, Default)]
 pub struct BlockedRequests {
     /// By order of arrival.
-    requests: BTreeMap<u64, (Request, Thing, Rank)>,
+    requests: BTreeMap<u64, (Request, Resource, Rank)>,
     /// Requests by the key or lock that they wait for.
-    waiting: BTreeMap<Thing, BTreeSet<Rank>>,
+    waiting: BTreeMap<Resource, BTreeSet<Rank>>,
     /// Released keys and locks that requests wait for.
-    due: BTreeSet<Thing>,
+    due: BTreeSet<Resource>,
     arrived: u64,
 }
 
@@ -116,31 +116,32 @@ impl BlockedRequests {
     }
 
     /// Adds a request that waits for this key or lock.
-    pub fn push(&mut self, request: Request, thing: Thing) {
+    pub fn push(&mut self, request: Request, resource: Resource) {
         self.arrived += 1;
         let rank = rank_of(&request.operation, self.arrived);
-        self.waiting.entry(thing.clone()).or_default().insert(rank);
-        self.requests.insert(self.arrived, (request, thing, rank));
+        self.waiting.entry(resource.clone()).or_default().insert(rank);
+        self.requests.insert(self.arrived, (request, resource, rank));
     }
 
-    /// These keys and locks may be released.
-    pub fn released<'a>(&mut self, things: impl IntoIterator<Item = &'a Thing>) {
+    /// Marks the requests that wait for these keys and locks for a retry.
+    pub fn released<'a>(&mut self, resources: impl IntoIterator<Item = &'a Resource>) {
         if !self.requests.is_empty() {
-            self.due.extend(things.into_iter().filter(|thing| self.waiting.contains_key(*thing)).cloned());
+            self.due.extend(resources.into_iter().filter(|resource| self.waiting.contains_key(*resource)).cloned());
         }
     }
 
     /// The next released key or lock, and the numbers of the requests that wait for it, in their order. The requests stay until
     /// [`BlockedRequests::take`].
-    pub fn next_due(&mut self) -> Option<(Thing, Vec<u64>)> {
-        let thing = self.due.pop_first()?;
-        let turns = self.waiting.get(&thing).map_or_else(Vec::new, |ranks| ranks.iter().map(|rank| rank.2).collect());
-        Some((thing, turns))
+    pub fn next_due(&mut self) -> Option<(Resource, Vec<u64>)> {
+        let resource = self.due.pop_first()?;
+        let turns =
+            self.waiting.get(&resource).map_or_else(Vec::new, |ranks| ranks.iter().map(|rank| rank.2).collect());
+        Some((resource, turns))
     }
 
     /// Numbers of the requests that wait for one of these.
-    pub fn waiting_for(&self, things: &[Thing]) -> Vec<u64> {
-        things.iter().filter_map(|thing| self.waiting.get(thing)).flatten().map(|rank| rank.2).collect()
+    pub fn waiting_for(&self, resources: &[Resource]) -> Vec<u64> {
+        resources.iter().filter_map(|resource| self.waiting.get(resource)).flatten().map(|rank| rank.2).collect()
     }
 
     /// The operation of a request.
@@ -150,16 +151,16 @@ impl BlockedRequests {
 
     /// Removes a request, if it still waits.
     pub fn take(&mut self, number: u64) -> Option<Request> {
-        let (request, thing, rank) = self.requests.remove(&number)?;
-        self.leave(&thing, rank);
+        let (request, resource, rank) = self.requests.remove(&number)?;
+        self.leave(&resource, rank);
         Some(request)
     }
 
-    fn leave(&mut self, thing: &Thing, rank: Rank) {
-        if let Some(ranks) = self.waiting.get_mut(thing) {
+    fn leave(&mut self, resource: &Resource, rank: Rank) {
+        if let Some(ranks) = self.waiting.get_mut(resource) {
             ranks.remove(&rank);
             if ranks.is_empty() {
-                self.waiting.remove(thing);
+                self.waiting.remove(resource);
             }
         }
     }
@@ -173,7 +174,7 @@ impl BlockedRequests {
 
     /// Removes requests whose deadline has passed.
     pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
-        let is_late = |(_, (request, ..)): &(&u64, &(Request, Thing, Rank))| request.deadline <= now;
+        let is_late = |(_, (request, ..)): &(&u64, &(Request, Resource, Rank))| request.deadline <= now;
         let late: Vec<u64> = self.requests.iter().filter(is_late).map(|(number, _)| *number).collect();
         late.into_iter().filter_map(|number| self.take(number)).map(|request| request.id).collect()
     }

@@ -34,13 +34,13 @@ pub struct Election {
     /// Time when this replica became leader, or last tried to transfer the leadership.
     pub(super) leading_since: Instant,
     /// Term and leader of a request to take over that this replica could not follow yet.
-    pub(super) asked_to_lead: Option<(u64, MemberId)>,
+    pub(super) pending_transfer: Option<(u64, MemberId)>,
     /// Start of the current transfer of the leadership.
     pub(super) handing_over_since: Option<Instant>,
     /// Whether this member transfers its leaderships and accepts none, because it will stop soon.
     pub(super) evicted: bool,
     /// Followers that do not accept the leadership for the same reason.
-    pub(super) reluctant: BTreeSet<MemberId>,
+    pub(super) declines_leadership: BTreeSet<MemberId>,
 }
 
 impl Election {
@@ -62,10 +62,10 @@ impl Election {
             eager_until: None,
             aligned_in: 0,
             leading_since: now,
-            asked_to_lead: None,
+            pending_transfer: None,
             handing_over_since: None,
             evicted: false,
-            reluctant: BTreeSet::new(),
+            declines_leadership: BTreeSet::new(),
         }
     }
 }

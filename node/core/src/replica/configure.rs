@@ -1,32 +1,46 @@
-//! How a group's configuration follows the map: one step at a time, decided by the group's leader, replicated as an entry.
+//! Changes a group's configuration to match the map. The leader proposes one step at a time as a log entry.
 //!
 //! ```text
-//!             add X, remove Y                      X has everything
+//!             add X, remove Y                      X has caught up
 //!  {1,2,Y} ──AddLearner X──▶ {1,2,Y}+X learns ──Swap──▶ joint {1,2,X}&{1,2,Y} ──LeaveJoint──▶ {1,2,X}
 //!     ▲                            │ cancelled                                                  │
 //!     └────────RemoveLearner X─────┘                 reported; the map records it, Y drops its replica
 //! ```
 //!
-//! **The fence.** Every step carries the epoch of the map that its leader acted on (or that of the group, if that is higher:
-//! a joint configuration is left, and a commit made known, by whatever map), and a group never takes a step of an
-//! older epoch than it has taken one of. So when a group reports that its configuration is final under epoch `e`, no
-//! leader that still acts on an older map can change it any more, and the map may record it: whoever it does not name may
-//! drop its replica. When nothing is to be changed but the epoch is behind, a step that does nothing but fence is taken.
+//! # Invariants
 //!
-//! **One at a time.** A step is proposed only by a leader that has applied an entry of its own term, so everything that any
-//! earlier leader has proposed is applied or will never be, and only when its own last step is applied. A replica stands
-//! for election only when it has applied everything that it knows to be committed. (Ongaro's thesis, 4.1 to 4.3.)
+//! - At most one voter of a group changes at a time. A leader proposes a step only after it has applied an entry of its
+//!   own term and its own previous step. A replica campaigns only after it has applied all entries that it knows are
+//!   committed (Ongaro's thesis, 4.1 to 4.3).
+//! - A learner becomes a voter only after it has received the snapshot and nearly all log entries.
+//! - The leader is never removed. It transfers leadership first.
+//! - A group never changes its configuration because of a map older than one that it has followed.
 //!
-//! **Known to a majority.** A configuration is in force where it is applied, and a member may lag. Were the one that goes
-//! to drop its replica at once, a member that has not heard of the commit yet would still ask it for its vote, and with one
-//! more lost for good the group would never have a leader again. So a leader reports only when an entry that it has
-//! proposed after the change is committed: whoever has that one has been told that the change is.
+//! # Why steps carry the epoch of the map
 //!
-//! It never adds a voter that has not got everything, and never removes the leader: that one hands over first.
+//! The map defines the intended voters and the group's log the actual ones. Reports between the two can be late, lost,
+//! or left over from an earlier move. So each step carries the epoch of its leader's map, and the group ignores steps
+//! from older epochs. Once a group reports a final configuration at an epoch, no leader with an older map can change
+//! it. The map can then record it, and removed members can delete their replicas.
 //!
-//! **Able to write afterwards.** Before the voters change, the leader asks all members of the group, and waits until a majority of
-//! the new voters has answered. Otherwise, if a voter has just failed, the group could lose the one that still works, and then have no
-//! leader until the other returns.
+//! If only the epoch is behind, the leader proposes a `Fence` step, so a cancelled move costs one entry. Steps that are
+//! valid under any map (`LeaveJoint`, `Fence`) use the group's epoch if that is higher.
+//!
+//! The configuration entries of raft-rs are not used, because they would pass peer bytes to its protobuf parser. The
+//! map group does not drive the steps, because each would wait for two groups, and a new map leader would have to find
+//! out which steps were done.
+//!
+//! # Why a leader waits before it reports
+//!
+//! A configuration takes effect on each replica when it is applied there. If the old voter deleted its replica
+//! immediately, a lagging replica would still need its vote, and one more failure could leave the group permanently
+//! without a leader. So the leader reports only after an entry proposed after the change is committed. Every replica
+//! with that entry knows that the change is committed.
+//!
+//! # Why a leader pings before it changes voters
+//!
+//! If a voter has just failed, removing a healthy one could leave the group without a quorum until the failed one
+//! returns. So the leader first waits until a majority of the new voters responds to a fresh heartbeat.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,23 +60,21 @@ use crate::replica::round::Round;
 use crate::replica::{DiskState, Replica};
 use crate::time::Instant;
 
-/// How many entries a learner may lack when it becomes a voter.
+/// Maximum lag, in entries, at which a learner is promoted.
 const CAUGHT_UP_LAG: u64 = 256;
-/// A leader that has asked another to take over, before it is removed itself, asks again after this long.
+/// Retry interval of the leadership transfer when the leader is being removed.
 const HAND_OVER_AGAIN_AFTER: Duration = Duration::from_millis(1500);
 
-/// What the leader should do next.
+/// The leader's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Propose this step.
     Propose(Configure),
-    /// Hand over to somebody else of those who stay.
+    /// Transfer leadership to a voter that stays.
     HandOver,
 }
 
-/// What the leader `me` should do about the difference between a group's configuration and what the map wants. Pure.
-///
-/// `ready` tells whether a learner has got everything.
+/// Returns the next action of leader `me` to bring `configuration` closer to `wanted`. `ready` returns whether a
+/// learner has caught up.
 pub(super) fn next_step(
     configuration: &Configuration,
     wanted: &Wanted,
@@ -76,7 +88,7 @@ pub(super) fn next_step(
         Some(Next::Propose(Configure { epoch, step }))
     };
     if !configuration.state.voters_outgoing.is_empty() {
-        // What was decided is completed, whatever the map says by now.
+        // A joint configuration is always completed, even if the map has changed.
         return if voters.contains(&me) { propose(Step::LeaveJoint) } else { Some(Next::HandOver) };
     }
     if wanted.epoch < configuration.epoch && !planted(Bug::StaleMapObeyed) {
@@ -93,7 +105,7 @@ pub(super) fn next_step(
         return match moving.add {
             Some(add) if !learners.contains(&add) => propose(Step::AddLearner(add)),
             Some(add) if !ready(add) => None,
-            // The only voter can't hand over to a learner: it goes when the other is a voter, too.
+            // A sole voter cannot transfer leadership to a learner, so it enters the joint configuration first.
             _ if moving.remove == Some(me) && voters.len() > 1 => Some(Next::HandOver),
             add => propose(Step::Swap { add, remove: moving.remove }),
         };
@@ -106,24 +118,24 @@ pub(super) fn next_step(
 }
 
 impl Replica {
-    /// The map now says how the group's configuration should stand.
+    /// Updates the target configuration, the format level and the leader preference from the map.
     pub fn follow(&mut self, map: &Map) {
         self.wanted = map.wanted(self.group);
         self.format_level = map.level;
         if let Some((replicas, leader)) = map.group(self.group) {
-            // Who is on the way out comes last: it would only have to hand over again.
+            // Outgoing voters rank last, because they would have to transfer leadership again.
             let (stay, go): (Vec<MemberId>, Vec<_>) =
                 replicas.iter().copied().partition(|id| map.target(self.group).contains(id));
             self.set_preference(&[stay, go].concat(), leader);
         }
     }
 
-    /// Who votes and who learns, as of what is applied.
+    /// Returns the applied configuration.
     pub fn configuration(&self) -> &Configuration {
         self.node.store().configuration()
     }
 
-    /// Takes the next step towards what the map wants, if this replica leads and may.
+    /// Takes the next step toward the target configuration, if this replica leads and no step is pending.
     pub(super) fn reconfigure(&mut self, now: Instant) {
         let Some(wanted) = &self.wanted else { return };
         let is_changing = wanted.moving.is_some()
@@ -134,21 +146,21 @@ impl Replica {
             return;
         }
         let next = next_step(self.configuration(), wanted, self.settings.member, |learner| self.has_caught_up(learner));
-        let spreads = self.last_index() <= self.voters_changed_at_index;
+        let needs_followup = self.last_index() <= self.voters_changed_at_index;
         let fence = || Next::Propose(Configure { epoch: self.configuration().epoch, step: Step::Fence });
-        // Whoever is to take over must know that it votes: it would not stand for election, and be waited for in vain.
+        // The successor must know that it is a voter. Otherwise it would not campaign.
         let next = next.filter(|next| *next != Next::HandOver || self.is_established());
-        match next.or_else(|| spreads.then(fence)) {
+        match next.or_else(|| needs_followup.then(fence)) {
             Some(Next::Propose(configure)) if !self.has_majority_after(now, configure.step) => {}
             Some(Next::Propose(configure)) => {
-                // Refused while leadership is handed over; the next leader sees to it.
+                // The proposal fails during a leadership transfer. The next leader repeats it.
                 let entry = match &self.machine {
                     Machine::Map(_) => map::change::Entry::Configure(configure).encode(),
                     Machine::Partition(_) => self.entry(now, Command::Configure(configure)).encode(),
                 };
-                // After a rejection the voters are not asked again: each question is new work for the round, which would never end.
+                // Do not ping again after a failed proposal. Each ping adds work to the round, so it would never end.
                 if let Some(position) = self.propose(entry) {
-                    self.voters_asked = None;
+                    self.voters_pinged = None;
                     self.last_configure_index = position.index;
                 }
             }
@@ -157,26 +169,26 @@ impl Replica {
         }
     }
 
-    /// Whether a majority of the voters after this step answers. The first call for a step asks them.
+    /// Returns whether a majority of the voters after `step` has responded. The first call for a step pings them.
     fn has_majority_after(&mut self, now: Instant, step: Step) -> bool {
         let Step::Swap { add, remove } = step else {
-            self.voters_asked = None;
+            self.voters_pinged = None;
             return true;
         };
         let stay = self.conf_state().voters.iter().copied().filter(|id| remove.is_none_or(|gone| gone.get() != *id));
         let voters: Vec<u64> = stay.chain(add.map(MemberId::get)).collect();
-        let asked_at = match self.voters_asked {
-            Some((asked, at)) if asked == step => at,
+        let pinged_at = match self.voters_pinged {
+            Some((pinged_for, at)) if pinged_for == step => at,
             _ => {
-                self.voters_asked = Some((step, now));
+                self.voters_pinged = Some((step, now));
                 self.node.ping();
                 now
             }
         };
-        self.lease.is_answered_since(asked_at, self.settings.member, &voters)
+        self.lease.has_quorum_since(pinged_at, self.settings.member, &voters)
     }
 
-    /// Whether a majority of the voters knows durably that they are the voters, and this leader knows that.
+    /// Returns whether a majority of the voters is known to have durably learned of the current configuration.
     pub fn is_established(&self) -> bool {
         self.applied().index > self.voters_changed_at_index || planted(Bug::ReportedBeforeKnown)
     }
@@ -187,22 +199,22 @@ impl Replica {
             peer.recent_active
                 && peer.state == ProgressState::Replicate
                 && peer.matched + CAUGHT_UP_LAG >= self.last_index()
-                // Of a log that is still empty it is not known whether a snapshot is needed.
+                // Before the first match, it is unknown whether the learner needs a snapshot.
                 && peer.matched > 0
         })
     }
 
     fn hand_over_before_going(&mut self, now: Instant) {
-        let asked_lately = self.handed_over_at.is_some_and(|at| now.since(at) < HAND_OVER_AGAIN_AFTER);
-        if !asked_lately && let Some(heir) = self.heir() {
+        let is_recent = self.handed_over_at.is_some_and(|at| now.since(at) < HAND_OVER_AGAIN_AFTER);
+        if !is_recent && let Some(successor) = self.successor() {
             self.handed_over_at = Some(now);
-            self.transfer(heir);
+            self.transfer(successor);
         }
     }
 
-    /// Who should lead in this leader's place: the one that the map prefers, or else whoever has most, of those voters that
-    /// stay, answer and lack little.
-    pub(super) fn heir(&self) -> Option<MemberId> {
+    /// Picks the next leader among the voters that stay, respond and have caught up. Prefers a disk that is not full,
+    /// then the map's preferred leader, then the longest log.
+    pub(super) fn successor(&self) -> Option<MemberId> {
         let going = self.wanted.as_ref().and_then(|wanted| wanted.moving).and_then(|moving: Move| moving.remove);
         let voters = self.conf_state().voters.iter().copied().filter_map(MemberId::new);
         let preferred = self.preferred();
@@ -215,7 +227,7 @@ impl Replica {
         able.max().map(|(.., id)| id)
     }
 
-    /// A committed step: it takes effect unless the group has acted on a newer map before.
+    /// Applies a committed step, unless the group has already acted on a newer map.
     pub(super) fn configure(&mut self, configure: Configure, round: &mut Round) -> Result<(), Error> {
         let known = self.configuration().epoch;
         if configure.epoch < known && !planted(Bug::StaleMapObeyed) {
@@ -230,7 +242,7 @@ impl Replica {
         };
         let epoch = configure.epoch.max(known);
         let changes_voters = matches!(configure.step, Step::Swap { .. } | Step::LeaveJoint);
-        // In a joint one whoever is to take over from this member must know that it votes.
+        // If this member is leaving a joint configuration, its successor must learn that it is a voter.
         let goes = !state.voters.contains(&self.settings.member.get());
         if changes_voters && (state.voters_outgoing.is_empty() || goes) {
             self.voters_changed_at_index = self.last_index();
@@ -238,8 +250,8 @@ impl Replica {
         self.node.mut_store().set_configuration(Configuration { state, epoch });
         let left_out = self.voters().all(|id| id != self.settings.member);
         if left_out && self.node.raft.state != StateRole::Follower {
-            // Raft would go on leading a group that it is not in any more; and it stops (with a panic) when one wins its
-            // election that is not in it. An answer to its candidacy may have told it of the commit.
+            // raft-rs would keep leading after its removal, and panics if a removed candidate wins. A candidate can get
+            // here because a vote response can advance its commit index.
             let term = self.term();
             self.node.raft.become_follower(term, raft::INVALID_ID);
         }
@@ -248,7 +260,7 @@ impl Replica {
         Ok(())
     }
 
-    /// How the group stands, for the map group's leader.
+    /// Returns the state of the group for the map group's leader.
     pub fn report(&self, now: Instant) -> GroupReport {
         let bytes = self.machine.bytes();
         let behind = self.voters().filter(|id| *id != self.settings.member && self.is_behind(now, *id)).collect();
@@ -270,19 +282,19 @@ impl Replica {
         state.voters.iter().chain(outgoing).copied().filter_map(MemberId::new)
     }
 
-    /// Whether a voter does not answer, or needs a snapshot.
+    /// Returns whether a voter is unresponsive or needs a snapshot.
     fn is_behind(&self, now: Instant, voter: MemberId) -> bool {
-        let silent = !self.lease.heard_within(now, voter, 2 * self.settings.election_timeout);
+        let silent = !self.lease.responded_within(now, voter, 2 * self.settings.election_timeout);
         let progress = self.node.raft.prs().get(voter.get());
         silent || progress.is_none_or(|peer| peer.state == ProgressState::Snapshot)
     }
 
-    /// Whether this replica votes, by what it has applied.
+    /// Returns whether this replica is a voter in its applied configuration.
     pub fn is_voter(&self) -> bool {
         self.voters().any(|id| id == self.settings.member)
     }
 
-    /// Whether anything of the group is moving.
+    /// Returns whether a move or a configuration change is in progress.
     pub fn is_moving(&self) -> bool {
         self.wanted.as_ref().is_some_and(|wanted| wanted.moving.is_some())
             || !self.conf_state().voters_outgoing.is_empty()
@@ -310,7 +322,7 @@ mod tests {
         Configuration { state, epoch }
     }
 
-    /// Member 4 is to take the place of 3, by a map of epoch 9, as it was said in epoch 7.
+    /// A move from epoch 7 that replaces member 3 with member 4.
     fn swap() -> Move {
         Move { add: Some(id(4)), remove: Some(id(3)), cancelled: false, epoch: 7 }
     }
@@ -324,7 +336,6 @@ mod tests {
         Some(Next::Propose(Configure { epoch: 9, step }))
     }
 
-    /// What leader 1 does next about each configuration.
     #[test]
     fn each_configuration_has_one_next_step() {
         let cancelled = Move { cancelled: true, ..swap() };
@@ -332,26 +343,26 @@ mod tests {
         let learn = propose(Step::AddLearner(id(4)));
         let forget = |number| propose(Step::RemoveLearner(id(number)));
         let table = [
-            // The way there.
+            // A normal move.
             (configuration(&[1, 2, 3], &[], &[], 1), Some(swap()), learn),
             (configuration(&[1, 2, 3], &[], &[4], 7), Some(swap()), propose(both(Some(4), Some(3)))),
             (configuration(&[1, 2, 4], &[1, 2, 3], &[], 7), Some(swap()), propose(Step::LeaveJoint)),
             (configuration(&[1, 2, 4], &[], &[], 7), Some(swap()), None),
-            // A learner of an earlier move goes first.
+            // A learner from an earlier move is removed first.
             (configuration(&[1, 2, 3], &[], &[5], 1), Some(swap()), forget(5)),
             (configuration(&[1, 2, 3], &[], &[5], 1), None, forget(5)),
-            // Cancelled: what is not done is undone, what is done is fenced off.
+            // A cancelled move is rolled back if incomplete, and fenced if complete.
             (configuration(&[1, 2, 3], &[], &[], 1), Some(cancelled), propose(Step::Fence)),
             (configuration(&[1, 2, 3], &[], &[4], 6), Some(cancelled), forget(4)),
             (configuration(&[1, 2, 4], &[1, 2, 3], &[], 6), Some(cancelled), propose(Step::LeaveJoint)),
             (configuration(&[1, 2, 4], &[], &[], 6), Some(cancelled), propose(Step::Fence)),
             (configuration(&[1, 2, 3], &[], &[], 7), Some(cancelled), None),
-            // The joint configuration is left, whatever the map says by now.
+            // A joint configuration is left regardless of the map.
             (configuration(&[1, 2, 4], &[1, 2, 3], &[], 6), None, propose(Step::LeaveJoint)),
             // The group has acted on a newer map.
             (configuration(&[1, 2, 3], &[], &[], 10), Some(swap()), None),
             (configuration(&[1, 2, 3], &[], &[5], 10), None, None),
-            // Nothing is wanted.
+            // No move.
             (configuration(&[1, 2, 3], &[], &[], 1), None, None),
         ];
         for (configuration, moving, expected) in table {
@@ -361,13 +372,13 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_lacks_something_does_not_vote_yet() {
+    fn lagging_learner_is_not_promoted() {
         let learning = configuration(&[1, 2, 3], &[], &[4], 7);
         assert_eq!(next_step(&learning, &wanted(&[1, 2, 3], Some(swap())), id(1), |_| false), None);
     }
 
     #[test]
-    fn a_leader_that_goes_hands_over_first_and_a_sole_voter_when_the_other_votes_too() {
+    fn outgoing_leader_transfers_leadership_first() {
         let learning = configuration(&[1, 2, 3], &[], &[4], 7);
         let next = next_step(&learning, &wanted(&[1, 2, 3], Some(swap())), id(3), |_| true);
         assert_eq!(next, Some(Next::HandOver));
@@ -379,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn one_voter_more_or_less_needs_no_joint_configuration() {
+    fn adding_or_removing_one_voter_needs_no_joint_configuration() {
         let more = Move { add: Some(id(4)), remove: None, cancelled: false, epoch: 7 };
         let less = Move { add: None, remove: Some(id(3)), cancelled: false, epoch: 7 };
         let step = |moving: Move, learners: &[u64], me| {

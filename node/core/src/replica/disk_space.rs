@@ -1,13 +1,14 @@
-//! Decides whether a group accepts what makes it larger, from how full the disks of its members are.
+//! Decides whether a group accepts writes that need space, based on the disks of its members.
 //!
 //! ```text
 //!  follower ──heartbeat response: Enough, Low or Full──▶ leader ──▶ refuses what needs space, or
 //!                                                              └──▶ hands over to a follower that has space
 //! ```
 //!
-//! Members usually have disks of the same size, which fill up together. Then they must stop together: a follower whose disk is full
-//! earlier would lack entries, and deleting keys would not help it, because it has no space for what it lacks. So the first full disk
-//! stops the group, unless a majority of the voters has plenty of space. Then the group continues without that member.
+//! Members usually have equal disks that fill up together, and then they must stop together. A follower that fills up
+//! first would miss entries. Deleting keys would not help it, because it has no space for the missed entries. So the
+//! first full disk stops the group, unless a majority of the voters has plenty of space. In that case the group
+//! continues without that member.
 //!
 //! Never refuses deletes, reads or the end of a lock or transaction.
 
@@ -22,7 +23,8 @@ use crate::request::{Operation, Reply};
 use crate::state::State;
 use crate::time::Instant;
 
-/// The free space must be this many times as large as what a client writes: it goes to the log and to a page of up to twice the size.
+/// Required free space as a multiple of the size of a write, which goes to the log and to a page of up to twice its
+/// size.
 const SPACE_FACTOR: u64 = 4;
 
 impl Replica {
@@ -35,8 +37,8 @@ impl Replica {
         self.disk_or(member, DiskState::Enough)
     }
 
-    fn disk_or(&self, member: MemberId, unheard: DiskState) -> DiskState {
-        let follower = || self.disks.followers.get(&member).copied().unwrap_or(unheard);
+    fn disk_or(&self, member: MemberId, assumed: DiskState) -> DiskState {
+        let follower = || self.disks.followers.get(&member).copied().unwrap_or(assumed);
         if member == self.settings.member { self.disks.own } else { follower() }
     }
 
@@ -45,15 +47,15 @@ impl Replica {
         self.disk_of(member) == DiskState::Full && self.disks.own != DiskState::Full
     }
 
-    /// Whether this leader accepts a request that adds so many bytes.
+    /// Returns whether this leader accepts a request that adds `bytes`.
     pub(super) fn has_space(&self, bytes: usize) -> bool {
         let fits = bytes as u64 * SPACE_FACTOR <= self.disks.own_free_bytes;
         self.disks.own != DiskState::Full && fits && self.voters_have_space(DiskState::Enough)
     }
 
-    /// The result of an earlier request that this one repeats, if this leader may answer reads. It needs no space, and a response that nothing
-    /// was changed would be wrong.
-    pub(super) fn answer_repeated(
+    /// Returns the stored result if `operation` is a retry and this leader can serve reads. A retry needs no space, and
+    /// rejecting it with "nothing was changed" would be wrong.
+    pub(super) fn reply_to_retry(
         &self,
         now: Instant,
         operation: &Operation,
@@ -73,28 +75,29 @@ impl Replica {
         })
     }
 
-    /// Whether the voters have enough space to continue. Those that have not reported yet count as `unheard`.
-    fn voters_have_space(&self, unheard: DiskState) -> bool {
+    /// Whether the voters have enough space to continue. Those that have not reported yet count as `assumed`.
+    fn voters_have_space(&self, assumed: DiskState) -> bool {
         let state = self.conf_state();
         // While the configuration is joint, entries need a majority of both sets.
         [&state.voters, &state.voters_outgoing].into_iter().all(|voters| {
             let disks: Vec<DiskState> =
-                voters.iter().copied().filter_map(MemberId::new).map(|voter| self.disk_or(voter, unheard)).collect();
+                voters.iter().copied().filter_map(MemberId::new).map(|voter| self.disk_or(voter, assumed)).collect();
             let enough = disks.iter().filter(|disk| **disk == DiskState::Enough).count();
             !disks.contains(&DiskState::Full) || enough > disks.len() / 2
         })
     }
 
-    /// A leader with a full disk hands over, if the group could continue without it. A new leader waits for the followers' reports: when all
-    /// disks are full, the leadership would otherwise go round and round.
+    /// Transfers leadership if the local disk is full and the group can continue without it. A new leader waits for the
+    /// followers' reports first. Otherwise leadership would circulate forever when all disks are full.
     pub(super) fn hand_over_if_full(&mut self) {
         if self.disks.own == DiskState::Full
             && self.leads()
             && self.voters_have_space(DiskState::Full)
             && self.node.raft.lead_transferee.is_none()
-            && let Some(heir) = self.heir().filter(|heir| self.disk_or(*heir, DiskState::Full) != DiskState::Full)
+            && let Some(successor) =
+                self.successor().filter(|successor| self.disk_or(*successor, DiskState::Full) != DiskState::Full)
         {
-            self.transfer(heir);
+            self.transfer(successor);
         }
     }
 }

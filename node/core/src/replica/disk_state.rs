@@ -1,10 +1,10 @@
-//! How full the disks of a group's members are, as far as one replica knows.
+//! Disk usage of a group's members, as known to one replica.
 
 use std::collections::BTreeMap;
 
 use annulus_types::id::MemberId;
 
-/// How full a member's disk is.
+/// The fill level of a member's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum DiskState {
     /// It has plenty of space. Members that do not report their disk count as this.
@@ -17,7 +17,7 @@ pub enum DiskState {
 }
 
 impl DiskState {
-    /// The form in heartbeat responses. Releases that do not know it ignore positive numbers.
+    /// Encodes the state for heartbeat responses. Older releases ignore positive priorities.
     pub(super) fn to_priority(self) -> i64 {
         self as i64
     }
@@ -36,7 +36,7 @@ impl DiskState {
 pub(super) struct Disks {
     pub(super) own: DiskState,
     pub(super) own_free_bytes: u64,
-    /// What the followers of this leader have reported in its term.
+    /// States that the followers have reported in this leader's term.
     pub(super) followers: BTreeMap<MemberId, DiskState>,
 }
 
@@ -45,8 +45,8 @@ impl Disks {
         self.own
     }
 
-    /// A follower has reported its disk.
-    pub(super) fn heard(&mut self, from: MemberId, disk: DiskState) {
+    /// Records the state that a follower reported.
+    pub(super) fn record(&mut self, from: MemberId, disk: DiskState) {
         self.followers.insert(from, disk);
     }
 

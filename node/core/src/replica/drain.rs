@@ -1,4 +1,4 @@
-//! The end of a round: what Raft has made ready goes into the round, and what is committed is applied.
+//! The end of a round: moves Raft's `Ready` into the round and applies committed entries.
 
 use annulus_types::id::MemberId;
 use raft::eraftpb::{Message, MessageType};
@@ -17,13 +17,13 @@ use crate::state::State;
 use crate::time::Instant;
 
 impl Replica {
-    /// Puts everything that is ready into the round, which has this number.
+    /// Adds all pending writes, messages and replies to round `number`.
     pub fn drain(&mut self, now: Instant, number: u64, state: &mut dyn State, round: &mut Round) -> Result<(), Error> {
         let mut write = GroupWrite::new(self.group);
         std::mem::swap(&mut write.staged, &mut self.staged);
         let mut written = !write.staged.is_empty();
         let mut last_ready = None;
-        self.lead_if_asked();
+        self.accept_pending_transfer();
         loop {
             while self.node.has_ready() {
                 let mut ready = self.node.ready();
@@ -38,7 +38,7 @@ impl Replica {
                 self.node.advance_append_async(ready);
                 self.apply(now, committed, state, round)?;
             }
-            self.lead_if_asked();
+            self.accept_pending_transfer();
             self.propose_expiry(now);
             self.reconfigure(now);
             self.propose_map_change(now, round);
@@ -67,14 +67,14 @@ impl Replica {
             round.writes.push(write);
             round.readies.push((self.group, last_ready));
         } else if let (None, Some(ready)) = (self.undurable, last_ready) {
-            // Nothing was to be written: Raft must hear so, or it keeps a note of each such round.
+            // Report the `Ready` as persisted although it had no writes. Otherwise Raft keeps a record of each one.
             self.node.on_persist_ready(ready);
         }
     }
 
-    /// Every write of this round and of those before it is durable; `ready` is what Raft called the last of them.
+    /// Marks all rounds up to `number` as durable. `ready` is the number of Raft's last `Ready` in that round.
     pub fn persisted(&mut self, number: u64, ready: Option<u64>) {
-        if number < self.born_in {
+        if number < self.created_in_round {
             return;
         }
         if self.undurable.is_some_and(|undurable| undurable <= number) {
@@ -104,7 +104,7 @@ impl Replica {
         }
     }
 
-    /// Takes what must be written out of the ready. Returns whether there was anything.
+    /// Moves the data to persist from `ready` to `write`. Returns whether there was any.
     fn collect_write(
         &mut self,
         ready: &mut Ready,
@@ -116,7 +116,7 @@ impl Replica {
             self.node.mut_store().set_hard_state(hard_state.clone());
         }
         if !ready.must_sync() {
-            // A commit index alone needs no write: after a restart the leader says it again.
+            // A new commit index alone needs no write, because the leader resends it after a restart.
             return Ok(false);
         }
         if !ready.snapshot().is_empty() {
@@ -125,7 +125,7 @@ impl Replica {
             let installed = self.install(position, metadata.get_conf_state().clone(), state, round)?;
             round.map_changed |= self.group == GroupId::MAP;
             write.installed = Some(installed);
-            // Whatever stood in the log before is gone with it.
+            // The snapshot replaces all earlier entries.
             write.entries.clear();
         }
         if !planted(Bug::VoteNotPersisted) {
@@ -133,7 +133,7 @@ impl Replica {
         }
         let entries = ready.take_entries();
         let appended = self.node.mut_store().append(entries.iter().cloned());
-        appended.expect("Raft's entries follow on the log");
+        appended.expect("Raft appends contiguous entries");
         write.entries.extend(entries);
         Ok(true)
     }
@@ -148,7 +148,7 @@ impl Replica {
             }
         }
         let gated = (written || self.undurable.is_some()) && !planted(Bug::AcknowledgeBeforeSync);
-        // A leader that has stepped down in this round may have left a snapshot message behind: it has no more to send.
+        // Drop snapshot messages of a leader that stepped down in this round.
         for message in ready.take_persisted_messages().into_iter().filter(|m| is_sendable(m.get_msg_type())) {
             let send = self.send(now, message);
             if gated { round.gated.push(send) } else { round.sends.push(send) }
@@ -165,8 +165,8 @@ impl Replica {
         let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
         for entry in entries {
             let position = LogPosition { index: entry.index, term: entry.term };
-            assert_eq!(position.index, self.applied().index + 1, "entries are applied one after the other");
-            // A new leader's first entry is empty: it is there to be committed.
+            assert_eq!(position.index, self.applied().index + 1, "entries are applied in order");
+            // The first entry of a new leader is an empty no-op.
             let applied = match entry.data.is_empty() {
                 true => Applied::Nothing,
                 false => self.machine.apply(state, position.index, entry.data)?,
@@ -178,7 +178,7 @@ impl Replica {
                     round.map_changed |= changed.is_some();
                     self.map_has_changed();
                 }
-                Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => round.pace.hear_write(),
+                Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => round.pace.record_write(),
                 Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
             }
             self.entry_applied(now, position, &applied, round);
@@ -188,8 +188,8 @@ impl Replica {
         Ok(())
     }
 
-    /// A message to this replica that no member sent as such: a snapshot comes in chunks, and Raft is to hear of it as
-    /// if its leader had sent it whole.
+    /// Builds a Raft message locally, as if `from` had sent it. For example, Raft expects a chunked snapshot as a
+    /// single message.
     pub(super) fn raft_message(&self, kind: MessageType, from: MemberId, term: u64) -> Message {
         let mut message = Message::default();
         message.set_msg_type(kind);

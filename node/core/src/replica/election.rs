@@ -1,4 +1,15 @@
-//! When a replica stands for election, when it votes, and when it hands leadership on.
+//! Elections, voting and leadership transfer.
+//!
+//! # Invariants
+//!
+//! - A replica does not vote within one election timeout after it accepted a heartbeat or restarted, except in a
+//!   leadership transfer.
+//!
+//! # Why votes are withheld by the clock
+//!
+//! The leader's lease depends on that promise, and raft-rs keeps it only while it remembers the leader. A restart, or a
+//! late response with a higher term, makes it forget. It would then vote immediately, while the old leader still serves
+//! reads. So the replica enforces the promise with its own monotonic clock.
 
 use std::time::Duration;
 
@@ -14,22 +25,22 @@ use crate::replica::settings::{FIRST_CANDIDACY_TICK, HEARTBEAT_TICKS, LAST_RANK,
 use crate::replica::{DiskState, Replica};
 use crate::time::Instant;
 
-/// A leader that is not the preferred one hands over when it has led for this long without a change.
+/// Time for which a leader must be stable before it transfers leadership to the preferred leader.
 const SETTLED_AFTER: Duration = Duration::from_secs(3);
-/// How long a leader waits for the one that it has asked to take over.
+/// Timeout of a leadership transfer.
 const HANDING_OVER: Duration = Duration::from_millis(150);
-/// How many entries the preferred leader may lack when leadership is handed to it.
+/// Maximum lag, in entries, at which the preferred leader is given the leadership.
 const HAND_OVER_LAG: u64 = 256;
-/// How long the preferred leader of a new group stands for election without waiting for its timeout.
+/// Time during which the preferred leader of a new group campaigns without waiting for its timeout.
 const EAGER_FOR: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Who should lead the group and in which order the others follow, by the map.
+    /// Sets the preferred leader and the election order of the other replicas.
     pub fn set_preference(&mut self, replicas: &[MemberId], leader: MemberId) {
-        let is_news = self.election.preferred.is_some_and(|preferred| preferred != leader);
+        let has_changed = self.election.preferred.is_some_and(|preferred| preferred != leader);
         self.election.preferred = Some(leader);
-        if is_news {
-            // Somebody wants it so: not a moment to wait for calm.
+        if has_changed {
+            // The preference was changed on purpose, so skip the `SETTLED_AFTER` delay.
             self.election.leading_since = Instant(0);
         }
         let others = replicas.iter().filter(|id| **id != leader);
@@ -38,36 +49,36 @@ impl Replica {
         if std::mem::replace(&mut self.election.rank, rank) == rank {
             return;
         }
-        // As after a change of role or term: the timeout that was drawn is of another range.
+        // Force a new timeout, because each rank has its own range.
         self.election.seen.0 = u64::MAX;
         self.reseed();
     }
 
-    /// Stands for election at each heartbeat's tick until somebody leads or the time is over: for the preferred leader of a
-    /// group that has just been made, whose other replicas may take a moment longer to be there.
+    /// Campaigns on every heartbeat tick until there is a leader or `EAGER_FOR` has passed. The preferred leader of a
+    /// new group does this because the other replicas may not exist yet.
     pub(super) fn campaign_eagerly(&mut self, now: Instant, number: u64) {
         let Some(until) = self.election.eager_until else { return };
         if now >= until || self.leader().is_some() {
             self.election.eager_until = None;
-        } else if number.is_multiple_of(HEARTBEAT_TICKS as u64) && self.may_stand(now) {
+        } else if number.is_multiple_of(HEARTBEAT_TICKS as u64) && self.may_campaign(now) {
             self.campaign();
         }
     }
 
-    /// Makes the replica stand for election again and again for a while.
+    /// Makes the replica campaign repeatedly for a short time.
     pub fn be_eager(&mut self, now: Instant) {
         self.election.eager_until = Some(now + EAGER_FOR);
     }
 
-    /// Stands for election now: for the preferred leader of a group that has just been made.
+    /// Starts an election immediately.
     pub fn campaign(&mut self) {
-        // The only error is that of a replica which has a leader's role already.
+        // This fails only if the replica is already the leader.
         let _ = self.node.campaign();
         self.reseed();
     }
 
-    /// Raft draws a new election timeout from the thread's randomness at each change of role or term. Here it is drawn
-    /// from the seed instead, as a function of who this is and how many changes there were, so that a run can be repeated.
+    /// Replaces the random election timeout that raft-rs draws on each change of role or term. The new value depends
+    /// only on the seed, the replica and the number of changes, so runs are reproducible.
     pub(super) fn reseed(&mut self) {
         let raft = &mut self.node.raft;
         let seen = (raft.term, raft.state);
@@ -79,8 +90,7 @@ impl Replica {
             {
                 hash.update(number.to_be_bytes());
             }
-            // In the order that the map prefers, each with a range of its own: so that leadership is where the map wants it,
-            // and two that miss their leader at once do not split the votes.
+            // Each rank has its own range. The preferred replica then usually wins, and split votes are avoided.
             let first = FIRST_CANDIDACY_TICK + RANK_TICKS * self.election.rank.min(LAST_RANK);
             let last = first + RANK_TICKS - 1;
             let span = (last - first + 1) as u64;
@@ -90,39 +100,40 @@ impl Replica {
         raft.set_randomized_election_timeout(self.election.timeout_ticks);
     }
 
-    /// Whether Raft may count another tick. A tick that would make this replica stand for election is held back while
-    /// it has promised its vote: ticks that are made up for after a pause speak of the time before the heartbeat that
-    /// the promise was given for. So it is while its own log is not durable, which Raft takes for granted then.
+    /// Returns whether Raft may tick. A tick that would start an election is withheld while the replica has promised
+    /// not to vote, because ticks replayed after a pause can predate the last heartbeat. It is also withheld while the
+    /// log is not durable, which Raft requires of a candidate.
     pub(super) fn may_tick(&self, now: Instant) -> bool {
         let raft = &self.node.raft;
-        let stands = raft.state != StateRole::Leader && raft.election_elapsed + 1 >= self.election.timeout_ticks;
-        !stands || self.may_stand(now)
+        let would_campaign =
+            raft.state != StateRole::Leader && raft.election_elapsed + 1 >= self.election.timeout_ticks;
+        !would_campaign || self.may_campaign(now)
     }
 
-    fn may_stand(&self, now: Instant) -> bool {
+    fn may_campaign(&self, now: Instant) -> bool {
         now >= self.election.no_vote_until && self.is_ready_to_lead()
     }
 
-    /// Whether this replica may lead at all: with a log that is not durable, or a configuration that is behind what it
-    /// knows to be decided, it might win with the wrong votes. An evicted one does not want to.
+    /// Returns whether this replica may campaign. With a log that is not durable or an outdated configuration, it could
+    /// win with the wrong votes. An evicted replica never campaigns.
     pub(super) fn is_ready_to_lead(&self) -> bool {
         self.is_durable() && self.applied().index >= self.committed() && !self.election.evicted
     }
 
-    /// Takes over if the leader has asked for it and nothing stands in the way any more.
-    pub(super) fn lead_if_asked(&mut self) {
-        let Some((term, from)) = self.election.asked_to_lead else { return };
+    /// Accepts a deferred leadership transfer once the replica is ready.
+    pub(super) fn accept_pending_transfer(&mut self) {
+        let Some((term, from)) = self.election.pending_transfer else { return };
         let raft = &self.node.raft;
         if raft.term != term || raft.leader_id != from.get() {
-            self.election.asked_to_lead = None;
+            self.election.pending_transfer = None;
         } else if self.is_ready_to_lead() {
-            self.election.asked_to_lead = None;
+            self.election.pending_transfer = None;
             let _ = self.node.step(self.raft_message(MessageType::MsgTimeoutNow, from, term));
             self.reseed();
         }
     }
 
-    /// A leader takes nothing while it hands over. When nobody has taken over for long, it goes on itself.
+    /// Aborts a leadership transfer that has timed out, because the leader accepts no proposals during a transfer.
     pub(super) fn give_up_handing_over(&mut self, now: Instant) {
         if self.node.raft.lead_transferee.is_none() {
             self.election.handing_over_since = None;
@@ -132,39 +143,37 @@ impl Replica {
         }
     }
 
-    /// Hands leadership over and takes none, or not any more.
+    /// Sets whether this replica gives up and declines leadership.
     pub fn evict(&mut self, evicted: bool) {
         self.election.evicted = evicted;
         self.hand_over_if_evicted();
     }
 
-    /// A leader that was evicted hands over as soon as somebody is able to take over.
+    /// Transfers the leadership of an evicted replica as soon as there is a successor.
     pub(super) fn hand_over_if_evicted(&mut self) {
         if self.election.evicted
             && self.leads()
             && self.node.raft.lead_transferee.is_none()
-            && let Some(heir) = self.heir()
+            && let Some(successor) = self.successor()
         {
-            self.transfer(heir);
+            self.transfer(successor);
         }
     }
 
-    /// Whether this replica takes no leadership.
     pub(super) fn is_evicted(&self) -> bool {
         self.election.evicted
     }
 
-    /// Who should lead, by the map.
     pub(super) fn preferred(&self) -> Option<MemberId> {
         self.election.preferred
     }
 
-    /// Whether a member has said that it takes no leadership.
+    /// Returns whether `member` has reported that it declines leadership.
     pub(super) fn avoids(&self, member: MemberId) -> bool {
-        self.election.reluctant.contains(&member)
+        self.election.declines_leadership.contains(&member)
     }
 
-    /// Takes a Raft message, unless taking it would break a promise.
+    /// Passes a message to Raft, unless it is invalid or would break the promise not to vote.
     pub(super) fn step_raft(
         &mut self,
         now: Instant,
@@ -179,34 +188,34 @@ impl Replica {
         }
         if self.is_blank() && message.commit > self.last_index() && message.get_msg_type() == MessageType::MsgHeartbeat
         {
-            // Meant for the replica that was here before, and late: this one has acknowledged nothing.
+            // A late heartbeat for the removed replica that this blank one replaced.
             return Ok(());
         }
-        self.check_memory(&message)?;
+        self.check_no_lost_entries(&message)?;
         if message.get_msg_type() == MessageType::MsgTimeoutNow && !self.is_ready_to_lead() {
-            // Its log is not durable at this moment, most likely: then it soon is.
-            self.election.asked_to_lead = Some((message.term, from));
+            // Defer the transfer. Usually the log is just about to become durable.
+            self.election.pending_transfer = Some((message.term, from));
             return Ok(());
         }
         let (kind, term) = (message.get_msg_type(), message.term);
-        // Heartbeat responses say whether the follower accepts the leadership, and how full its disk is (see `send`).
-        let (reluctant, disk) = (message.priority < 0, DiskState::from_priority(message.priority));
-        let asks_for_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
+        // Heartbeat responses report whether the follower accepts the leadership, and how full its disk is (see `send`).
+        let (declines_leadership, disk) = (message.priority < 0, DiskState::from_priority(message.priority));
+        let is_vote_request = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         let has_promised = now < self.election.no_vote_until && message.context[..] != CAMPAIGN_TRANSFER[..];
-        if asks_for_vote && (has_promised || !self.has_vote()) {
+        if is_vote_request && (has_promised || !self.has_vote()) {
             return Ok(());
         }
         // From format level 2 on, heartbeats of partitions carry the partition's clock in a field that Raft does not use in them.
         let carries_clock = kind == MessageType::MsgHeartbeat && self.group != GroupId::MAP;
         let leaders_clock_ms = if carries_clock { std::mem::take(&mut message.index) } else { 0 };
-        // Raft refuses what it cannot use (a peer that it does not know, a message to itself): nothing to be done.
+        // Raft rejects unusable messages, for example from unknown peers. They can be ignored.
         let _ = self.node.step(message);
         self.reseed();
         let raft = &self.node.raft;
         if carries_clock && raft.term == term && raft.leader_id == from.get() {
-            // It may be lower than the estimate. Then this member's clock is the faster one, and must not end anything early. Below format
-            // level 2, the leader sends no clock, and only the applied entries have one. An estimate from long ago would be wrong by the
-            // difference between two clocks.
+            // Adopt the leader's clock even if it is behind the local estimate, so that a fast local clock expires
+            // nothing early. Below format level 2, heartbeats carry no clock, and the applied entries provide it. An
+            // old estimate would accumulate clock drift.
             self.clock = (now, leaders_clock_ms.max(self.machine.clock_ms()));
         }
         match kind {
@@ -219,19 +228,19 @@ impl Replica {
             MessageType::MsgHeartbeatResponse if raft.term == term && raft.state == StateRole::Leader && stamp > 0 => {
                 self.election.last_contact = Some(now);
                 self.lease.promise(from, Instant(stamp), now);
-                if reluctant {
-                    self.election.reluctant.insert(from);
+                if declines_leadership {
+                    self.election.declines_leadership.insert(from);
                 } else {
-                    self.election.reluctant.remove(&from);
+                    self.election.declines_leadership.remove(&from);
                 }
-                self.disks.heard(from, disk);
+                self.disks.record(from, disk);
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// The stamp that goes out with a message: see [`crate::codec::message::Body::Raft`].
+    /// Returns the stamp for an outgoing message (see [`crate::message::Body::Raft`]).
     pub(super) fn stamp_for(&self, now: Instant, message: &Message) -> u64 {
         match message.get_msg_type() {
             MessageType::MsgHeartbeat => now.0,
@@ -240,48 +249,48 @@ impl Replica {
         }
     }
 
-    /// Whether this leader may answer reads alone.
+    /// Returns whether this leader can serve reads without contacting a quorum.
     pub(super) fn lease_holds(&self, now: Instant) -> bool {
         let state = self.conf_state();
         let timeout = self.settings.election_timeout;
         let holds = |voters: &[u64]| self.lease.holds(now, self.settings.member, voters, timeout);
         if planted(Bug::LearnerCountedAsVoter) && !state.learners.is_empty() {
-            // A majority of the voters' number, learners among them.
+            // The bug counts learners toward the majority.
             return self.leads() && self.lease.holds_with(now, &state.voters, &state.learners, timeout);
         }
         // While the configuration is joint, a new leader needs a majority of both.
         self.leads() && holds(&state.voters) && (state.voters_outgoing.is_empty() || holds(&state.voters_outgoing))
     }
 
-    /// The term or the role has changed: nothing of the old leadership carries over.
+    /// Resets all leader state after a change of term or role.
     pub(super) fn leadership_changed(&mut self, now: Instant) {
         self.lease.reset();
         self.sending.clear();
         self.last_expiry_index = 0;
         self.last_configure_index = 0;
-        self.voters_asked = None;
+        self.voters_pinged = None;
         self.handed_over_at = None;
-        self.election.reluctant.clear();
+        self.election.declines_leadership.clear();
         self.disks.forget_followers();
         self.election.leading_since = now;
-        // Time has passed for the records since the last leader was heard.
+        // Include the time since the last contact with the previous leader.
         self.clock = (now, self.clock_ms(now));
     }
 
-    /// All leaders of a lane send their heartbeats in the same tick, so that they share a frame: a new leader's first
-    /// interval is a tick shorter if it must be. `number` is that of the tick in the lane's count.
+    /// Aligns a new leader's heartbeats with those of the other leaders in the lane, so that they share a frame. This
+    /// can shorten the first interval by one tick. `number` is the lane's tick count.
     pub(super) fn align_heartbeats(&mut self, number: u64) {
         if !self.leads() || self.election.aligned_in == self.term() {
             return;
         }
         self.election.aligned_in = self.term();
-        // A leader's interval began when it was elected, and ends after two ticks: in this one if it gets another.
+        // A heartbeat interval is two ticks from the election, so one extra tick ends it now.
         if number.is_multiple_of(HEARTBEAT_TICKS as u64) {
             self.node.tick();
         }
     }
 
-    /// A leader that the map does not prefer transfers the leadership after some time, when the preferred one has nearly everything.
+    /// Transfers leadership to the preferred leader, once this leader is stable and the other has caught up.
     pub(super) fn rebalance(&mut self, now: Instant) {
         self.give_up_handing_over(now);
         self.hand_over_if_evicted();
@@ -292,7 +301,7 @@ impl Replica {
         {
             return;
         }
-        // Under load it never has everything; what little it lacks Raft sends before it hands over.
+        // Under load a follower always lags a little. Raft sends it the rest before the transfer.
         let last = self.last_index();
         let progress = self.node.raft.prs().get(preferred.get());
         let caught_up = progress.is_some_and(|peer| peer.recent_active && peer.matched + HAND_OVER_LAG >= last);
@@ -302,7 +311,7 @@ impl Replica {
         }
     }
 
-    /// Asks another replica to take over. The lease is given up first: voters do not keep their promise against a transfer.
+    /// Starts a leadership transfer. The lease is given up first, because voters ignore their promise in a transfer.
     pub fn transfer(&mut self, to: MemberId) {
         self.lease.forfeit();
         self.node.transfer_leader(to.get());

@@ -5,7 +5,7 @@ use annulus_types::id::GroupId;
 use crate::replica::log::Gap;
 use crate::{codec, map, partition, state};
 
-/// Why a replica can't go on. The lane that meets this stops.
+/// A fatal error of a replica. It stops the lane.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The state can't be read.
@@ -17,42 +17,28 @@ pub enum Error {
     /// The map group's state or one of its entries can't be used.
     #[error(transparent)]
     Map(#[from] map::machine::Error),
-    /// A step of the group's configuration was committed that can't be taken.
-    #[error("{group}: its configuration can't be changed as was agreed: {reason}")]
-    Configure {
-        /// The group.
-        group: GroupId,
-        /// What Raft says.
-        reason: String,
-    },
+    /// Raft rejected a committed configuration step.
+    #[error("{group}: a committed configuration change can't be applied: {reason}")]
+    Configure { group: GroupId, reason: String },
     /// The WAL lacks something that the state or the rest of the WAL needs.
     #[error("{group}: the WAL has a hole: {gap}")]
-    Hole {
-        /// The group.
-        group: GroupId,
-        /// Where it is.
-        gap: Gap,
-    },
+    Hole { group: GroupId, gap: Gap },
     /// The leader knows of entries that this replica acknowledged and does not have.
     #[error(
-        "{group}: this member acknowledged entries up to {acknowledged}, and has them only up to {last}: its volume is \
-         older than what it said (an old copy was put back, or the disk lost what was synced). It must not vote: let it \
-         rejoin with an empty volume"
+        "{group}: this member acknowledged entries up to {acknowledged}, and has them only up to {last}: its \
+         volume is out of date (an old copy was restored, or the disk lost synced writes). It must not vote: \
+         let it rejoin with an empty volume"
     )]
     Forgotten {
-        /// The group.
         group: GroupId,
         /// The last entry that it is known to have acknowledged.
         acknowledged: u64,
         /// The last entry that it has.
         last: u64,
     },
-    /// A record about the group is not what it should be.
     #[error("{group}: the record of the group can't be read")]
     Damaged {
-        /// The group.
         group: GroupId,
-        /// What is wrong with it.
         #[source]
         source: codec::Error,
     },

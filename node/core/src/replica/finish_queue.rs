@@ -11,16 +11,13 @@ use crate::request::Reply;
 use crate::time::Instant;
 
 /// Number of steps that are proposed without waiting for more.
-const MOST_STEPS: usize = 256;
+const MAX_STEPS: usize = 256;
 
 /// Steps of one request.
 #[derive(Debug)]
 pub struct Waiting {
-    /// The request.
     pub request: RequestId,
-    /// When waiting ends.
     pub deadline: Instant,
-    /// The steps.
     pub steps: Vec<FinishStep>,
 }
 
@@ -47,7 +44,7 @@ impl FinishQueue {
     /// Adds the steps of a request.
     pub fn push(&mut self, waiting: Waiting) {
         self.steps += waiting.steps.len();
-        self.is_due |= self.steps >= MOST_STEPS;
+        self.is_due |= self.steps >= MAX_STEPS;
         self.queue.push(waiting);
     }
 
@@ -64,7 +61,7 @@ impl FinishQueue {
     }
 
     /// Proposes the steps with the next entry.
-    pub fn hurry(&mut self) {
+    pub fn mark_due(&mut self) {
         self.is_due |= !self.queue.is_empty();
     }
 
@@ -81,7 +78,7 @@ impl FinishQueue {
         let mut steps = 0;
         let fits = |waiting: &&Waiting| {
             steps += waiting.steps.len();
-            steps == waiting.steps.len() || steps <= MOST_STEPS
+            steps == waiting.steps.len() || steps <= MAX_STEPS
         };
         let count = self.queue.iter().take_while(fits).count();
         let due: Vec<Waiting> = self.queue.drain(..count).collect();

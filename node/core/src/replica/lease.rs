@@ -1,16 +1,18 @@
-//! The leader's lease, and the promise that it stands on.
+//! The leader lease, which lets a leader serve reads locally.
 //!
-//! A follower that accepts a heartbeat promises not to vote for one election timeout from then on. The leader learns of
-//! the promise from the answer, which carries the time at which the heartbeat was *sent*, on the leader's own clock. The
-//! promise cannot end before that time plus one election timeout. When a quorum has promised, no other leader can arise
-//! until the earliest of those promises ends; the lease ends at 0.8 of that, which leaves clocks room to run 20 % apart.
+//! A follower that accepts a heartbeat promises not to vote for one election timeout. Its response echoes the time at
+//! which the heartbeat was *sent*, on the leader's clock. The promise therefore lasts at least one election timeout
+//! from that time. Once a quorum has promised, no other leader can be elected until the earliest of those promises
+//! ends. The lease lasts 80% of the timeout, which tolerates clock rates that differ by 20%.
 //!
-//! The clock must include the time for which the machine is suspended: others elect a leader meanwhile. A read is checked against a time
-//! at which it had arrived. If the member stops between the check and the reply, the result is still linearizable, because the read
-//! takes effect at the time of the check, and its client was already waiting.
+//! # Invariants
 //!
-//! Broken on purpose in one case: a leadership transfer skips the voters' promise. So a leader that asks another to
-//! take over gives its lease up first, and never takes it again in that term: the request may still be on its way.
+//! - Leases, promises and locks use a clock that keeps running while the machine is suspended, because the other
+//!   members can elect a leader during that time.
+//! - A read is checked against a time after its arrival. A pause between the check and the reply is harmless, because
+//!   the read takes effect at the check, while its client was already waiting.
+//! - A leader that starts a leadership transfer never uses its lease again in that term. A transfer bypasses the
+//!   promises, and its request may still be in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use annulus_types::id::MemberId;
 use crate::bugs::{Bug, planted};
 use crate::time::Instant;
 
-/// A leader's lease on answering reads alone.
+/// The promises of followers that allow a leader to serve reads locally.
 #[derive(Debug, Default)]
 pub struct Lease {
     /// For each voter, when the latest heartbeat that it has accepted was sent.
@@ -29,7 +31,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A new term begins: no promise carries over.
+    /// Clears all promises for a new term.
     pub fn reset(&mut self) {
         *self = Self::default();
     }
@@ -39,7 +41,7 @@ impl Lease {
         self.forfeited = true;
     }
 
-    /// A voter has accepted the heartbeat that was sent at `sent`.
+    /// Records that `voter` accepted the heartbeat that was sent at `sent`.
     pub fn promise(&mut self, voter: MemberId, sent: Instant, now: Instant) {
         let sent = if planted(Bug::LeaseNotShortenedAfterPause) { now } else { sent.min(now) };
         let latest = self.promised.entry(voter.get()).or_default();
@@ -54,7 +56,7 @@ impl Lease {
         let others = voters.iter().filter(|voter| **voter != leader.get());
         let mut promised: Vec<Instant> = others.filter_map(|voter| self.promised.get(voter).copied()).collect();
         promised.sort_unstable_by(|a, b| b.cmp(a));
-        // The leader is one of the majority itself, if it is a voter: in a joint configuration it may be one of the other half.
+        // The leader counts toward the majority only if it is in this half of a joint configuration.
         let needed = (voters.len() / 2 + 1).saturating_sub(usize::from(voters.contains(&leader.get())));
         match needed.checked_sub(1) {
             None => true,
@@ -62,7 +64,7 @@ impl Lease {
         }
     }
 
-    /// What a known bug takes for a lease: as many promises as a majority of the voters needs, also of learners.
+    /// Like [`Self::holds`], but also counts learners. Only for a planted bug.
     pub fn holds_with(&self, now: Instant, voters: &[u64], learners: &[u64], election_timeout: Duration) -> bool {
         let is_fresh =
             |id: &&u64| self.promised.get(id).is_some_and(|sent| now < *sent + election_timeout.mul_f64(0.8));
@@ -70,14 +72,15 @@ impl Lease {
         !self.forfeited && fresh + 1 > voters.len() / 2
     }
 
-    /// Whether a majority of these voters, the leader included if it is one, has answered a heartbeat that was sent at `since` or later.
-    pub fn is_answered_since(&self, since: Instant, leader: MemberId, voters: &[u64]) -> bool {
+    /// Returns whether a majority of `voters` has acknowledged a heartbeat sent at `since` or later. The leader always
+    /// counts.
+    pub fn has_quorum_since(&self, since: Instant, leader: MemberId, voters: &[u64]) -> bool {
         let answers = |id: &&u64| **id == leader.get() || self.promised.get(id).is_some_and(|sent| *sent >= since);
         voters.iter().filter(answers).count() > voters.len() / 2
     }
 
-    /// Whether a voter has answered a heartbeat that was sent within this time.
-    pub fn heard_within(&self, now: Instant, voter: MemberId, time: Duration) -> bool {
+    /// Returns whether `voter` has acknowledged a heartbeat sent within the last `time`.
+    pub fn responded_within(&self, now: Instant, voter: MemberId, time: Duration) -> bool {
         self.promised.get(&voter.get()).is_some_and(|sent| now.since(*sent) < time)
     }
 }
@@ -93,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_eight_tenths_of_an_election_timeout_after_a_quorums_heartbeats_were_sent() {
+    fn lease_lasts_80_percent_of_the_timeout_from_the_send_time() {
         let mut lease = Lease::default();
         let voters = [1, 2, 3];
         assert!(!lease.holds(Instant(0), member(1), &voters, TIMEOUT));
@@ -122,23 +125,20 @@ mod tests {
     }
 
     #[test]
-    fn only_answers_to_newer_heartbeats_count_for_a_majority() {
+    fn only_fresh_heartbeats_count_toward_a_majority() {
         let mut lease = Lease::default();
         lease.promise(member(2), Instant(1_000), Instant(2_000));
-        assert!(lease.is_answered_since(Instant(1_000), member(1), &[1, 2]));
-        assert!(!lease.is_answered_since(Instant(1_001), member(1), &[1, 2]), "one of two");
-        assert!(lease.is_answered_since(Instant(1_001), member(1), &[1]), "the leader needs no other");
-        assert!(!lease.is_answered_since(Instant(1_001), member(1), &[3]), "a voter that has never answered");
+        assert!(lease.has_quorum_since(Instant(1_000), member(1), &[1, 2]));
+        assert!(!lease.has_quorum_since(Instant(1_001), member(1), &[1, 2]), "one of two");
+        assert!(lease.has_quorum_since(Instant(1_001), member(1), &[1]), "the leader needs no other");
+        assert!(!lease.has_quorum_since(Instant(1_001), member(1), &[3]), "a voter that never responded");
         lease.forfeit();
-        assert!(
-            lease.is_answered_since(Instant(1_000), member(1), &[1, 2, 3]),
-            "a leader without a lease may ask, too"
-        );
+        assert!(lease.has_quorum_since(Instant(1_000), member(1), &[1, 2, 3]), "the check does not need a lease");
     }
 
-    /// In a joint configuration a leader asks for both halves; it may be in one of them only.
+    /// A joint configuration needs both halves, and the leader may be in only one.
     #[test]
-    fn a_leader_that_is_no_voter_of_a_half_needs_a_majority_of_it_without_itself() {
+    fn leader_does_not_count_in_a_half_that_excludes_it() {
         let mut lease = Lease::default();
         let (old, new) = ([1, 2, 3], [2, 3, 4]);
         lease.promise(member(2), Instant(1_000_000), Instant(1_000_000));
@@ -147,6 +147,6 @@ mod tests {
         lease.promise(member(4), Instant(900_000), Instant(1_000_000));
         assert!(lease.holds(Instant(1_299_999), member(1), &new, TIMEOUT), "two of three");
         assert!(!lease.holds(Instant(1_300_000), member(1), &new, TIMEOUT), "the later of the two is not enough");
-        assert!(!lease.holds(Instant(1_000_001), member(1), &[5], TIMEOUT), "a sole voter that is another");
+        assert!(!lease.holds(Instant(1_000_001), member(1), &[5], TIMEOUT), "the only voter is another member");
     }
 }

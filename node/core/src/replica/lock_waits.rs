@@ -1,7 +1,7 @@
 //! Requests that wait for a lock. Their places in the lock's queue are replicated, but only the leader knows the requests. After a change
 //! of the leader, clients repeat their requests, and get the same places by their owner and idempotency key.
 //!
-//! Clients that have not repeated their requests [`PLACE_KEPT_MS`] after the change are gone. The leader then gives their places up.
+//! The leader removes the places of clients that have not retried within [`PLACE_KEPT_MS`] after the change.
 //!
 //! A client that has lost its connection keeps its place for some time from format level 2 on. The state machine decides for how long, so
 //! that the next leader gives the place up at the same time.
@@ -28,17 +28,17 @@ pub struct LockWaits {
     places: BTreeMap<u64, Vec<Waiting>>,
     count: usize,
     /// Places that no request waits for.
-    leaving: Vec<Left>,
+    leaving: Vec<AbandonedPlace>,
     /// Requests whose client disconnected before their entry was applied.
     cancelled: BTreeSet<RequestId>,
-    /// The search for clients that have not asked this leader.
+    /// The search for clients that have not retried with this leader.
     search: Option<Search>,
 }
 
 /// A search for places that no request waits for, over all locks.
 #[derive(Debug)]
 struct Search {
-    /// When it begins.
+    /// Start time of the search.
     at: Instant,
     is_due: bool,
     /// The last lock that was searched.
@@ -47,17 +47,17 @@ struct Search {
 
 /// A place that no request waits for.
 #[derive(Debug)]
-pub struct Left {
+pub struct AbandonedPlace {
     name: Name,
     token: u64,
-    /// Index of the latest entry that asked for it.
+    /// Index of the last acquire entry for the place.
     asked: u64,
     /// Whether the client has lost its connection. Otherwise its wait is over.
     is_disconnected: bool,
 }
 
-impl Left {
-    /// The command that reports it to the lock, in a store with this format level.
+impl AbandonedPlace {
+    /// Returns the command that gives up the place at this format level.
     pub fn command(&self, format_level: u16) -> Command {
         let (name, token, asked) = (self.name.clone(), self.token, self.asked);
         if self.is_disconnected && format_level >= 2 {
@@ -80,25 +80,25 @@ struct Waiting {
 }
 
 impl LockWaits {
-    /// This replica leads from now on. Clients that waited at the last leader have some time to ask this one.
+    /// Starts the grace period in which waiters of the previous leader can retry.
     pub fn begin_leading(&mut self, now: Instant) {
         let at = now + Duration::from_millis(PLACE_KEPT_MS);
         self.search = Some(Search { at, is_due: false, after: Bytes::new() });
     }
 
-    /// This replica does not lead.
+    /// Cancels the search, because this replica does not lead.
     pub fn end_search(&mut self) {
         self.search = None;
     }
 
-    /// Time has passed.
+    /// Starts the search once the grace period is over.
     pub fn tick(&mut self, now: Instant) {
         if let Some(search) = &mut self.search {
             search.is_due = search.at <= now;
         }
     }
 
-    /// The last lock that was searched for clients that are gone, if it is time to search the next ones.
+    /// Returns the cursor of the search, if the search is due.
     pub fn search_after(&self) -> Option<Bytes> {
         self.search.as_ref().filter(|search| search.is_due).map(|search| search.after.clone())
     }
@@ -106,7 +106,7 @@ impl LockWaits {
     /// Gives up the places among these that no request waits for. `next` is the last lock that was searched, if there may be more.
     pub fn searched(&mut self, places: Vec<WaitingPlace>, next: Option<Bytes>) {
         let lost = places.into_iter().filter(|place| !self.places.contains_key(&place.token));
-        let left = |WaitingPlace { name, token, asked }| Left { name, token, asked, is_disconnected: false };
+        let left = |WaitingPlace { name, token, asked }| AbandonedPlace { name, token, asked, is_disconnected: false };
         self.leaving.extend(lost.map(left));
         self.search = self.search.take().zip(next).map(|(search, after)| Search { after, ..search });
     }
@@ -133,12 +133,13 @@ impl LockWaits {
         let (name, asked) = (applied.name.clone(), position.index);
         match applied.outcome {
             Outcome::Queued { token, .. } if cancelled && self.places.contains_key(&token) => {
-                // Other requests with the same idempotency key wait for this place. This one was the last to ask for it.
+                // Other requests with the same idempotency key still wait for this place. Give them the index of this
+                // newer entry.
                 let waiting = self.places.get_mut(&token).into_iter().flatten();
                 waiting.for_each(|waiting| waiting.asked = waiting.asked.max(asked));
             }
             Outcome::Granted { token, .. } | Outcome::Queued { token, .. } if cancelled => {
-                self.leaving.push(Left { name, token, asked, is_disconnected: true });
+                self.leaving.push(AbandonedPlace { name, token, asked, is_disconnected: true });
             }
             Outcome::Queued { token, clock_ms } if !cancelled => {
                 self.places.entry(token).or_default().push(Waiting { request, name, deadline, asked, clock_ms });
@@ -153,12 +154,12 @@ impl LockWaits {
         }
     }
 
-    /// The request has a reply that does not depend on its entry.
+    /// Drops the cancellation of a request that got a reply without its entry.
     pub fn forget(&mut self, request: RequestId) {
         self.cancelled.remove(&request);
     }
 
-    /// Answers requests whose wait has ended. `again` is the reply to those that can be repeated.
+    /// Replies to requests whose wait has ended. `again` is the reply to those that should retry.
     pub fn end(&mut self, ended: &[WaitEnd], again: &Reply, mut answer: impl FnMut(RequestId, Reply)) {
         for one in ended {
             let (WaitEnd::Granted { token, .. } | WaitEnd::Gone { token, .. }) = one;
@@ -206,7 +207,7 @@ impl LockWaits {
             // The last request gives up the place, with the index of the latest request for it.
             waiting.iter_mut().for_each(|waiting| waiting.asked = asked);
             if let Some(name) = name.filter(|_| waiting.is_empty()) {
-                leaving.push(Left { name, token: *token, asked, is_disconnected });
+                leaving.push(AbandonedPlace { name, token: *token, asked, is_disconnected });
             }
             !waiting.is_empty()
         });
@@ -215,12 +216,12 @@ impl LockWaits {
     }
 
     /// Removes the next place that no request waits for. Put it back if its command can't be proposed.
-    pub fn next_leaving(&mut self) -> Option<Left> {
+    pub fn next_leaving(&mut self) -> Option<AbandonedPlace> {
         self.leaving.pop()
     }
 
     /// Adds a place that could not be given up yet.
-    pub fn put_back(&mut self, left: Left) {
+    pub fn put_back(&mut self, left: AbandonedPlace) {
         self.leaving.push(left);
     }
 

@@ -1,4 +1,4 @@
-//! A replica's log in memory: what Raft reads from, and the mirror of what the WAL holds.
+//! A replica's in-memory log. Raft reads from it, and it mirrors the WAL.
 //!
 //! ```text
 //!     start            last
@@ -14,7 +14,7 @@ use raft::{GetEntriesContext, RaftState, StorageError};
 use crate::group::{Configuration, LogPosition};
 use crate::replica::write::GroupWrite;
 
-/// Memory that an entry takes beside its payload, in bytes; a rough figure, for budgets only.
+/// Approximate memory of an entry in addition to its payload. Used only for budgets.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// The log of one replica.
@@ -22,58 +22,58 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 pub struct Log {
     start: LogPosition,
     entries: VecDeque<Entry>,
-    /// For each entry: how much memory it takes with all before it, those included that were dropped from the front.
+    /// Cumulative size up to each entry, including compacted entries.
     ends: VecDeque<usize>,
-    /// The same for the last entry that was dropped from the front.
+    /// Cumulative size of the compacted entries.
     dropped: usize,
     hard_state: HardState,
-    /// Who votes and who learns, as of the last applied entry.
+    /// The configuration as of the last applied entry.
     configuration: Configuration,
     applied: LogPosition,
 }
 
-/// Entries that do not follow on what is there: the WAL has lost something in between.
+/// A gap in the log, which means that the WAL has lost entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the log ends at index {last}, and the next entry that was read back is {next}")]
 pub struct Gap {
-    /// The last index that is there.
+    /// The last index before the gap.
     pub last: u64,
-    /// The index that came next.
+    /// The first index after the gap.
     pub next: u64,
 }
 
 impl Log {
-    /// The point that the log starts after.
+    /// Returns the position before the first entry.
     pub fn start(&self) -> LogPosition {
         self.start
     }
 
-    /// The last entry; the start when there is none.
+    /// Returns the position of the last entry, or the start if the log is empty.
     pub fn last(&self) -> LogPosition {
         self.entries.back().map_or(self.start, |entry| LogPosition { index: entry.index, term: entry.term })
     }
 
-    /// The last entry that the state holds.
+    /// Returns the position of the last applied entry.
     pub fn applied(&self) -> LogPosition {
         self.applied
     }
 
-    /// Says that the state now holds everything up to here.
+    /// Records that the state contains all entries up to `applied`.
     pub fn set_applied(&mut self, applied: LogPosition) {
         self.applied = applied;
     }
 
-    /// Who votes and who learns, as of the last applied entry.
+    /// Returns the voters and learners as of the last applied entry.
     pub fn conf_state(&self) -> &ConfState {
         &self.configuration.state
     }
 
-    /// The same, with the epoch that it was decided under.
+    /// Returns the applied configuration, including its epoch.
     pub fn configuration(&self) -> &Configuration {
         &self.configuration
     }
 
-    /// The entry that was applied last has changed who votes and who learns.
+    /// Records the configuration that the last applied entry set.
     pub fn set_configuration(&mut self, configuration: Configuration) {
         self.configuration = configuration;
     }
@@ -83,12 +83,12 @@ impl Log {
         &self.hard_state
     }
 
-    /// Term, vote and commit as they now stand.
+    /// Sets the term, the vote and the commit index.
     pub fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
     }
 
-    /// Begins anew after this point with nothing in the log.
+    /// Empties the log and starts it after `start`.
     pub fn restart(&mut self, start: LogPosition) {
         self.start = start;
         self.entries.clear();
@@ -96,14 +96,14 @@ impl Log {
         self.dropped = 0;
     }
 
-    /// The state has been taken over from elsewhere and stands at this point.
+    /// Resets the log to an installed snapshot.
     pub fn install(&mut self, position: LogPosition, configuration: Configuration) {
         self.restart(position);
         self.applied = position;
         self.configuration = configuration;
     }
 
-    /// Adds entries; the first takes the place of whatever stood at its index and after.
+    /// Appends entries, first truncating any existing entries from their index on.
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry>) -> Result<(), Gap> {
         for entry in entries {
             let last = self.last().index;
@@ -139,13 +139,13 @@ impl Log {
         }
     }
 
-    /// Panics when the log contradicts itself.
+    /// Panics if the size accounting is wrong.
     pub fn check(&self) {
-        assert_eq!(self.entries.len(), self.ends.len(), "what each entry takes is known");
+        assert_eq!(self.entries.len(), self.ends.len(), "each entry has a size");
         assert_eq!(self.bytes(), self.entries.iter().map(size).sum::<usize>(), "all bytes are counted");
     }
 
-    /// Drops applied entries from the front until the log takes no more than this many bytes.
+    /// Drops applied entries from the front until the log fits into `budget_bytes`.
     pub fn compact(&mut self, budget_bytes: usize) {
         while self.bytes() > budget_bytes {
             match self.entries.front() {
@@ -159,7 +159,7 @@ impl Log {
         }
     }
 
-    /// What a new WAL segment must begin with: all that is not in the state yet.
+    /// Fills in the start of a new WAL segment: the hard state and all unapplied entries.
     pub fn base(&self, write: &mut GroupWrite) {
         write.log_start = Some(self.applied);
         write.hard_state = Some(self.hard_state.clone());
@@ -180,7 +180,7 @@ impl Log {
         self.entries.get(self.offset(index)?)
     }
 
-    /// Where an entry is or would be; `None` for those that the log starts after.
+    /// Returns the offset of `index` in `entries`, or `None` if it is compacted.
     fn offset(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.start.index + 1)?).ok()
     }
@@ -236,7 +236,7 @@ impl raft::Storage for Log {
         Ok(self.last().index)
     }
 
-    /// Only the metadata: the records follow in chunks, from a view taken at the same point (see `stream`).
+    /// Returns only the metadata. The records follow in chunks (see `stream`).
     fn snapshot(&self, request_index: u64, _: u64) -> raft::Result<Snapshot> {
         if self.applied.index < request_index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
@@ -259,16 +259,16 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_counted_through_all_that_happens_to_a_log() {
+    fn size_is_tracked_through_truncation_and_compaction() {
         let mut log = Log::default();
         let each = ENTRY_OVERHEAD_BYTES;
         log.append((1..=4).map(|index| entry(index, index as usize))).unwrap();
         assert_eq!(log.bytes(), 4 * each + 10);
         assert_eq!([0, 1, 3, 4, 9].map(|index| log.bytes_after(index)), [4 * each + 10, 3 * each + 9, each + 4, 0, 0]);
-        // Another leader's entries take the place of two.
+        // An entry of another leader replaces two entries.
         log.append([entry(3, 30)]).unwrap();
         assert_eq!(log.bytes(), 3 * each + 33);
-        // Only what is applied goes.
+        // Only applied entries are compacted.
         log.set_applied(LogPosition { index: 2, term: 1 });
         log.compact(0);
         assert_eq!((log.start().index, log.bytes()), (2, each + 30));

@@ -1,15 +1,26 @@
-//! How much of their logs a lane's groups keep in memory after it is applied, for followers that lag.
+//! Limits the applied log entries that a lane keeps in memory for lagging followers.
 //!
-//! A follower that needs what is gone gets a whole snapshot instead. One that is getting a snapshot right now needs the log
-//! from there: were that dropped, the snapshot would be of no use when it is whole, and the next one after it neither, for as
-//! long as clients write.
+//! # Why the log is kept for followers
+//!
+//! A follower that needs a compacted entry gets a snapshot, and then needs all entries after that snapshot. An even
+//! share of 16 MiB is only about 130 KB for each of 128 groups. Under steady writes, a rate-limited snapshot would be
+//! outdated on arrival, and so would each later one. So a leader also keeps the entries that its followers need, up to
+//! 64 MiB per lane, shared with max-min fairness. If that is not enough, the snapshot restarts and the minimum rate
+//! doubles (see `pace`). `annulus_lane_log_bytes` and `annulus_lane_snapshots_overtaken_total` show both effects.
+//!
+//! A larger share for all groups would mostly waste memory. The WAL cannot supply the entries, because it interleaves
+//! all groups and is deleted at each checkpoint. Throttling writes would make clients pay for moves.
+//!
+//! The cost is that a follower that is down makes its leaders keep up to 64 MiB per lane, plus the writes since the
+//! last checkpoint. In return, it needs no snapshot if it is back in time and finds the same leader. A new leader has
+//! only its even share.
 
 /// Memory for the entries that a lane keeps after they are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogBudget {
-    /// For every group alike, whether anybody needs them or not, in bytes over all groups.
+    /// Divided evenly among all groups, whether they need it or not.
     pub everyone_bytes: usize,
-    /// For what followers of groups that are led here still need, in bytes over all groups.
+    /// Divided among the groups led here whose followers still need entries.
     pub needed_bytes: usize,
 }
 
@@ -20,11 +31,11 @@ impl Default for LogBudget {
 }
 
 impl LogBudget {
-    /// The most that a group may keep, by what it needs in bytes, when the groups of a lane need this much.
+    /// Given the needs of all groups, returns a function from a group's need to its budget, in bytes.
     pub(crate) fn share(self, mut needs: Vec<usize>) -> impl Fn(usize) -> usize {
         let everyone = self.everyone_bytes / needs.len().max(1);
         needs.sort_unstable();
-        // Max-min fairness: whoever needs less than an even share leaves the rest to the others.
+        // Max-min fairness: a group that needs less than an even share leaves the rest to the others.
         let (mut left, mut level) = (self.needed_bytes, usize::MAX);
         for (at, need) in needs.iter().enumerate() {
             let even = left / (needs.len() - at);
@@ -43,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fits_is_kept_and_what_does_not_is_shared_fairly() {
+    fn budget_is_shared_with_max_min_fairness() {
         let budget = LogBudget { everyone_bytes: 40, needed_bytes: 100 };
         let kept = |needs: &[usize]| {
             let share = budget.share(needs.to_vec());

@@ -1,4 +1,4 @@
-//! What a group replicates: the map, or a partition.
+//! Dispatches to the state machine of the map or of a partition.
 
 use annulus_types::id::GroupId;
 use bytes::Bytes;
@@ -11,38 +11,32 @@ use crate::partition::{Applied as Done, Outcome, Partition, lock, txn};
 use crate::replica::error::Error;
 use crate::state::{State, TableId};
 
-/// What a group replicates.
+/// The state machine of a group.
 #[derive(Debug)]
 pub enum Machine {
-    /// The map.
     Map(map::machine::Machine),
-    /// A partition.
     Partition(Partition),
 }
 
-/// What came of a committed entry.
+/// The result of applying a committed entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Applied {
-    /// Nothing that anybody waits for.
+    /// No request waits for this entry.
     Nothing,
-    /// A write was done, or found that it must not be.
     Write(Outcome),
-    /// A command to a lock was done, or found that it must not be.
     Lock(lock::Applied),
-    /// A transaction, or a part of it, was done, or found that it must not be.
     Txn(txn::Applied),
-    /// What has expired is gone, and with it some who waited for locks.
+    /// Expired records were removed, which ended these lock waits.
     Expired(Vec<lock::WaitEnd>),
-    /// The map was changed, and what is different; `None`: it was found to be another than was thought.
+    /// `None` if the change did not apply to the current map.
     Map(Option<Changed>),
-    /// The policy was replaced, or why not.
     Policy(map::policy::Outcome),
-    /// Who votes and who learns is to change.
+    /// The replica must apply this configuration step.
     Configure(Configure),
 }
 
 impl Machine {
-    /// The machine whose records are in this table.
+    /// Loads the machine from `table`.
     pub fn load(state: &dyn State, table: TableId) -> Result<Self, Error> {
         if table.group == GroupId::MAP {
             return Ok(Self::Map(map::machine::Machine::load(state, table)?));
@@ -80,7 +74,7 @@ impl Machine {
         }
     }
 
-    /// When something expires next, on the machine's clock.
+    /// Returns the next expiry time on the machine's clock.
     pub fn next_expiry_ms(&self) -> u64 {
         match self {
             Self::Map(_) => u64::MAX,
@@ -88,7 +82,7 @@ impl Machine {
         }
     }
 
-    /// How many locks are held, and how many wait for one.
+    /// Returns the number of held locks and the number of waiters.
     pub fn locks(&self) -> (u64, u64) {
         match self {
             Self::Map(_) => (0, 0),
@@ -96,7 +90,7 @@ impl Machine {
         }
     }
 
-    /// How many transactions are open, and for how many milliseconds the oldest has been.
+    /// Returns the number of open transactions and the age of the oldest, in milliseconds.
     pub fn open_txns(&self, state: &dyn State, clock_ms: u64) -> Result<(usize, u64), Error> {
         match self {
             Self::Partition(partition) if partition.open_count() > 0 => {
@@ -107,7 +101,7 @@ impl Machine {
         }
     }
 
-    /// Whether there are leases.
+    /// Returns whether any lock is held.
     pub fn has_leases(&self) -> bool {
         match self {
             Self::Map(_) => false,
@@ -115,7 +109,7 @@ impl Machine {
         }
     }
 
-    /// About how many bytes its keys and values take.
+    /// Returns the approximate size of the keys and values.
     pub fn bytes(&self) -> u64 {
         match self {
             Self::Map(_) => 0,
@@ -123,7 +117,7 @@ impl Machine {
         }
     }
 
-    /// Panics when the records contradict each other.
+    /// Panics if the records are inconsistent.
     pub fn check(&self, state: &dyn State) -> Result<(), Error> {
         match self {
             Self::Map(machine) => Ok(machine.check(state)?),

@@ -33,8 +33,8 @@ use crate::state::State;
 use crate::time::Instant;
 
 impl Replica {
-    /// Sets the time of day, for the history.
-    pub fn tell_wall_clock(&mut self, wall_ms: u64) {
+    /// Sets the Unix time in milliseconds, for the history.
+    pub fn set_wall_clock(&mut self, wall_ms: u64) {
         self.map_leader.wall_ms = wall_ms;
     }
 
@@ -60,7 +60,7 @@ impl Replica {
         }
     }
 
-    /// Nothing of an earlier leadership carries over.
+    /// Resets the map leader's state after a change of leadership.
     pub(super) fn start_leading_map(&mut self, now: Instant, round: &mut Round) {
         let not_leader = self.not_leader();
         round.replies.extend(self.map_leader.waiting.take().map(|waiting| (waiting.request, not_leader)));
@@ -75,17 +75,17 @@ impl Replica {
         }
     }
 
-    /// The map has changed: there may be a next step.
+    /// Schedules the planner, because the map has changed.
     pub(super) fn map_has_changed(&mut self) {
         self.map_leader.reports.note_news();
     }
 
-    /// Whether a command waits its turn.
+    /// Returns the number of queued commands (0 or 1).
     pub(super) fn commands_waiting(&self) -> usize {
         usize::from(self.map_leader.waiting.is_some())
     }
 
-    /// Takes a command; it is looked at when no change is under way.
+    /// Queues a command until no change is in flight. Rejects it if another one is queued.
     pub(super) fn take_command(&mut self, request: RequestId, deadline: Instant, intent: Intent, round: &mut Round) {
         if self.map_leader.waiting.is_some() {
             round.replies.push((request, Reply::Changed(Err(map::Refusal::ChangeInProgress))));
@@ -94,18 +94,18 @@ impl Replica {
         self.map_leader.waiting = Some(Waiting { request, deadline, intent, confirming: 0 });
     }
 
-    /// The command that waits, if its time is over.
+    /// Removes the queued command if its deadline has passed.
     pub(super) fn expired_command(&mut self, now: Instant) -> Option<RequestId> {
         let late = self.map_leader.waiting.take_if(|waiting| waiting.deadline <= now);
         late.map(|waiting| waiting.request)
     }
 
-    /// What is about to happen to the ring.
+    /// Returns the remaining moves and their progress.
     pub(super) fn plan(&self, now: Instant) -> Option<Plan> {
         self.map().map(|map| Plan::of(map, &self.map_leader.reports, now))
     }
 
-    /// Proposes the next change of the map, if there is one and none is under way.
+    /// Proposes the next change of the map, if there is one and none is in flight.
     pub(super) fn propose_map_change(&mut self, now: Instant, round: &mut Round) {
         let (Machine::Map(_), true) = (&self.machine, self.leads() && self.holds_own_term()) else { return };
         if self.map_leader.last_change_index > self.applied().index || self.node.raft.lead_transferee.is_some() {
@@ -126,8 +126,8 @@ impl Replica {
         }
     }
 
-    /// Whether nobody can have decided anything since the command that waits has come: by the lease, or because an entry
-    /// that was proposed later is committed. A leader that has once asked another to take over has no lease any more.
+    /// Returns whether this replica was still the leader after the queued command arrived. The lease proves that.
+    /// Without a lease, for example after an attempted transfer, it proposes an entry and waits until it is applied.
     fn is_confirmed(&mut self, now: Instant) -> bool {
         if self.lease_holds(now) {
             return true;
@@ -176,10 +176,11 @@ impl Replica {
         }
     }
 
-    /// Proposes what makes `next` of `map`; `None` when that is nothing, `Some(None)` when Raft takes nothing now.
+    /// Proposes the change from `map` to `next`. Returns `None` if they are equal, and `Some(None)` if Raft rejects the
+    /// proposal.
     fn propose_change(&mut self, map: &Map, next: &Map, reason: Reason) -> Option<Option<LogPosition>> {
         let change = Change::between(map, next, reason, self.map_leader.wall_ms)?;
-        assert!(change.apply(map).is_some(), "a change that was worked out can be applied");
+        assert!(change.apply(map).is_some(), "a computed change is valid");
         let position = self.propose(Entry::Change(change).encode());
         self.map_leader.last_change_index =
             position.map_or(self.map_leader.last_change_index, |position| position.index);
@@ -206,7 +207,7 @@ impl Replica {
         if self.leads() { Reply::Refused(Refusal::Busy) } else { self.not_leader() }
     }
 
-    /// A request to the map group that only reads.
+    /// Reads the history, or the map at `epoch`.
     pub(super) fn read_history(&self, epoch: Option<u64>, state: &dyn State) -> Result<Reply, Error> {
         let Machine::Map(machine) = &self.machine else { return Ok(Reply::Refused(Refusal::NoReplica)) };
         Ok(match epoch {

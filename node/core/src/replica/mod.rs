@@ -1,4 +1,4 @@
-//! A replica: one copy of one group. Raft decides what is committed, the machine decides what that means.
+//! A replica is one member's copy of a group: a Raft node and a state machine.
 //!
 //! ```text
 //!  request ─▶ propose ─▶┐                         ┌─▶ sends      (a leader's, at once)
@@ -7,9 +7,9 @@
 //!  persisted ──────────▶┘                         └─▶ committed entries ─▶ machine ─▶ replies
 //! ```
 //!
-//! Raft is raft-rs, driven as a `RawNode` with asynchronous persistence. Two things are ours because its own are not
-//! enough: the election timeout comes from the seed (see `Replica::reseed`), and the lease is measured on the clock
-//! (see `lease`). A replica never sends, writes or answers by itself: everything goes into the [`Round`].
+//! It drives a raft-rs `RawNode` with asynchronous persistence, with two additions: election timeouts are derived from
+//! a seed (see `Replica::reseed`), and the lease is measured with a clock (see `lease`). A replica does no I/O. It adds
+//! all messages, writes and replies to the [`Round`].
 
 mod admit;
 mod blocked;
@@ -93,28 +93,28 @@ pub struct Replica {
     sending: BTreeMap<MemberId, Sending>,
     sent_streams: u32,
     receiving: Option<Receiving>,
-    /// The epoch beside the configuration of the snapshot that was received last, until Raft says that it is to be installed.
+    /// Configuration epoch of the last received snapshot, kept until Raft installs it.
     installing_epoch: u64,
-    /// Records of the snapshot being received that the round is still to write.
+    /// Received snapshot records that the next round must write.
     staged: Vec<Staged>,
     /// The term that this replica leads in; 0 while it does not lead.
     led_term: u64,
-    /// The partition's clock at a point on this member's clock: as the leader last sent it, or as this replica took over.
+    /// A local time and the partition clock at that time, from the last heartbeat or change of leadership.
     clock: (Instant, u64),
     /// Index of the latest `Expire` or `ExtendLeases` entry that this leader has proposed.
     last_expiry_index: u64,
     /// Term in which this leader has extended every lease by its whole length; 0 after a long pause.
     leases_extended_in_term: u64,
-    /// Whether the group's record in the state is older than what was applied since.
+    /// Whether entries were applied since the [`GroupRecord`] was last written.
     unrecorded: bool,
-    /// Whether earlier rounds of this group wrote something that is not durable yet: the latest such round.
+    /// The latest round with writes of this group, while it is not durable.
     undurable: Option<u64>,
-    /// An earlier replica of this member was dropped, and no snapshot has told this one of its group yet: it does not know
-    /// what the first one had acknowledged.
-    reborn: bool,
-    /// The round that it was made in: what is said of earlier ones is about another replica of this group.
-    born_in: u64,
-    /// How the group's configuration should stand, by the newest map.
+    /// Whether this replica replaces a removed one and has no snapshot yet. It does not know what its predecessor
+    /// acknowledged.
+    is_recreated: bool,
+    /// The round that created this replica. Earlier rounds belong to its predecessor.
+    created_in_round: u64,
+    /// The target configuration from the newest map.
     wanted: Option<Wanted>,
     /// Format level of the newest map. It decides which kinds of entries and messages this replica may write.
     format_level: u16,
@@ -122,16 +122,16 @@ pub struct Replica {
     last_configure_index: u64,
     /// The last index of the log when the group's voters last changed: see [`Replica::is_established`].
     voters_changed_at_index: u64,
-    /// The change of voters that this leader is about to propose, and when it asked them whether they answer.
-    voters_asked: Option<(Step, Instant)>,
-    /// When this leader last asked another to take over because it is to be removed.
+    /// The pending change of voters, and the time at which the leader pinged them for it.
+    voters_pinged: Option<(Step, Instant)>,
+    /// Time of the last leadership transfer that was started because this leader is being removed.
     handed_over_at: Option<Instant>,
-    /// What the leader of the map group knows.
     map_leader: map_leader::MapLeader,
 }
 
 impl Replica {
-    /// The replica as it was recovered. It starts as a follower and keeps its promises from before the restart.
+    /// Creates a replica from its recovered state. It starts as a follower and keeps its promises from before the
+    /// restart.
     pub fn new(
         settings: Settings,
         recovered: Recovering,
@@ -140,7 +140,7 @@ impl Replica {
         now: Instant,
     ) -> Result<Self, Error> {
         let group = recovered.group;
-        let (generation, reborn) = (recovered.generation, recovered.reborn);
+        let (generation, is_recreated) = (recovered.generation, recovered.is_recreated);
         let log = recovered.finish()?;
         let applied = log.applied().index;
         let config = raft::Config {
@@ -154,7 +154,7 @@ impl Replica {
             max_inflight_msgs: 128,
             check_quorum: true,
             pre_vote: true,
-            // Followers learn the commit index with the next entry or heartbeat; a message of its own costs more than it gives.
+            // Followers learn the commit index with the next entry or heartbeat, which saves a message.
             skip_bcast_commit: true,
             max_uncommitted_size: settings.max_uncommitted_bytes,
             max_committed_size_per_ready: 4 * 1024 * 1024,
@@ -188,13 +188,13 @@ impl Replica {
             leases_extended_in_term: 0,
             unrecorded: true,
             undurable: None,
-            reborn,
-            born_in: 0,
+            is_recreated,
+            created_in_round: 0,
             wanted: None,
             format_level: 0,
             last_configure_index: 0,
             voters_changed_at_index: 0,
-            voters_asked: None,
+            voters_pinged: None,
             handed_over_at: None,
             map_leader: map_leader::MapLeader::default(),
         };
@@ -202,15 +202,15 @@ impl Replica {
         Ok(replica)
     }
 
-    /// The replica itself is only durable with this round: it says nothing to anyone before.
+    /// Marks the replica as first written in `round`. It sends nothing before that round is durable.
     pub fn begins_in(&mut self, round: u64) {
         self.undurable = Some(round);
-        self.born_in = round;
+        self.created_in_round = round;
     }
 
-    /// The replica has nothing yet, not even on the disk, and was made in this round.
+    /// Marks the replica as created in `round`, without any data on disk.
     pub fn begins_blank_in(&mut self, round: u64) {
-        self.born_in = round;
+        self.created_in_round = round;
     }
 
     /// The group that this is a copy of.
@@ -218,7 +218,7 @@ impl Replica {
         self.group
     }
 
-    /// Who leads the group, as far as this replica knows.
+    /// Returns the leader that this replica knows.
     pub fn leader(&self) -> Option<MemberId> {
         MemberId::new(self.node.raft.leader_id)
     }
@@ -233,22 +233,22 @@ impl Replica {
         self.node.raft.term
     }
 
-    /// The last entry that the state holds.
+    /// Returns the position of the last applied entry.
     pub fn applied(&self) -> LogPosition {
         self.node.store().applied()
     }
 
-    /// How many requests wait for an answer.
+    /// Returns the number of pending requests.
     pub fn waiting(&self) -> usize {
         self.pending.len() + self.txns.len() + self.commands_waiting()
     }
 
-    /// How many locks are held, and how many wait for one.
+    /// Returns the number of held locks and the number of waiters.
     pub fn locks(&self) -> (u64, u64) {
         self.machine.locks()
     }
 
-    /// How many transactions are open, and for how many milliseconds the oldest has been.
+    /// Returns the number of open transactions and the age of the oldest, in milliseconds.
     pub fn open_txns(&self, now: Instant, state: &dyn State) -> Result<(usize, u64), Error> {
         self.machine.open_txns(state, self.clock_ms(now))
     }
@@ -268,7 +268,7 @@ impl Replica {
         self.node.raft.raft_log.committed
     }
 
-    /// The group's machine has its records here.
+    /// Returns the table that stores the state machine's records.
     pub fn table(&self) -> TableId {
         TableId { group: self.group, generation: self.generation }
     }
@@ -279,24 +279,25 @@ impl Replica {
         LogPosition { index: log.last_index(), term: log.last_term() }
     }
 
-    /// Whether this replica has nothing yet, and so nothing to show: no snapshot has told it of the group.
+    /// Returns whether this replica still waits for its first snapshot.
     pub fn is_blank(&self) -> bool {
         self.conf_state().voters.is_empty()
     }
 
-    /// Whether this replica may vote. One that was made after another was dropped does not know whether it votes until a
-    /// snapshot tells it: its empty log looks older than any, also than that of a member which still counts it as a voter of a
-    /// configuration that is long left. The first one of a member has acknowledged nothing, and may be needed: a store may
-    /// change before all of it has heard of its first map.
+    /// Returns whether this replica may vote.
+    ///
+    /// A blank replica that replaces a removed one may not. With its empty log it would vote for any candidate, even
+    /// one with an obsolete configuration. A member's first replica of a group may vote, because it has acknowledged
+    /// nothing. Its vote can be needed if the map changes before all members have received the first map.
     pub fn has_vote(&self) -> bool {
-        !(self.reborn && self.is_blank()) || planted(Bug::BlankReplicaVotes)
+        !(self.is_recreated && self.is_blank()) || planted(Bug::BlankReplicaVotes)
     }
 
     fn conf_state(&self) -> &ConfState {
         self.node.store().conf_state()
     }
 
-    /// Takes a message from another replica.
+    /// Processes a message from another replica.
     pub fn step(
         &mut self,
         now: Instant,
@@ -322,10 +323,10 @@ impl Replica {
         }
     }
 
-    /// Time has passed: this many ticks, of which `first` is the number of the first in its lane's count.
+    /// Advances time by `ticks` ticks. `first` is the lane's number of the first one.
     pub fn tick(&mut self, now: Instant, first: u64, ticks: u32, round: &mut Round) {
         if ticks >= ELECTION_TICKS {
-            // Nobody listened here for so long: holders may have tried to renew their leases.
+            // The process was paused, so lock holders may have failed to renew. Extend their leases again.
             self.leases_extended_in_term = 0;
         }
         for number in first..first + u64::from(ticks) {
@@ -337,20 +338,20 @@ impl Replica {
             }
         }
         self.propose_expiry(now);
-        self.txns.finish_queue.hurry();
+        self.txns.finish_queue.mark_due();
         self.find_abandoned(now, round);
         self.pending.lock_waits.tick(now);
         self.rebalance(now);
         self.reconfigure(now);
         if self.waiting() > 0 {
-            self.answer_expired(now, round);
+            self.reply_to_expired(now, round);
         }
         if !self.sending.is_empty() {
             self.tick_streams(now, round);
         }
     }
 
-    /// The peer can't be reached: Raft stops sending ahead to it.
+    /// Reports an unreachable peer to Raft, which stops pipelining entries to it.
     pub fn unreachable(&mut self, member: MemberId) {
         if self.leads() {
             self.node.report_unreachable(member.get());
@@ -367,7 +368,7 @@ impl Replica {
             || self.txns.finish_queue.is_due()
     }
 
-    /// Whether everything that this replica's log holds is durable, what the round is still to write included.
+    /// Returns whether the whole log is durable, including entries that no round has taken yet.
     fn is_durable(&self) -> bool {
         let log = &self.node.raft.raft_log;
         self.undurable.is_none() && log.unstable_entries().is_empty() && log.unstable_snapshot().is_none()
@@ -392,7 +393,7 @@ impl Replica {
         (to, PeerMessage { group: self.group, body: Body::Raft { message, stamp } })
     }
 
-    /// Panics when the replica contradicts itself.
+    /// Panics if the log or the records are inconsistent.
     pub fn check(&self, state: &dyn State) -> Result<(), Error> {
         self.check_log();
         self.check_records(state)
@@ -401,9 +402,9 @@ impl Replica {
     /// Panics if the log or the waiting requests are inconsistent.
     pub(crate) fn check_log(&self) {
         let log = self.node.store();
-        assert!(log.start().index <= log.applied().index, "the log reaches back to what is applied");
-        assert!(log.applied().index <= self.committed(), "only what is committed is applied");
-        assert!(self.committed() <= self.last_index(), "only what is in the log is committed");
+        assert!(log.start().index <= log.applied().index, "only applied entries are compacted");
+        assert!(log.applied().index <= self.committed(), "only committed entries are applied");
+        assert!(self.committed() <= self.last_index(), "committed entries are in the log");
         log.check();
         assert!(self.sending.is_empty() || self.led_term != 0, "only a leader sends snapshots");
         self.pending.lock_waits.check();

@@ -1,79 +1,95 @@
-//! How fast a lane sends snapshots: as fast as they can go while the writes of its clients do not wait longer for that.
+//! Rate limit for a lane's outgoing snapshots. They are sent as fast as possible without slowing down client writes.
 //!
-//! A token bucket whose rate adapts. In windows of a quarter of a second the lane compares how long its clients' writes took
-//! (from the proposal to the answer) with how long they take when nothing is sent: longer, and the rate falls to half of what
-//! was sent; not so, and it rises by an eighth; without any writes it doubles, and when there were none for half a minute it
-//! rises eightfold. It does not fall below a least rate, which doubles when a snapshot took longer than the log could be
-//! kept for it. Now and then it sends nothing for a window, to hear how long writes take without that. This is the
-//! delay-based congestion control of LEDBAT (RFC 6817) with the foreground's own latency as the signal, because what moves
-//! shares more with it than a link: processors, the disk of each replica, and this lane's rounds.
+//! The limit is a token bucket. After each 250 ms window, the lane compares the latency of client writes (from proposal
+//! to reply) with a baseline measured without snapshots, and adapts the rate:
+//!
+//! | client writes | new rate |
+//! | --- | --- |
+//! | mean above 1.4 times the baseline, or maximum above 1.8 times | half of the rate that was sent |
+//! | normal latency | one eighth higher |
+//! | none | doubled |
+//! | none for 30 s | eight times higher |
+//!
+//! The rate stays between a minimum (initially 1 MiB/s) and `max_move_rate`. The minimum doubles when log compaction
+//! overtakes a snapshot. Every 32 windows, or when there is no baseline, the lane pauses for one window to measure the
+//! baseline.
+//!
+//! # Why write latency is the signal
+//!
+//! Snapshots share CPUs, disks and rounds with client requests, and the bottleneck differs between machines. A fixed
+//! rate would be too slow when idle and too fast under load. So the lane controls the latency that it must protect,
+//! like the delay-based congestion control of LEDBAT (RFC 6817). For the same reason, a receiver queues chunks while
+//! its checkpoints are behind (`lane::waiting_chunks`), and checkpoints run at low priority in steps of 1 MiB unless no
+//! client has written for 30 s.
+//!
+//! The cost is that a client load that grows during a move looks like congestion. The move then slows to the minimum
+//! rate until the baseline adapts, which takes at least a minute if the latency doubles.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// How long a window lasts.
+/// Length of a measurement window.
 const WINDOW: Duration = Duration::from_millis(250);
-/// The rate at first, and the least unless that is raised, in bytes a second.
-const LEAST_RATE: u64 = 1 << 20;
-/// How high the least rate may become.
-const HIGHEST_LEAST_RATE: u64 = 64 << 20;
-/// After so long without a snapshot that took too long, a least rate that was raised falls to half of what it is.
-const LEAST_FALLS_AFTER: Duration = Duration::from_secs(60);
-/// The highest rate unless a limit is set.
+/// Initial and default minimum rate, in bytes per second.
+const MIN_RATE: u64 = 1 << 20;
+/// Upper bound for the minimum rate.
+const MIN_RATE_CAP: u64 = 64 << 20;
+/// A raised minimum rate halves after this time without an overtaken snapshot.
+const MIN_RATE_DECAY_AFTER: Duration = Duration::from_secs(60);
+/// Default maximum rate, in bytes per second.
 pub const HIGHEST_RATE: u64 = 4 << 30;
-/// The limit of a lane that sends as fast as it can, whatever that does to its clients.
+/// A limit that disables pacing, regardless of the effect on clients.
 pub const UNPACED: u64 = u64::MAX;
-/// The bucket holds what flows in this time, at least.
+/// Capacity of the token bucket, as time at the current rate.
 const BURST: Duration = Duration::from_millis(4);
-/// Writes wait too long when they take this many times what they took when nothing was sent, in tenths: on average, and
-/// the slowest of a window.
-const STRAINED_MEAN: u64 = 14;
-const STRAINED_MAX: u64 = 18;
-/// The slowest of fewer writes says nothing.
-const FEWEST_WRITES: u64 = 8;
-/// After so many windows in which something was sent, nothing is for one.
+/// Congestion thresholds for the mean and the maximum latency of a window, in tenths of the baseline.
+const CONGESTED_MEAN: u64 = 14;
+const CONGESTED_MAX: u64 = 18;
+/// Minimum number of writes for the maximum latency to be meaningful.
+const MIN_SAMPLES: u64 = 8;
+/// Number of sending windows between two baseline measurements.
 const WINDOWS_BETWEEN_PAUSES: u32 = 32;
-/// Without a write for so long there seems to be nobody who writes.
-const ALONE_AFTER: Duration = Duration::from_secs(30);
-/// Then the rate grows by this factor.
-const GROWS_ALONE: u64 = 8;
-/// How fast what is known of the quiet follows a window without moves, and one that only pauses (others may go on, and it
-/// must not grow used to that): by one part of so many.
-const FOLLOWS: u64 = 8;
-const FOLLOWS_PAUSE: u64 = 32;
-/// What took more than this many times what was known counts as that: one stall of a disk is not what is usual.
-const BELIEVED: u64 = 4;
+/// Time without client writes after which the lane counts as idle.
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+/// Growth factor of the rate while the lane is idle.
+const IDLE_GROWTH: u64 = 8;
+/// Smoothing divisors of the baseline, for a window without moves and for a pause. A pause has less weight, because
+/// other lanes may still be sending.
+const SMOOTHING: u64 = 8;
+const PAUSE_SMOOTHING: u64 = 32;
+/// A sample is capped at this multiple of the baseline, so that one disk stall does not distort it.
+const MAX_SAMPLE_FACTOR: u64 = 4;
 
-/// How fast a lane sends snapshots.
+/// Adaptive rate limiter for a lane's outgoing snapshots.
 #[derive(Debug)]
 pub struct Pace {
     limit: u64,
     rate: u64,
-    /// How many snapshots had to start over because the log after them was gone.
+    /// Number of snapshots that restarted because the log after them was compacted.
     times_overtaken: u64,
-    /// The least rate, and when it was last raised or fell.
-    least: u64,
-    least_set_at: Option<Instant>,
-    /// Bytes that may be sent now; below 0 after a chunk that was larger than what was left.
+    /// The current minimum rate.
+    min_rate: u64,
+    min_rate_set_at: Option<Instant>,
+    /// Available tokens, in bytes. Negative after a chunk that exceeded them.
     budget: i64,
     refilled_at: Instant,
     window: Window,
-    /// What writes took in windows in which nothing was sent: the mean and the slowest, smoothed. 0: not known.
-    quiet_us: (u64, u64),
-    /// Windows in which something was sent since one in which nothing was.
-    noisy: u32,
+    /// Smoothed mean and maximum write latency without snapshots, or 0 if unknown.
+    baseline_us: (u64, u64),
+    /// Number of consecutive windows in which chunks were sent.
+    sending_windows: u32,
     /// Nothing is sent until this window ends.
     pauses: bool,
-    /// When a window ended last in which a write was heard of.
+    /// End of the last window with a client write.
     wrote_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 struct Window {
     began_at: Instant,
-    /// Whether a write was proposed or applied here, answered or not.
-    heard: bool,
+    /// Whether a write was proposed or applied, even if it got no reply.
+    has_writes: bool,
     writes: u64,
     sum_us: u64,
     max_us: u64,
@@ -84,15 +100,15 @@ impl Default for Pace {
     fn default() -> Self {
         Self {
             limit: HIGHEST_RATE,
-            rate: LEAST_RATE,
+            rate: MIN_RATE,
             times_overtaken: 0,
-            least: LEAST_RATE,
-            least_set_at: None,
+            min_rate: MIN_RATE,
+            min_rate_set_at: None,
             budget: 0,
             refilled_at: Instant::default(),
             window: Window::default(),
-            quiet_us: (0, 0),
-            noisy: 0,
+            baseline_us: (0, 0),
+            sending_windows: 0,
             pauses: false,
             wrote_at: None,
         }
@@ -100,14 +116,14 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Never sends faster than this many bytes a second; [`UNPACED`]: never waits at all.
+    /// Sets the maximum rate. [`UNPACED`] disables pacing.
     pub fn set_limit(&mut self, bytes_per_second: u64) {
-        self.limit = bytes_per_second.max(LEAST_RATE);
+        self.limit = bytes_per_second.max(MIN_RATE);
         self.rate = self.rate.min(self.limit);
-        self.least = self.least.min(self.limit);
+        self.min_rate = self.min_rate.min(self.limit);
     }
 
-    /// Bytes a second that may be sent now.
+    /// Returns the current rate, in bytes per second.
     pub fn rate(&self) -> u64 {
         self.rate
     }
@@ -125,7 +141,7 @@ impl Pace {
         self.budget > 0 && !self.pauses
     }
 
-    /// How long until another chunk may be sent.
+    /// Returns the time until another chunk may be sent.
     pub fn wait(&self, now: Instant) -> Duration {
         if self.limit == UNPACED {
             return Duration::ZERO;
@@ -138,100 +154,100 @@ impl Pace {
         flows_in.saturating_sub(now.since(self.refilled_at))
     }
 
-    /// A chunk of this many bytes was sent.
+    /// Records a sent chunk.
     pub fn sent(&mut self, bytes: usize) {
         let bytes = bytes as u64;
         self.budget = self.budget.saturating_sub_unsigned(bytes);
         self.window.sent += bytes;
     }
 
-    /// A snapshot took so long that the log after it could not be kept. If it was this pace that held it back the least rate
-    /// doubles, or there would be no end to snapshots of a group that is written to a lot; once for all snapshots of a window.
+    /// Records that log compaction overtook a snapshot. If pacing delayed it, the minimum rate doubles, at most once
+    /// per window. Otherwise snapshots of a busy group would restart forever.
     pub fn overtaken(&mut self, now: Instant, by_the_pace: bool) {
         self.times_overtaken += 1;
-        let just_now = self.least_set_at.is_some_and(|at| now.since(at) < WINDOW);
+        let just_now = self.min_rate_set_at.is_some_and(|at| now.since(at) < WINDOW);
         if !by_the_pace || just_now {
             return;
         }
-        self.least = self.least.saturating_mul(2).min(HIGHEST_LEAST_RATE).min(self.limit);
-        self.least_set_at = Some(now);
-        self.rate = self.rate.max(self.least);
+        self.min_rate = self.min_rate.saturating_mul(2).min(MIN_RATE_CAP).min(self.limit);
+        self.min_rate_set_at = Some(now);
+        self.rate = self.rate.max(self.min_rate);
     }
 
-    /// How many snapshots were.
+    /// Returns the number of overtaken snapshots.
     pub fn times_overtaken(&self) -> u64 {
         self.times_overtaken
     }
 
-    /// A client's write was proposed or applied here: by this leader, or by another for this replica to follow.
-    pub fn hear_write(&mut self) {
-        self.window.heard = true;
+    /// Records that a client write was proposed or applied, as leader or follower.
+    pub fn record_write(&mut self) {
+        self.window.has_writes = true;
     }
 
-    /// Whether no client's write was heard of lately: then nobody waits for the disk.
-    pub fn is_alone(&self, now: Instant) -> bool {
-        !self.window.heard && self.wrote_at.is_none_or(|at| now.since(at) >= ALONE_AFTER)
+    /// Returns whether there were no recent client writes.
+    pub fn is_idle(&self, now: Instant) -> bool {
+        !self.window.has_writes && self.wrote_at.is_none_or(|at| now.since(at) >= IDLE_AFTER)
     }
 
-    /// A client's write was answered after this long.
+    /// Records the latency of a completed client write.
     pub fn answered(&mut self, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.window.heard = true;
+        self.window.has_writes = true;
         self.window.writes += 1;
         self.window.sum_us = self.window.sum_us.saturating_add(took_us);
         self.window.max_us = self.window.max_us.max(took_us);
     }
 
-    /// Time has passed: at the end of a window the rate adapts.
+    /// Adapts the rate if the current window has ended.
     pub fn tick(&mut self, now: Instant) {
         let lasted = now.since(self.window.began_at);
         if lasted < WINDOW {
             return;
         }
         let window = std::mem::replace(&mut self.window, Window { began_at: now, ..Window::default() });
-        if window.heard {
+        if window.has_writes {
             self.wrote_at = Some(now);
         }
-        if self.least_set_at.is_some_and(|at| now.since(at) >= LEAST_FALLS_AFTER) {
-            self.least = (self.least / 2).max(LEAST_RATE);
-            self.least_set_at = Some(now);
+        if self.min_rate_set_at.is_some_and(|at| now.since(at) >= MIN_RATE_DECAY_AFTER) {
+            self.min_rate = (self.min_rate / 2).max(MIN_RATE);
+            self.min_rate_set_at = Some(now);
         }
-        let alone = self.is_alone(now);
+        let idle = self.is_idle(now);
         if window.sent == 0 {
-            self.noisy = 0;
-            let follows = if std::mem::take(&mut self.pauses) { FOLLOWS_PAUSE } else { FOLLOWS };
-            self.hear_quiet(&window, follows);
+            self.sending_windows = 0;
+            let smoothing = if std::mem::take(&mut self.pauses) { PAUSE_SMOOTHING } else { SMOOTHING };
+            self.update_baseline(&window, smoothing);
             return;
         }
-        self.noisy += 1;
-        let (quiet_mean, quiet_max) = self.quiet_us;
-        let slower = |us: u64, quiet: u64, tenths: u64| quiet > 0 && us * 10 > quiet * tenths;
-        let strained = slower(window.mean_us(), quiet_mean, STRAINED_MEAN)
-            || (window.tells_slowest() && slower(window.max_us, quiet_max, STRAINED_MAX));
+        self.sending_windows += 1;
+        let (baseline_mean, baseline_max) = self.baseline_us;
+        let slower = |us: u64, baseline: u64, tenths: u64| baseline > 0 && us * 10 > baseline * tenths;
+        let is_congested = slower(window.mean_us(), baseline_mean, CONGESTED_MEAN)
+            || (window.has_enough_samples() && slower(window.max_us, baseline_max, CONGESTED_MAX));
         let sent_rate = (window.sent as f64 / lasted.as_secs_f64()) as u64;
-        self.rate = match (strained, window.writes) {
+        self.rate = match (is_congested, window.writes) {
             (true, _) => self.rate.min(sent_rate) / 2,
-            // They wait: that they take long is all that is known.
-            (false, 0) if window.heard => self.rate,
-            (false, 0) => self.rate.saturating_mul(if alone { GROWS_ALONE } else { 2 }),
+            // There were writes but no latency samples, so keep the rate.
+            (false, 0) if window.has_writes => self.rate,
+            (false, 0) => self.rate.saturating_mul(if idle { IDLE_GROWTH } else { 2 }),
             (false, _) => self.rate.saturating_add(self.rate / 8),
         };
-        self.rate = self.rate.clamp(self.least, self.limit);
-        self.pauses = window.writes > 0 && (quiet_mean == 0 || self.noisy >= WINDOWS_BETWEEN_PAUSES);
+        self.rate = self.rate.clamp(self.min_rate, self.limit);
+        self.pauses = window.writes > 0 && (baseline_mean == 0 || self.sending_windows >= WINDOWS_BETWEEN_PAUSES);
     }
 
-    /// Writes took this long while nothing was sent. What is faster than what was known is believed sooner.
-    fn hear_quiet(&mut self, window: &Window, follows: u64) {
-        let follow = |known: u64, heard: u64| match known {
-            0 => heard,
-            known if heard < known => (known + heard) / 2,
-            known => (known * (follows - 1) + heard.min(known.saturating_mul(BELIEVED))) / follows,
+    /// Updates the baseline from a window without snapshots. It falls faster than it rises.
+    fn update_baseline(&mut self, window: &Window, smoothing: u64) {
+        let smooth = |known: u64, sample: u64| match known {
+            0 => sample,
+            known if sample < known => (known + sample) / 2,
+            known => (known * (smoothing - 1) + sample.min(known.saturating_mul(MAX_SAMPLE_FACTOR))) / smoothing,
         };
         if window.writes > 0 {
-            self.quiet_us.0 = follow(self.quiet_us.0, window.mean_us());
+            self.baseline_us.0 = smooth(self.baseline_us.0, window.mean_us());
         }
-        if window.tells_slowest() {
-            self.quiet_us.1 = follow(self.quiet_us.1, window.max_us);
+        if window.has_enough_samples() {
+            self.baseline_us.1 = smooth(self.baseline_us.1, window.max_us);
         }
     }
 }
@@ -241,8 +257,8 @@ impl Window {
         self.sum_us / self.writes.max(1)
     }
 
-    fn tells_slowest(&self) -> bool {
-        self.writes >= FEWEST_WRITES
+    fn has_enough_samples(&self) -> bool {
+        self.writes >= MIN_SAMPLES
     }
 }
 
@@ -252,10 +268,10 @@ mod tests {
 
     const MILLI: u64 = 1000;
 
-    /// Windows in which writes took this long, and something was sent or not.
+    /// Simulates `count` windows with this write latency.
     fn windows(pace: &mut Pace, from: &mut Instant, count: usize, took_ms: u64, sends: bool) {
         for _ in 0..count {
-            for _ in 0..FEWEST_WRITES {
+            for _ in 0..MIN_SAMPLES {
                 pace.answered(Duration::from_millis(took_ms));
             }
             if sends {
@@ -267,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_flows_than_the_rate_allows() {
+    fn throughput_matches_the_rate() {
         let mut pace = Pace { rate: 10 << 20, ..Pace::default() };
         let mut sent = 0;
         for milli in 0..1000 {
@@ -280,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_that_wait_longer_slow_it_down_and_it_speeds_up_again_when_they_do_not() {
+    fn rate_falls_with_high_latency_and_recovers() {
         let (mut pace, mut now) = (Pace { rate: 16 << 20, ..Pace::default() }, Instant(0));
         windows(&mut pace, &mut now, 8, 2, false);
         let first = pace.rate();
@@ -290,50 +306,50 @@ mod tests {
         windows(&mut pace, &mut now, 6, 2, true);
         assert!(pace.rate() >= 2 * slow);
         windows(&mut pace, &mut now, 60, 9, true);
-        assert_eq!(pace.rate(), LEAST_RATE);
+        assert_eq!(pace.rate(), MIN_RATE);
     }
 
     #[test]
-    fn one_stall_is_not_taken_for_what_is_usual() {
+    fn single_stall_does_not_distort_the_baseline() {
         let (mut pace, mut now) = (Pace { rate: 16 << 20, ..Pace::default() }, Instant(0));
         windows(&mut pace, &mut now, 8, 2, false);
         windows(&mut pace, &mut now, 1, 200, false);
         let first = pace.rate();
         windows(&mut pace, &mut now, 1, 5, true);
-        assert!(pace.rate() < first, "5 ms are strain where 2 ms are usual");
+        assert!(pace.rate() < first, "5 ms is congestion at a baseline of 2 ms");
     }
 
     #[test]
-    fn a_snapshot_that_is_overtaken_raises_the_least_rate_for_a_while() {
+    fn overtaken_snapshot_temporarily_raises_the_minimum_rate() {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         let mut overtake = |pace: &mut Pace, by_the_pace| {
             now = now + WINDOW;
-            // Those of one checkpoint count once.
+            // Snapshots that the same checkpoint overtakes count once.
             (0..40).for_each(|_| pace.overtaken(now, by_the_pace));
             now
         };
         overtake(&mut pace, false);
-        assert_eq!(pace.least, LEAST_RATE, "a follower that holds it back gets it no sooner");
+        assert_eq!(pace.min_rate, MIN_RATE, "a higher rate does not help a slow follower");
         (0..2).for_each(|_| _ = overtake(&mut pace, true));
         let mut now = overtake(&mut pace, true);
         windows(&mut pace, &mut now, 8, 2, false);
         windows(&mut pace, &mut now, 20, 9, true);
-        assert_eq!(pace.rate(), 8 * LEAST_RATE, "whatever clients feel: else it would never end");
-        now = now + LEAST_FALLS_AFTER;
+        assert_eq!(pace.rate(), 8 * MIN_RATE, "the minimum applies despite congestion");
+        now = now + MIN_RATE_DECAY_AFTER;
         windows(&mut pace, &mut now, 20, 9, true);
-        assert_eq!(pace.rate(), 4 * LEAST_RATE);
+        assert_eq!(pace.rate(), 4 * MIN_RATE);
         for _ in 0..40 {
             now = now + WINDOW;
             pace.overtaken(now, true);
         }
-        assert_eq!((pace.rate(), pace.times_overtaken()), (HIGHEST_LEAST_RATE, 4 * 40 + 40));
+        assert_eq!((pace.rate(), pace.times_overtaken()), (MIN_RATE_CAP, 4 * 40 + 40));
         pace.set_limit(2 << 20);
         windows(&mut pace, &mut now, 20, 9, true);
         assert_eq!(pace.rate(), 2 << 20);
     }
 
     #[test]
-    fn when_the_wait_is_over_a_chunk_may_be_sent_and_not_before() {
+    fn wait_returns_the_time_until_the_next_chunk() {
         let mut pace = Pace { rate: 3 << 20, ..Pace::default() };
         let mut now = Instant(7);
         for chunk in 0..50 {
@@ -345,7 +361,7 @@ mod tests {
             assert!(pace.allows(now), "chunk {chunk}");
             pace.sent(64 << 10);
         }
-        // A pause, as nothing is known of the quiet, lasts until the window ends.
+        // Without a baseline, the lane pauses until the window ends.
         windows(&mut pace, &mut now, 1, 9, true);
         assert_eq!(pace.wait(now + WINDOW / 4), WINDOW - WINDOW / 4);
         now = now + pace.wait(now);
@@ -354,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn without_writes_it_gets_as_fast_as_it_may() {
+    fn rate_reaches_the_limit_without_writes() {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         pace.set_limit(200 << 20);
         for _ in 0..10 {
@@ -366,10 +382,10 @@ mod tests {
     }
 
     #[test]
-    fn it_pauses_to_hear_the_quiet_at_once_when_it_does_not_know_it_and_now_and_then_when_it_does() {
+    fn pauses_to_measure_the_baseline() {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         windows(&mut pace, &mut now, 1, 9, true);
-        assert!(!pace.allows(now + Duration::from_millis(20)), "what is normal is not known");
+        assert!(!pace.allows(now + Duration::from_millis(20)), "there is no baseline yet");
         windows(&mut pace, &mut now, 1, 2, false);
         let mut paused = 0;
         for _ in 0..=WINDOWS_BETWEEN_PAUSES {
@@ -380,41 +396,41 @@ mod tests {
         assert_eq!(paused, 1);
         let rate = pace.rate();
         windows(&mut pace, &mut now, 1, 9, true);
-        assert!(pace.rate() < rate, "the quiet is known: 9 ms are strain");
+        assert!(pace.rate() < rate, "9 ms is congestion at the measured baseline");
     }
 
     #[test]
-    fn writes_that_get_no_answer_are_not_taken_for_none() {
+    fn pending_writes_keep_the_rate_constant() {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         for _ in 0..5 {
-            pace.hear_write();
+            pace.record_write();
             pace.sent(1);
             now = now + WINDOW;
             pace.tick(now);
         }
-        assert_eq!(pace.rate(), LEAST_RATE);
+        assert_eq!(pace.rate(), MIN_RATE);
         pace.sent(1);
         pace.tick(now + WINDOW);
-        assert_eq!(pace.rate(), 2 * LEAST_RATE, "they may only pause");
+        assert_eq!(pace.rate(), 2 * MIN_RATE, "one window without writes only doubles the rate");
     }
 
     #[test]
-    fn whoever_writes_now_and_then_is_not_forgotten_at_once() {
+    fn lane_is_idle_only_after_a_timeout() {
         let mut pace = Pace::default();
-        assert!(pace.is_alone(Instant(0)));
+        assert!(pace.is_idle(Instant(0)));
         pace.answered(Duration::from_millis(2));
-        assert!(!pace.is_alone(Instant(0)));
+        assert!(!pace.is_idle(Instant(0)));
         let wrote_at = Instant(0) + WINDOW;
         pace.tick(wrote_at);
-        assert!(!pace.is_alone(wrote_at + ALONE_AFTER / 2));
-        pace.hear_write();
-        assert!(!pace.is_alone(wrote_at + ALONE_AFTER), "a follower hears no answer");
+        assert!(!pace.is_idle(wrote_at + IDLE_AFTER / 2));
+        pace.record_write();
+        assert!(!pace.is_idle(wrote_at + IDLE_AFTER), "writes applied by a follower count too");
         pace.window = Window::default();
-        assert!(pace.is_alone(wrote_at + ALONE_AFTER));
+        assert!(pace.is_idle(wrote_at + IDLE_AFTER));
     }
 
     #[test]
-    fn few_writes_are_heard_too() {
+    fn single_write_per_window_affects_the_rate() {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         let mut window = |took_ms: u64, sends: bool| {
             pace.answered(Duration::from_millis(took_ms));
@@ -425,7 +441,7 @@ mod tests {
         };
         window(2, false);
         let first = window(2, true);
-        assert!(first < LEAST_RATE * 2, "with a write it does not double");
+        assert!(first < MIN_RATE * 2, "with a write it does not double");
         assert!(window(9, true) < first);
     }
 }

@@ -1,4 +1,4 @@
-//! Requests that a replica has taken and not answered yet.
+//! Requests that a replica has accepted but not replied to.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,11 +28,11 @@ impl Pending {
     }
 }
 
-/// Writes that were proposed, by rising index and term.
+/// Proposed writes, sorted by index and term.
 ///
-/// A replica that lost leadership and won it back may have proposed twice for the same index. That its new log lacks the
-/// older entry does not mean that the entry will never happen: another replica may still hold it, win a later term and
-/// commit it. Only an entry that is committed at that index settles the matter, so both wait.
+/// A replica that lost and regained leadership can have two proposals for one index. The older one can still commit,
+/// because another replica may have its entry and win a later term. So both wait until an entry at that index is
+/// committed.
 #[derive(Debug, Default)]
 pub struct Proposals {
     queue: VecDeque<Proposal>,
@@ -41,38 +41,36 @@ pub struct Proposals {
 /// A write that was proposed.
 #[derive(Debug)]
 pub struct Proposal {
-    /// Where its entry stands in the log.
     pub position: LogPosition,
-    /// Its name.
     pub request: RequestId,
-    /// When waiting for its entry ends.
+    /// Deadline for applying the entry.
     pub deadline: Instant,
-    /// How much longer its client waits for a lock.
+    /// Additional time that the client waits for a lock.
     pub lock_wait: Duration,
-    /// When it was proposed.
+    /// Time of the proposal.
     pub since: Instant,
-    /// Which steps of the entry are its own, if it shares the entry with others: the first, and how many.
+    /// In a shared entry, the offset and the number of this request's steps.
     pub share: Option<(usize, usize)>,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
-    /// Its entry is the one that was committed.
+pub enum ProposalOutcome {
+    /// Its entry was committed.
     Committed,
-    /// Another entry was committed in its place: it will never happen.
+    /// Another entry was committed at its index, so it will never take effect.
     Superseded,
-    /// Unknown: a snapshot was installed that can contain it.
+    /// An installed snapshot may or may not contain it.
     Unknown,
 }
 
 impl Proposals {
-    /// How many wait.
+    /// Returns the number of pending proposals.
     pub fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// A write was proposed at this position.
+    /// Inserts a proposal in log order.
     pub fn push(&mut self, proposal: Proposal) {
         let order = |position: LogPosition| (position.index, position.term);
         let position = proposal.position;
@@ -84,27 +82,27 @@ impl Proposals {
         }
     }
 
-    /// The entry at this position is applied: what becomes of each proposal up to there.
-    pub fn applied(&mut self, position: LogPosition, mut end: impl FnMut(&Proposal, Fate)) {
+    /// Removes all proposals up to the applied `position`, and calls `end` with the outcome of each.
+    pub fn applied(&mut self, position: LogPosition, mut end: impl FnMut(&Proposal, ProposalOutcome)) {
         while let Some(front) = self.queue.front().filter(|front| front.position.index <= position.index) {
             let fate = if front.position == position {
-                Fate::Committed
+                ProposalOutcome::Committed
             } else if front.position.index == position.index {
-                Fate::Superseded
+                ProposalOutcome::Superseded
             } else {
-                Fate::Unknown
+                ProposalOutcome::Unknown
             };
             end(front, fate);
             self.queue.pop_front();
         }
     }
 
-    /// Takes out all, for a replica that ends.
+    /// Removes all proposals.
     pub fn drain(&mut self) -> Vec<RequestId> {
         self.queue.drain(..).map(|proposal| proposal.request).collect()
     }
 
-    /// Takes out those whose deadline has passed.
+    /// Removes the proposals whose deadline has passed.
     pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
         let mut expired = Vec::new();
         self.queue.retain(|proposal| {
@@ -118,81 +116,78 @@ impl Proposals {
     }
 }
 
-/// Reads that wait until a quorum has confirmed the leader, and until the state has caught up with that.
+/// Reads that use Raft's ReadIndex. They wait until a quorum confirms the leader and the read index is applied.
 #[derive(Debug, Default)]
 pub struct Reads {
-    /// Not asked for yet.
+    /// Not yet submitted to Raft.
     waiting: Vec<Read>,
-    /// Asked for under a number, in order.
-    asked: VecDeque<(u64, Vec<Read>)>,
-    /// Confirmed; may be answered from a state that holds this index.
+    /// Submitted batches, by batch number.
+    submitted: VecDeque<(u64, Vec<Read>)>,
+    /// Confirmed batches, each with its read index.
     confirmed: VecDeque<(u64, Vec<Read>)>,
     numbers: u64,
 }
 
-/// One read.
+/// A read that waits for the confirmation of the leader.
 #[derive(Debug)]
 pub struct Read {
-    /// Its name.
     pub request: RequestId,
-    /// When waiting ends.
     pub deadline: Instant,
-    /// What is read.
     pub operation: Operation,
 }
 
 impl Reads {
-    /// How many wait.
+    /// Returns the number of pending reads.
     pub fn len(&self) -> usize {
         let count = |queue: &VecDeque<(u64, Vec<Read>)>| queue.iter().map(|(_, reads)| reads.len()).sum::<usize>();
-        self.waiting.len() + count(&self.asked) + count(&self.confirmed)
+        self.waiting.len() + count(&self.submitted) + count(&self.confirmed)
     }
 
-    /// Whether any was not asked for yet.
+    /// Returns whether any read is not yet submitted.
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Takes a read.
+    /// Adds a read to the next batch.
     pub fn push(&mut self, read: Read) {
         self.waiting.push(read);
     }
 
-    /// All that wait are now asked for, under the number returned.
-    pub fn ask(&mut self) -> u64 {
+    /// Moves all waiting reads into a new batch and returns its number.
+    pub fn submit(&mut self) -> u64 {
         self.numbers += 1;
-        self.asked.push_back((self.numbers, std::mem::take(&mut self.waiting)));
+        self.submitted.push_back((self.numbers, std::mem::take(&mut self.waiting)));
         self.numbers
     }
 
-    /// A quorum has confirmed the leader for this number, and so for all before it.
+    /// Confirms all batches up to `number` with the read index `index`.
     pub fn confirm(&mut self, number: u64, index: u64) {
-        while let Some((_, reads)) = self.asked.pop_front_if(|(asked, _)| *asked <= number) {
+        while let Some((_, reads)) = self.submitted.pop_front_if(|(submitted, _)| *submitted <= number) {
             self.confirmed.push_back((index, reads));
         }
     }
 
-    /// Those that a state which holds `applied` can answer.
-    pub fn answerable(&mut self, applied: u64) -> Vec<Read> {
-        let mut answerable = Vec::new();
+    /// Removes the confirmed reads whose read index is applied.
+    pub fn take_ready(&mut self, applied: u64) -> Vec<Read> {
+        let mut take_ready = Vec::new();
         while let Some((_, reads)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
-            answerable.extend(reads);
+            take_ready.extend(reads);
         }
-        answerable
+        take_ready
     }
 
-    /// Takes out all, for a replica that leads no more.
+    /// Removes all reads, because the replica no longer leads.
     pub fn drain(&mut self) -> Vec<Read> {
         let mut reads = std::mem::take(&mut self.waiting);
-        let queues = self.asked.drain(..).chain(self.confirmed.drain(..));
+        let queues = self.submitted.drain(..).chain(self.confirmed.drain(..));
         reads.extend(queues.flat_map(|(_, reads)| reads));
         reads
     }
 
-    /// Takes out those whose deadline has passed.
+    /// Removes the reads whose deadline has passed.
     pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
         let mut expired = Vec::new();
-        let mut sift = |reads: &mut Vec<Read>| {
+        let mut remove_expired = |reads: &mut Vec<Read>| {
             reads.retain(|read| {
                 let late = read.deadline <= now;
                 if late {
@@ -201,17 +196,17 @@ impl Reads {
                 !late
             });
         };
-        sift(&mut self.waiting);
-        self.asked.iter_mut().chain(&mut self.confirmed).for_each(|(_, reads)| sift(reads));
+        remove_expired(&mut self.waiting);
+        self.submitted.iter_mut().chain(&mut self.confirmed).for_each(|(_, reads)| remove_expired(reads));
         expired
     }
 }
 
-/// The reply for a proposal that met this fate without being committed.
-pub fn reply_for(fate: Fate, not_leader: Reply) -> Reply {
+/// Returns the reply for a proposal that has no applied result.
+pub fn reply_for(fate: ProposalOutcome, not_leader: Reply) -> Reply {
     match fate {
-        Fate::Superseded => not_leader,
-        Fate::Committed | Fate::Unknown => Reply::OutcomeUnknown(UnknownCause::SnapshotInstalled),
+        ProposalOutcome::Superseded => not_leader,
+        ProposalOutcome::Committed | ProposalOutcome::Unknown => Reply::OutcomeUnknown(UnknownCause::SnapshotInstalled),
     }
 }
 
@@ -228,13 +223,13 @@ mod tests {
         Proposal { position, request: RequestId(request), deadline, lock_wait, since: Instant(0), share: None }
     }
 
-    fn settled(proposals: &mut Proposals, position: LogPosition) -> Vec<(u64, Fate)> {
+    fn settled(proposals: &mut Proposals, position: LogPosition) -> Vec<(u64, ProposalOutcome)> {
         let mut settled = Vec::new();
         proposals.applied(position, |proposal, fate| settled.push((proposal.request.0, fate)));
         settled
     }
 
-    /// Proposed at index 5 in term 2, lost the lead, won it back in term 4 with a shorter log.
+    /// Proposals of a replica that led in term 2, and again in term 4 with a shorter log.
     fn proposed_twice() -> Proposals {
         let mut proposals = Proposals::default();
         for (index, term, request) in [(4, 2, 1), (5, 2, 2), (6, 2, 3), (5, 4, 4)] {
@@ -244,37 +239,48 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_that_a_later_one_displaced_waits_for_what_is_committed_there() {
+    fn displaced_proposal_waits_for_the_commit_at_its_index() {
         let mut proposals = proposed_twice();
-        assert_eq!(settled(&mut proposals, at(4, 3)), [(1, Fate::Superseded)]);
-        assert_eq!(settled(&mut proposals, at(5, 4)), [(2, Fate::Superseded), (4, Fate::Committed)]);
-        assert_eq!(settled(&mut proposals, at(6, 4)), [(3, Fate::Superseded)]);
+        assert_eq!(settled(&mut proposals, at(4, 3)), [(1, ProposalOutcome::Superseded)]);
+        assert_eq!(
+            settled(&mut proposals, at(5, 4)),
+            [(2, ProposalOutcome::Superseded), (4, ProposalOutcome::Committed)]
+        );
+        assert_eq!(settled(&mut proposals, at(6, 4)), [(3, ProposalOutcome::Superseded)]);
         assert_eq!(proposals.len(), 0);
     }
 
     #[test]
-    fn a_displaced_proposal_may_still_be_the_one_that_happens() {
+    fn displaced_proposal_can_still_commit() {
         let mut proposals = proposed_twice();
-        assert_eq!(settled(&mut proposals, at(4, 2)), [(1, Fate::Committed)]);
-        assert_eq!(settled(&mut proposals, at(5, 2)), [(2, Fate::Committed), (4, Fate::Superseded)]);
-    }
-
-    #[test]
-    fn nobody_can_tell_what_became_of_proposals_that_a_snapshot_passed_over() {
-        let mut proposals = proposed_twice();
+        assert_eq!(settled(&mut proposals, at(4, 2)), [(1, ProposalOutcome::Committed)]);
         assert_eq!(
-            settled(&mut proposals, at(6, 2)),
-            [(1, Fate::Unknown), (2, Fate::Unknown), (4, Fate::Unknown), (3, Fate::Committed)]
+            settled(&mut proposals, at(5, 2)),
+            [(2, ProposalOutcome::Committed), (4, ProposalOutcome::Superseded)]
         );
     }
 
     #[test]
-    fn a_proposal_expires_once_and_only_when_its_time_has_come() {
+    fn proposals_covered_by_a_snapshot_have_an_unknown_outcome() {
+        let mut proposals = proposed_twice();
+        assert_eq!(
+            settled(&mut proposals, at(6, 2)),
+            [
+                (1, ProposalOutcome::Unknown),
+                (2, ProposalOutcome::Unknown),
+                (4, ProposalOutcome::Unknown),
+                (3, ProposalOutcome::Committed)
+            ]
+        );
+    }
+
+    #[test]
+    fn proposal_expires_once_at_its_deadline() {
         let mut proposals = proposed_twice();
         proposals.push(proposal(at(9, 4), 9, Instant(101)));
         assert_eq!(proposals.expired(Instant(99)), []);
         assert_eq!(proposals.expired(Instant(100)).len(), 4);
         assert_eq!(proposals.expired(Instant(100)), []);
-        assert_eq!(settled(&mut proposals, at(9, 4)), [(9, Fate::Committed)]);
+        assert_eq!(settled(&mut proposals, at(9, 4)), [(9, ProposalOutcome::Committed)]);
     }
 }

@@ -10,13 +10,13 @@ use annulus_types::key::Key;
 use annulus_types::txn::Name;
 use bytes::Bytes;
 
-use crate::partition::txn::{Blocker, Part, Pointer, Prepare, Thing, things};
+use crate::partition::txn::{Blocker, Part, Pointer, Prepare, Resource, resources};
 
 /// Proposed holds of a group, known to its leader.
 #[derive(Debug, Default)]
 pub struct ProposedHolds {
     /// By key or lock: the index of each entry, and whether the hold is exclusive.
-    by_thing: BTreeMap<Thing, Vec<(u64, bool)>>,
+    by_resource: BTreeMap<Resource, Vec<(u64, bool)>>,
     /// By rising index.
     entries: VecDeque<ProposedPrepare>,
 }
@@ -26,29 +26,29 @@ struct ProposedPrepare {
     index: u64,
     by: Pointer,
     priority: u64,
-    things: Vec<(Thing, bool)>,
+    resources: Vec<(Resource, bool)>,
 }
 
 impl ProposedHolds {
-    /// A prepare was proposed at this index.
+    /// Adds the holds of a prepare that was proposed at `index`.
     pub fn add(&mut self, index: u64, prepare: &Prepare) {
-        let things = things(&prepare.part);
-        for (thing, exclusively) in &things {
-            self.by_thing.entry(thing.clone()).or_default().push((index, *exclusively));
+        let resources = resources(&prepare.part);
+        for (resource, exclusively) in &resources {
+            self.by_resource.entry(resource.clone()).or_default().push((index, *exclusively));
         }
         let by = Pointer { id: prepare.id.clone(), anchor: prepare.anchor };
-        self.entries.push_back(ProposedPrepare { index, by, priority: prepare.priority, things });
+        self.entries.push_back(ProposedPrepare { index, by, priority: prepare.priority, resources });
     }
 
     /// A key with this prefix that a proposed transaction writes.
-    pub fn writes_under(&self, prefix: &Bytes) -> Option<Thing> {
-        let from = Thing::Key(prefix.clone());
-        let things = self.by_thing.range(from..).map_while(|(thing, holds)| match thing {
-            Thing::Key(key) if key.starts_with(prefix) => Some((thing, holds)),
+    pub fn writes_under(&self, prefix: &Bytes) -> Option<Resource> {
+        let from = Resource::Key(prefix.clone());
+        let resources = self.by_resource.range(from..).map_while(|(resource, holds)| match resource {
+            Resource::Key(key) if key.starts_with(prefix) => Some((resource, holds)),
             _ => None,
         });
-        let mut written = things.filter(|(_, holds)| holds.iter().any(|(_, exclusive)| *exclusive));
-        written.next().map(|(thing, _)| thing.clone())
+        let mut written = resources.filter(|(_, holds)| holds.iter().any(|(_, exclusive)| *exclusive));
+        written.next().map(|(resource, _)| resource.clone())
     }
 
     /// Whether an attempt of a transaction with this name is proposed.
@@ -57,50 +57,50 @@ impl ProposedHolds {
     }
 
     /// Removes the holds of entries up to this index, because they are applied. Returns their keys and locks.
-    pub fn applied(&mut self, index: u64) -> Vec<Thing> {
+    pub fn applied(&mut self, index: u64) -> Vec<Resource> {
         let mut freed = Vec::new();
-        while let Some(ProposedPrepare { index, things, .. }) =
+        while let Some(ProposedPrepare { index, resources, .. }) =
             self.entries.pop_front_if(|prepare| prepare.index <= index)
         {
-            for (thing, _) in things {
-                if let Some(holds) = self.by_thing.get_mut(&thing) {
+            for (resource, _) in resources {
+                if let Some(holds) = self.by_resource.get_mut(&resource) {
                     holds.retain(|(at, _)| *at != index);
                     if holds.is_empty() {
-                        self.by_thing.remove(&thing);
+                        self.by_resource.remove(&resource);
                     }
                 }
-                freed.push(thing);
+                freed.push(resource);
             }
         }
         freed
     }
 
     /// The oldest proposed transaction that conflicts with this part of a transaction with this priority.
-    pub fn in_way_of(&self, part: &Part, priority: u64) -> Option<Blocker> {
+    pub fn blocker_of(&self, part: &Part, priority: u64) -> Option<Blocker> {
         if self.entries.is_empty() {
             return None;
         }
-        let holds = things(part).into_iter().flat_map(|(thing, exclusively)| {
-            let holds = self.by_thing.get(&thing).map_or(&[][..], Vec::as_slice);
+        let holds = resources(part).into_iter().flat_map(|(resource, exclusively)| {
+            let holds = self.by_resource.get(&resource).map_or(&[][..], Vec::as_slice);
             let conflicting = holds.iter().filter(move |(_, exclusive)| exclusively || *exclusive);
-            conflicting.map(move |(index, _)| (*index, thing.clone()))
+            conflicting.map(move |(index, _)| (*index, resource.clone()))
         });
-        let holds = holds.filter_map(|(index, thing)| {
+        let holds = holds.filter_map(|(index, resource)| {
             let at = self.entries.binary_search_by_key(&index, |prepare| prepare.index).ok()?;
-            Some((self.entries.get(at)?, thing))
+            Some((self.entries.get(at)?, resource))
         });
-        let (oldest, thing) = holds.min_by_key(|(prepare, _)| prepare.priority)?;
-        Some(Blocker { by: oldest.by.clone(), thing, waits: priority < oldest.priority })
+        let (oldest, resource) = holds.min_by_key(|(prepare, _)| prepare.priority)?;
+        Some(Blocker { by: oldest.by.clone(), thing: resource, waits: priority < oldest.priority })
     }
 
     /// Whether there is an exclusive hold on this key or lock.
-    pub fn takes(&self, thing: &Thing) -> bool {
-        self.by_thing.get(thing).is_some_and(|holds| holds.iter().any(|(_, exclusive)| *exclusive))
+    pub fn takes(&self, resource: &Resource) -> bool {
+        self.by_resource.get(resource).is_some_and(|holds| holds.iter().any(|(_, exclusive)| *exclusive))
     }
 
     /// Whether there is a hold on this key.
     pub fn has(&self, key: &Key) -> bool {
-        !self.entries.is_empty() && self.by_thing.contains_key(&Thing::Key(key.bytes().clone()))
+        !self.entries.is_empty() && self.by_resource.contains_key(&Resource::Key(key.bytes().clone()))
     }
 
     /// Whether there is an exclusive hold on this key.
@@ -108,12 +108,12 @@ impl ProposedHolds {
         if self.entries.is_empty() {
             return false;
         }
-        self.takes(&Thing::Key(key.bytes().clone()))
+        self.takes(&Resource::Key(key.bytes().clone()))
     }
 
     /// Removes everything, because the replica no longer leads.
     pub fn clear(&mut self) {
-        self.by_thing.clear();
+        self.by_resource.clear();
         self.entries.clear();
     }
 }

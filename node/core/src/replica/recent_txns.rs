@@ -1,8 +1,8 @@
-//! Transactions that were prepared or ended lately, by the keys that they write.
+//! Recently prepared and ended transactions, by the keys that they write.
 //!
-//! A member that lists keys reads one partition after the other. A transaction that ends meanwhile can be visible in one partition and not
-//! yet in another. So each leader reports which ones ended lately, and which ones were prepared after a page was read. A page shows all of
-//! every transaction, or nothing of it, if one of these is true for the transactions with a key in it:
+//! A listing reads one partition after another, so a concurrent transaction can be visible in one but not in another.
+//! Each leader therefore reports the transactions that ended recently, and those that were prepared after a page was
+//! read. A page contains no partial transaction if one of these holds for the transactions on its keys:
 //!
 //! - None has ended since the first partition was read.
 //! - None was prepared in a partition between the read there and the end of all reads.
@@ -10,13 +10,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::partition::txn::Thing;
+use crate::partition::txn::Resource;
 use crate::partition::{EndedKey, PreparedKey, Scan, TxnQuery, TxnReport};
 use crate::time::Instant;
 
-/// Most keys that are remembered of each kind.
+/// Maximum number of stored keys of each kind.
 const MAX_KEYS: usize = 1024;
-/// Most keys of each kind in one reply.
+/// Maximum number of keys of each kind in one reply.
 const MAX_REPORTED: usize = 64;
 
 /// Keys of transactions while this replica was leading.
@@ -38,10 +38,10 @@ impl RecentTxns {
         *self = Self { known_since: now, known_after: index, ..Self::default() };
     }
 
-    /// A transaction over several partitions has ended, and no longer holds these.
-    pub fn add_ended(&mut self, now: Instant, things: &[Thing]) {
-        for thing in things {
-            if let Thing::Key(key) = thing {
+    /// Records the released keys of a multi-partition transaction that has ended.
+    pub fn add_ended(&mut self, now: Instant, resources: &[Resource]) {
+        for resource in resources {
+            if let Resource::Key(key) = resource {
                 self.push_ended(now, PreparedKey { key: key.clone(), is_local: false });
             }
         }
@@ -67,16 +67,16 @@ impl RecentTxns {
         self.ended.push_back((now, key));
     }
 
-    /// What a scan asks for, which reads the state after the entry at `index`.
+    /// Builds the report for a scan of the state at `index`.
     pub fn report(&self, now: Instant, index: u64, scan: &Scan, query: TxnQuery) -> TxnReport {
-        let is_asked = |key: &PreparedKey| {
+        let in_range = |key: &PreparedKey| {
             key.key.starts_with(&scan.prefix) && scan.after.as_ref().is_none_or(|after| key.key[..] > after[..])
         };
         let age_us = |at: Instant| u64::try_from(now.since(at).as_micros()).unwrap_or(u64::MAX);
         let from = now - Duration::from_micros(query.within_us);
         let (mut within_us, mut ended) = (query.within_us.min(age_us(self.known_since)), Vec::new());
         let recent = self.ended.iter().rev().take_while(|(at, _)| *at >= from);
-        for (at, PreparedKey { key, is_local }) in recent.filter(|(_, key)| is_asked(key)) {
+        for (at, PreparedKey { key, is_local }) in recent.filter(|(_, key)| in_range(key)) {
             if ended.len() >= MAX_REPORTED {
                 within_us = within_us.min(age_us(*at));
                 break;
@@ -85,7 +85,7 @@ impl RecentTxns {
         }
         let prepared = query.after_index.filter(|after| *after >= self.known_after).and_then(|after| {
             let recent = self.prepared.iter().rev().take_while(|(at, _)| *at > after);
-            let keys: Vec<_> = recent.filter(|(_, key)| is_asked(key)).take(MAX_REPORTED + 1).collect();
+            let keys: Vec<_> = recent.filter(|(_, key)| in_range(key)).take(MAX_REPORTED + 1).collect();
             (keys.len() <= MAX_REPORTED).then(|| keys.into_iter().map(|(_, key)| key.clone()).collect())
         });
         TxnReport { index, within_us, ended, prepared }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     fn end(recent: &mut RecentTxns, at: u64, key: &str) {
-        recent.add_ended(Instant(at), &[Thing::Key(key.to_owned().into()), Thing::Lock("a/lock".into())]);
+        recent.add_ended(Instant(at), &[Resource::Key(key.to_owned().into()), Resource::Lock("a/lock".into())]);
     }
 
     fn prepare(recent: &mut RecentTxns, index: u64, key: &'static str, is_local: bool) {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_keys_of_the_scan_and_of_the_time_are_reported() {
+    fn reports_only_keys_in_the_range_and_time_window() {
         let mut recent = RecentTxns::default();
         recent.begin_leading(Instant(5), 0);
         for (at, key) in [(10, "a/1"), (20, "b/1"), (30, "a/2")] {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_limits_the_time_of_the_report() {
+    fn truncation_shortens_the_reported_window() {
         let mut recent = RecentTxns::default();
         for at in 1..=MAX_REPORTED as u64 + 1 {
             end(&mut recent, at, "a");
@@ -141,11 +141,11 @@ mod tests {
         assert_eq!((report.within_us, report.ended.len()), (99, MAX_REPORTED));
         (0..MAX_KEYS).for_each(|_| end(&mut recent, 100, "b"));
         let report = recent.report(Instant(100), 0, &scan("a", None), query);
-        assert_eq!((report.within_us, report.ended.len()), (35, 0), "the newest that is forgotten ended at 65");
+        assert_eq!((report.within_us, report.ended.len()), (35, 0), "the newest evicted key ended at 65");
     }
 
     #[test]
-    fn transactions_that_were_prepared_after_a_read_are_reported_if_all_are_known() {
+    fn later_prepares_are_reported_only_if_complete() {
         let mut recent = RecentTxns::default();
         recent.begin_leading(Instant(0), 7);
         prepare(&mut recent, 8, "a/1", false);

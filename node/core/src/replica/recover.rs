@@ -1,7 +1,7 @@
-//! A replica from what the disk holds: the group's record in the state, then the WAL on top of it.
+//! Restores a replica from disk: loads the group's record, then replays the WAL.
 //!
-//! The record says what the state stood for at the last checkpoint. The WAL holds at least everything since, often some
-//! of what came before, so each piece says where it belongs and what is older is passed over.
+//! The record describes the last checkpoint. The WAL contains everything after it, and often some earlier writes. Each
+//! write carries its position, so that older ones can be skipped.
 
 use annulus_types::id::GroupId;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use raft::eraftpb::HardState;
 use crate::codec;
 use crate::codec::{Reader, Writer};
 use crate::group::{
-    Configuration, LogPosition, Tombstone, is_sound, read_configuration, read_configuration_without_epoch,
+    Configuration, LogPosition, Tombstone, is_valid_conf_state, read_configuration, read_configuration_without_epoch,
     read_position, read_tombstone, write_configuration, write_position, write_tombstone,
 };
 use crate::replica::error::Error;
@@ -22,16 +22,16 @@ use crate::state::{State, TableId};
 /// Version 1 had no epoch beside the configuration, and no tombstone.
 const VERSION: u8 = 2;
 
-/// What the state says of a group: which table is its own, and up to where that table goes.
+/// Stored metadata of a group: its current table and the applied position.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct GroupRecord {
     /// The generation of the group's table.
     pub generation: u32,
-    /// The last entry that it holds.
+    /// The last entry that the table contains.
     pub applied: LogPosition,
-    /// Who votes and who learns, as of that entry.
+    /// The configuration as of that entry.
     pub configuration: Configuration,
-    /// The replica was dropped, and this is what it had promised.
+    /// The term and vote of a removed replica.
     pub tombstone: Option<Tombstone>,
 }
 
@@ -46,7 +46,7 @@ impl GroupRecord {
         Some(GroupId(u32::from_be_bytes(key.try_into().ok()?)))
     }
 
-    /// The byte form.
+    /// Encodes the record in the current version.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::with_capacity(64);
         writer.u8(VERSION);
@@ -57,7 +57,7 @@ impl GroupRecord {
         writer.finish()
     }
 
-    /// Reads the byte form.
+    /// Decodes a record of any supported version.
     pub fn decode(bytes: Bytes) -> codec::Result<Self> {
         let mut reader = Reader::new(bytes, "group record");
         let version = reader.version(VERSION)?;
@@ -74,20 +74,20 @@ impl GroupRecord {
     }
 }
 
-/// A replica while it is read back.
+/// The state of a replica during WAL replay.
 #[derive(Debug)]
 pub struct Recovering {
     pub(super) group: GroupId,
     pub(super) generation: u32,
     pub(super) log: Log,
     /// The replica was dropped, and nothing was written for it since.
-    buried: bool,
-    /// An earlier replica was dropped, and no snapshot has told this one of its group yet.
-    pub(super) reborn: bool,
+    is_removed: bool,
+    /// Whether this replica replaces a removed one and has no snapshot yet.
+    pub(super) is_recreated: bool,
 }
 
 impl Recovering {
-    /// Begins with what the state says of the group, if it says anything.
+    /// Starts from the group's stored record, if there is one.
     pub fn new(group: GroupId, record: Option<GroupRecord>) -> Self {
         let record = record.unwrap_or_default();
         let mut log = Log::default();
@@ -95,43 +95,43 @@ impl Recovering {
         if let Some(Tombstone { term, vote }) = record.tombstone {
             log.set_hard_state(HardState { term, vote, ..HardState::default() });
         }
-        let buried = record.tombstone.is_some();
-        Self { group, generation: record.generation, log, buried, reborn: buried }
+        let is_removed = record.tombstone.is_some();
+        Self { group, generation: record.generation, log, is_removed, is_recreated: is_removed }
     }
 
-    /// The group.
+    /// Returns the group that is being restored.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// What a dropped replica left; `None` when there is a replica.
-    pub fn grave(&self) -> Option<GroupRecord> {
+    /// Returns the tombstone record if the replica was removed.
+    pub fn tombstone_record(&self) -> Option<GroupRecord> {
         let HardState { term, vote, .. } = *self.log.hard_state();
         let tombstone = Some(Tombstone { term, vote });
-        self.buried.then(|| GroupRecord { generation: self.generation, tombstone, ..GroupRecord::default() })
+        self.is_removed.then(|| GroupRecord { generation: self.generation, tombstone, ..GroupRecord::default() })
     }
 
-    pub(super) fn bury(&mut self, state: &mut dyn State, Tombstone { term, vote }: Tombstone) {
+    pub(super) fn remove(&mut self, state: &mut dyn State, Tombstone { term, vote }: Tombstone) {
         for generation in [self.generation, self.generation + 1] {
             state.clear(TableId { group: self.group, generation });
         }
         self.log = Log::default();
         self.log.set_hard_state(HardState { term, vote, ..HardState::default() });
-        self.buried = true;
-        self.reborn = true;
-        if let Some(grave) = self.grave() {
-            state.put(TableId::GROUPS, GroupRecord::key(self.group), grave.encode());
+        self.is_removed = true;
+        self.is_recreated = true;
+        if let Some(tombstone_record) = self.tombstone_record() {
+            state.put(TableId::GROUPS, GroupRecord::key(self.group), tombstone_record.encode());
         }
     }
 
-    /// Takes the next thing that the WAL says of the group.
+    /// Replays the group's next write from the WAL.
     pub fn replay(&mut self, write: GroupWrite, state: &mut dyn State) -> Result<(), Error> {
         let group = self.group;
         if let Some(tombstone) = write.dropped {
-            self.bury(state, tombstone);
+            self.remove(state, tombstone);
             return Ok(());
         }
-        self.buried = false;
+        self.is_removed = false;
         if let Some(rebased) = write.rebased {
             return self.rebase(*rebased, state);
         }
@@ -148,14 +148,14 @@ impl Recovering {
             if installed.generation > self.generation {
                 state.clear(TableId { group, generation: self.generation });
                 self.generation = installed.generation;
-                self.reborn = false;
+                self.is_recreated = false;
                 self.log.install(installed.position, installed.configuration);
             } else {
                 self.log.restart(installed.position);
             }
         }
-        // A base repeats the log from what was applied then. What is read back so far may be older: it is kept, if it
-        // goes as far as the base's start, because the state may still need it.
+        // A base repeats the log from its applied position. Keep the earlier entries if they reach that position,
+        // because the checkpoint may be older and still need them.
         if let Some(start) = write.log_start
             && !self.log.holds(start)
         {
@@ -195,7 +195,7 @@ impl Recovering {
         }
         // A snapshot that was being received will not be completed.
         state.clear(TableId { generation: self.generation + 1, ..table });
-        self.reborn = false;
+        self.is_recreated = false;
         self.log.install(position, configuration);
         Ok(())
     }
@@ -210,16 +210,16 @@ impl Recovering {
         Ok(())
     }
 
-    /// The log, when the whole WAL was read.
+    /// Validates and returns the log after the whole WAL was replayed.
     pub(super) fn finish(mut self) -> Result<Log, Error> {
         let is_blank = self.log.conf_state().voters.is_empty() && self.log.applied().index == 0;
-        if !is_blank && !is_sound(self.log.conf_state(), None) {
+        if !is_blank && !is_valid_conf_state(self.log.conf_state(), None) {
             let source = codec::Error::OutOfRange { what: "group configuration" };
             return Err(Error::Damaged { group: self.group, source });
         }
         self.check_continuous()?;
         let (applied, last) = (self.log.applied(), self.log.last());
-        // The commit index is written only along with other things; whatever was applied was committed.
+        // The stored commit index can lag, because it is never written alone. All applied entries are committed.
         let hard_state = self.log.hard_state();
         let commit = hard_state.commit.clamp(applied.index, last.index);
         // The term is at least that of the last entry, even if the state came without a vote.

@@ -8,36 +8,34 @@ use crate::replica::pace::Pace;
 use crate::replica::write::GroupWrite;
 use crate::request::Reply;
 
-/// Where a round collects what its replicas want done.
+/// Collects the messages, writes and replies of a round.
 #[derive(Debug, Default)]
 pub struct Round {
     pub(crate) sends: Vec<(MemberId, PeerMessage)>,
-    /// Messages that wait for this round's writes, each with the member that it is for.
+    /// Messages that must wait until this round's writes are durable.
     pub(crate) gated: Vec<(MemberId, PeerMessage)>,
     pub(crate) replies: Vec<(RequestId, Reply)>,
     pub(crate) writes: Vec<GroupWrite>,
-    /// For each group that wrote: the number by which Raft knows what was written.
+    /// The number of Raft's `Ready` for each group that wrote.
     pub(crate) readies: Vec<(GroupId, Option<u64>)>,
     pub(crate) leaders: Vec<LeaderChange>,
-    /// Groups whose configuration has changed: the map group's leader should hear of it soon.
+    /// Groups whose new configuration must be reported to the map group.
     pub(crate) moved: Vec<GroupId>,
-    /// Transactions that nobody seems to end, each with the group that it was found in.
+    /// Abandoned transactions, with the group that found them.
     pub(crate) abandoned: Vec<(GroupId, txn::Pointer)>,
     /// Whether the map group has applied a change.
     pub(crate) map_changed: bool,
-    /// How fast snapshots may be sent; goes on from round to round.
+    /// The snapshot rate limiter, which is carried over to the next round.
     pub(crate) pace: Pace,
-    /// Whether a piece of a snapshot may be sent that could not be before: one is wanted, or a piece was acknowledged.
+    /// Whether more snapshot chunks may be ready, because a snapshot was requested or a chunk was acknowledged.
     pub(crate) snapshots: bool,
 }
 
 /// A group's leader as this member now sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderChange {
-    /// The group.
     pub group: GroupId,
-    /// Who leads it; `None` while nobody is known to.
+    /// `None` while no leader is known.
     pub leader: Option<MemberId>,
-    /// In which term.
     pub term: u64,
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!  page was not consistent ─▶ scan with a pause ─▶ prepares that write its keys are rejected, and their coordinators try again soon
 //!                             │ waits for transactions that are prepared or proposed already
-//!                             └▶ page ─▶ question about later transactions ─▶ end of the pause
+//!                             └▶ page ─▶ query for later transactions ─▶ end of the pause
 //! ```
 //!
 //! No listing relies on a pause: it checks its page in any case. So a pause needs no log entry, and a new leader may not know it.
@@ -16,9 +16,9 @@ use crate::partition::Scan;
 use crate::partition::txn::{Action, Prepare};
 use crate::time::Instant;
 
-/// Longest pause for a prefix, if the listing does not end it. After a pause, transactions have as much time before the next one.
+/// Maximum length of a pause. After each pause, transactions run for the same length of time before the next one.
 const LONGEST: Duration = Duration::from_millis(500);
-/// Most prefixes with a pause.
+/// Maximum number of paused prefixes.
 const MAX_PREFIXES: usize = 16;
 
 /// Pauses of a partition, known to its leader.
@@ -33,7 +33,7 @@ struct Pause {
 }
 
 impl ScanPauses {
-    /// A scan arrives, and may begin or end a pause.
+    /// Starts or ends a pause if the scan requests it.
     pub fn follow(&mut self, now: Instant, scan: &Scan) {
         let Some(query) = scan.txns else { return };
         if query.pause_us > 0 {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_under_the_prefix_pause_and_get_as_much_time_afterwards() {
+    fn pause_rejects_writes_under_the_prefix_then_cools_down() {
         let key = |key: &'static str| Key::new(key.into()).expect("a short key");
         let (write, read) = (prepare(Action::Delete { key: key("a/1") }), prepare(Action::Get { key: key("a/1") }));
         let other = prepare(Action::Delete { key: key("b") });
@@ -107,14 +107,14 @@ mod tests {
         assert!(pauses.reject(at(19), &write) && !pauses.reject(at(20), &write));
         assert!(!pauses.reject(at(19), &read) && !pauses.reject(at(19), &other));
         pauses.follow(at(30), &scan("a/", 20));
-        assert!(!pauses.reject(at(30), &write), "transactions have their turn");
+        assert!(!pauses.reject(at(30), &write), "no pause during the cooldown");
         pauses.follow(at(40), &scan("a/", 300));
         pauses.follow(at(300), &scan("a/", 900));
-        assert!(pauses.reject(at(539), &write) && !pauses.reject(at(540), &write), "it has an end");
+        assert!(pauses.reject(at(539), &write) && !pauses.reject(at(540), &write), "the length of a pause is limited");
     }
 
     #[test]
-    fn the_last_question_of_a_listing_ends_its_pause() {
+    fn final_query_of_a_listing_ends_its_pause() {
         let write = prepare(Action::Delete { key: Key::new("a/1".into()).expect("a short key") });
         let at = |ms: u64| Instant(ms * 1000);
         let mut pauses = ScanPauses::default();

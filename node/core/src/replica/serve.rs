@@ -1,4 +1,4 @@
-//! Client requests: proposing writes, answering reads.
+//! Handles client requests: proposes writes and serves reads.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use crate::replica::error::Error;
 use crate::replica::finish_queue::{Waiting, may_wait};
 use crate::replica::lock_waits::MAX_WAITS;
 use crate::replica::machine::{Applied, Machine};
-use crate::replica::pending::{Fate, Proposal, Read, reply_for};
+use crate::replica::pending::{Proposal, ProposalOutcome, Read, reply_for};
 use crate::replica::round::Round;
 use crate::replica::{Replica, finish_queue};
 use crate::request::{MAX_TXNS_LISTED, Operation, Refusal, Reply, Request, UnknownCause};
 use crate::state::State;
 use crate::time::Instant;
 
-/// Most requests of one group that wait for an answer.
+/// Maximum number of pending requests per group.
 pub const MAX_WAITING: usize = 4096;
-/// Most that wait before steps that end transactions are refused, too.
+/// Higher limit for the requests that finish or probe transactions.
 const MAX_WAITING_TO_END: usize = 4 * MAX_WAITING;
-/// While something is to expire, the partition's clock is recorded at least this often, so that a new leader does not
-/// start it from too far back.
+/// While any record has an expiry time, the partition clock is logged at least this often. This limits how far a new
+/// leader's clock lags.
 const RECORD_CLOCK_EVERY: Duration = Duration::from_secs(30);
-/// So many abandoned transactions are told of at once.
-const MOST_ABANDONED: usize = 64;
-/// Longest time that an `Expire` entry may come late.
+/// Maximum number of abandoned transactions reported per tick.
+const MAX_ABANDONED: usize = 64;
+/// Delay between a deadline and the proposal of its `Expire` entry.
 const EXPIRY_SLACK_MS: u64 = 50;
 
 impl Replica {
-    /// Takes a client's request.
+    /// Handles a client request. The reply is added to this round or a later one.
     pub fn request(
         &mut self,
         now: Instant,
@@ -60,7 +60,7 @@ impl Replica {
         }
         if let Some(refusal) = self.refusal(&request.operation) {
             let is_for_space = refusal == Refusal::DiskFull;
-            let known = if is_for_space { self.answer_repeated(now, &request.operation, state)? } else { None };
+            let known = if is_for_space { self.reply_to_retry(now, &request.operation, state)? } else { None };
             round.replies.push((id, known.unwrap_or(Reply::Refused(refusal))));
             return Ok(());
         }
@@ -72,7 +72,7 @@ impl Replica {
             return Ok(());
         }
         if matches!(request.operation, Operation::ReadTxn { .. }) {
-            self.txns.finish_queue.hurry();
+            self.txns.finish_queue.mark_due();
         }
         if let Operation::Scan { scan, .. } = &request.operation {
             self.txns.scan_pauses.follow(now, scan);
@@ -85,17 +85,17 @@ impl Replica {
             match admission_of(partition, &self.txns.proposed_holds, &request.operation) {
                 Admission::Free => {}
                 Admission::Blocked(_) if self.txns.blocked.is_full() => {
-                    self.txns.finish_queue.hurry();
+                    self.txns.finish_queue.mark_due();
                     round.replies.push((id, Reply::Refused(Refusal::Busy)));
                     return Ok(());
                 }
-                Admission::Blocked(thing) => {
-                    self.txns.finish_queue.hurry();
-                    self.txns.blocked.push(request, thing);
+                Admission::Blocked(resource) => {
+                    self.txns.finish_queue.mark_due();
+                    self.txns.blocked.push(request, resource);
                     return Ok(());
                 }
                 Admission::Yields(outcome) => {
-                    self.txns.finish_queue.hurry();
+                    self.txns.finish_queue.mark_due();
                     round.replies.push((id, Reply::Txn(outcome)));
                     return Ok(());
                 }
@@ -104,7 +104,7 @@ impl Replica {
         self.serve(now, request, state, round)
     }
 
-    /// Why this leader can't take the request now.
+    /// Returns the reason to reject the request, if there is one.
     fn refusal(&self, operation: &Operation) -> Option<Refusal> {
         let fits = match (&self.machine, operation) {
             (Machine::Partition(_), Operation::Write(_) | Operation::Lock(_) | Operation::Txn(_))
@@ -122,8 +122,8 @@ impl Replica {
         self.is_full(operation).then_some(Refusal::Busy)
     }
 
-    /// Whether the leader can answer at once that a condition fails. Only for a transaction of which nothing would be kept, that
-    /// carries no fence and is not known here, and only while this leader may read.
+    /// Returns whether the leader can report a failed condition without a log entry. This requires a lease, and a new
+    /// transaction that has no fence and would leave no record.
     fn fails_at_once(&self, now: Instant, operation: &Operation, state: &dyn State) -> Result<bool, Error> {
         let Machine::Partition(partition) = &self.machine else { return Ok(false) };
         let (id, part) = match operation {
@@ -131,7 +131,7 @@ impl Replica {
             Operation::Txn(txn::Command::Alone(alone)) if alone.fails_fast() => (&alone.id, &alone.part),
             _ => return Ok(false),
         };
-        // Of a token that is too old it is told, whatever else may be wrong.
+        // A stale fence takes precedence over a failed condition.
         let is_fenced = part.fence.is_some();
         Ok(!is_fenced
             && self.may_read(now)
@@ -153,7 +153,7 @@ impl Replica {
             if partition.knows_attempt(state, id)? || self.txns.proposed_holds.knows(&id.name) {
                 return Ok(true);
             }
-            // An earlier attempt that was aborted is no outcome.
+            // Aborted attempts do not count, because the transaction can be retried.
             let is_aborted = |known: &txn::Known| {
                 matches!(known, txn::Known::Finished(txn::Finished { decision: txn::Decision::Abort, .. }))
             };
@@ -162,15 +162,16 @@ impl Replica {
         if !self.txns.scan_pauses.reject(now, prepare) || is_known()? {
             return Ok(None);
         }
-        // There is no other transaction to name.
+        // No other transaction is involved, so report this one as the blocker.
         Ok(Some(txn::Outcome::Blocked { by: txn::Pointer { id: id.clone(), anchor }, waits: false }))
     }
 
-    /// Whether there is no room for another that waits. Who waits for a lock costs little and may wait for long: that must not
-    /// keep others from being served.
+    /// Returns whether the limit on pending requests is reached. Lock waiters have a separate limit, because they are
+    /// cheap and long-lived, and must not crowd out other requests.
     fn is_full(&self, operation: &Operation) -> bool {
         let locks = self.pending.lock_waits.len();
-        // Those that wait for a transaction have a limit of their own, and what ends one, and so lets them go on, is hardly ever refused.
+        // Blocked requests also have a separate limit. Requests that finish transactions unblock them, so they get a
+        // higher one.
         let others = self.waiting() - locks - self.txns.blocked.len();
         let most = match operation {
             Operation::Txn(txn::Command::Finish(_) | txn::Command::Probe(_)) => MAX_WAITING_TO_END,
@@ -179,7 +180,7 @@ impl Replica {
         operation.waits_for_lock() && locks >= MAX_WAITS || others >= most
     }
 
-    /// Proposes or answers a request that nothing is in the way of.
+    /// Proposes or serves a request that is not blocked.
     fn serve(&mut self, now: Instant, request: Request, state: &dyn State, round: &mut Round) -> Result<(), Error> {
         let (id, consistency) = (request.id, request.operation.consistency());
         match (request.operation, consistency) {
@@ -189,7 +190,7 @@ impl Replica {
             (Operation::Txn(txn::Command::Finish(steps)), _) if may_wait(&steps) => {
                 let ids: Vec<txn::Id> = steps.iter().map(|step| step.id().clone()).collect();
                 self.txns.finish_queue.push(Waiting { request: id, deadline: request.deadline, steps });
-                self.answer_known(now, &ids, state, round)?;
+                self.reply_to_certain_failures(now, &ids, state, round)?;
             }
             (Operation::Txn(command), _) => {
                 self.propose_command(now, id, request.deadline, Command::Txn(command), round);
@@ -217,8 +218,8 @@ impl Replica {
         Ok(())
     }
 
-    /// The partition's clock, estimated from what the leader last sent. That of a leader moves on with its own, never back, never ahead of
-    /// real time.
+    /// Returns the partition clock. A follower estimates it from the last heartbeat. On a leader it advances with the
+    /// local clock, never goes back, and never runs ahead of real time.
     pub(super) fn clock_ms(&self, now: Instant) -> u64 {
         if planted(Bug::LockExpiredByLocalClock) {
             return (now.0 / 1000).max(self.machine.clock_ms());
@@ -228,12 +229,12 @@ impl Replica {
         base.saturating_add(passed).max(self.machine.clock_ms())
     }
 
-    /// Whether the state holds everything that any leader has acknowledged, and no other leader can be.
+    /// Returns whether all acknowledged writes are applied here, and the lease rules out another leader.
     pub(super) fn may_read(&self, now: Instant) -> bool {
         (self.holds_own_term() || planted(Bug::ReadBeforeOwnTerm)) && self.lease_holds(now)
     }
 
-    /// Whether an entry of this leader's own term is applied: then everything before it is, too.
+    /// Returns whether an entry of the current term is applied, which implies that all earlier entries are.
     pub(super) fn holds_own_term(&self) -> bool {
         self.applied().term == self.term()
     }
@@ -241,12 +242,12 @@ impl Replica {
     fn propose_command(&mut self, now: Instant, id: RequestId, deadline: Instant, command: Command, round: &mut Round) {
         let is_write = matches!(command, Command::Write(_));
         let lock_wait = match &command {
-            Command::Lock(lock::Command::Acquire(wish)) => Duration::from_millis(wish.wait_ms),
+            Command::Lock(lock::Command::Acquire(acquire)) => Duration::from_millis(acquire.wait_ms),
             _ => Duration::ZERO,
         };
         let entry = self.entry(now, command);
-        round.pace.hear_write();
-        self.txns.finish_queue.hurry();
+        round.pace.record_write();
+        self.txns.finish_queue.mark_due();
         let proposed = self.propose(entry.encode());
         if let (Some(position), Command::Txn(txn::Command::Prepare(prepare))) = (proposed, &entry.command) {
             self.txns.proposed_holds.add(position.index, prepare);
@@ -260,7 +261,7 @@ impl Replica {
                 ));
             }
             Some(position) => {
-                // The entry is not waited for any longer than another would be.
+                // The lock wait time does not extend the deadline for committing the entry.
                 let deadline = deadline - lock_wait;
                 self.pending.proposals.push(Proposal {
                     position,
@@ -274,13 +275,13 @@ impl Replica {
         }
     }
 
-    /// Why an entry could not be proposed.
+    /// Returns the reply for a proposal that Raft rejected.
     fn not_proposed(&self) -> Reply {
         let is_full = self.leads() && self.node.raft.lead_transferee.is_none();
         if is_full { Reply::Refused(Refusal::Busy) } else { self.not_leader() }
     }
 
-    /// Proposes those steps that end transactions and wait no longer.
+    /// Proposes the finish steps that are due, in shared entries.
     pub(super) fn propose_finish_steps(&mut self, now: Instant, round: &mut Round) {
         while self.leads() && self.txns.finish_queue.is_due() {
             let due = self.txns.finish_queue.due();
@@ -300,7 +301,7 @@ impl Replica {
         }
     }
 
-    /// Says what will come of an entry when it is only proposed: a bug.
+    /// Implements [`Bug::PrepareNotDurable`]: replies to a prepare before it is committed.
     fn prepare_too_early(
         &mut self,
         now: Instant,
@@ -324,7 +325,7 @@ impl Replica {
         Ok(())
     }
 
-    /// An entry with this command, for the partition's clock and the format level as they are now.
+    /// Builds an entry with the current partition clock and rules.
     pub(super) fn entry(&self, now: Instant, command: Command) -> Entry {
         Entry { clock_ms: self.clock_ms(now), rules: Rules::at_level(self.format_level), command }
     }
@@ -334,10 +335,11 @@ impl Replica {
         Some(LogPosition { index: self.last_index(), term: self.term() })
     }
 
-    /// Proposes that what has expired goes, and records the clock while something is still to expire. One such entry is
-    /// under way at a time: what it leaves over is proposed when it is applied.
+    /// Proposes an `Expire` entry when records are due or the clock must be logged. Only one is in flight at a time.
+    /// Remaining records are expired after it is applied.
     ///
-    /// A new leader, or one that was stopped, first has every lease last a whole term more: nobody could renew it meanwhile.
+    /// A leader that is new or was paused first proposes `ExtendLeases`, because holders could not renew in the
+    /// meantime.
     pub(super) fn propose_expiry(&mut self, now: Instant) {
         if !self.leads() || !self.holds_own_term() || self.last_expiry_index > self.applied().index {
             return;
@@ -354,14 +356,14 @@ impl Replica {
             return;
         }
         let command = if extends { Command::ExtendLeases } else { Command::Expire };
-        // Refused while leadership is handed over; the next leader sees to it.
+        // The proposal fails during a leadership transfer. The next leader repeats it.
         if let Some(position) = self.propose(self.entry(now, command).encode()) {
             self.last_expiry_index = position.index;
             self.leases_extended_in_term = self.term();
         }
     }
 
-    /// Reports places that no request waits for to their locks.
+    /// Proposes to give up the lock places that no request waits for.
     pub(super) fn leave_places(&mut self, now: Instant, state: &dyn State) -> Result<(), Error> {
         if !self.leads() {
             self.pending.lock_waits.end_search();
@@ -381,13 +383,15 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes those requests again that a transaction was in the way of, and is not any more.
+    /// Retries the blocked requests whose holds were released.
     pub(super) fn retry_blocked(&mut self, now: Instant, state: &dyn State, round: &mut Round) -> Result<(), Error> {
-        while let Some((thing, turns)) = self.txns.blocked.next_due() {
+        while let Some((resource, turns)) = self.txns.blocked.next_due() {
             for number in turns {
                 let Some(operation) = self.txns.blocked.operation(number) else { continue };
-                // When somebody is about to hold it the others wait on, but for those that need not.
-                let is_next = !self.txns.proposed_holds.takes(&thing) || self.fails_at_once(now, operation, state)?;
+                // Once a new prepare has claimed the hold, the rest keep waiting, unless their conditions are certain
+                // to fail.
+                let is_next =
+                    !self.txns.proposed_holds.takes(&resource) || self.fails_at_once(now, operation, state)?;
                 if is_next && let Some(request) = self.txns.blocked.take(number) {
                     self.request(now, request, state, round)?;
                 }
@@ -396,9 +400,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Answers those who wait for what these attempts hold, and whose conditions are known to fail by now: it is known which versions are
-    /// to come. For the others the attempts need not wait any longer.
-    fn answer_known(
+    /// Replies to blocked requests whose conditions are certain to fail, now that the decisions of `ids` are known. If
+    /// any request is blocked by these attempts, their finish steps are proposed without delay.
+    fn reply_to_certain_failures(
         &mut self,
         now: Instant,
         ids: &[txn::Id],
@@ -406,9 +410,9 @@ impl Replica {
         round: &mut Round,
     ) -> Result<(), Error> {
         let Machine::Partition(partition) = &self.machine else { return Ok(()) };
-        let things: Vec<txn::Thing> = ids.iter().flat_map(|id| partition.things_of(id)).cloned().collect();
-        for number in self.txns.blocked.waiting_for(&things) {
-            self.txns.finish_queue.hurry();
+        let resources: Vec<txn::Resource> = ids.iter().flat_map(|id| partition.resources_of(id)).cloned().collect();
+        for number in self.txns.blocked.waiting_for(&resources) {
+            self.txns.finish_queue.mark_due();
             let Some(operation) = self.txns.blocked.operation(number) else { continue };
             if self.fails_at_once(now, operation, state)? {
                 let Some(request) = self.txns.blocked.take(number) else { continue };
@@ -418,27 +422,27 @@ impl Replica {
         Ok(())
     }
 
-    /// Tells of transactions that have been open for so long that whoever began them must be gone.
+    /// Reports transactions that are open for longer than [`txn::ABANDONED_AFTER_MS`].
     pub(super) fn find_abandoned(&self, now: Instant, round: &mut Round) {
         let Machine::Partition(partition) = &self.machine else { return };
-        // After a change of the leader, coordinators have as long to find this one.
+        // After a leader change, give coordinators the same time to find the new leader.
         let has_led_ms = now.since(self.clock.0).as_millis();
         let is_new = has_led_ms < u128::from(txn::ABANDONED_AFTER_MS);
         if partition.open_count() == 0 || !self.leads() || !self.holds_own_term() || is_new {
             return;
         }
-        let found = partition.abandoned_txns(self.clock_ms(now), txn::ABANDONED_AFTER_MS).take(MOST_ABANDONED);
+        let found = partition.abandoned_txns(self.clock_ms(now), txn::ABANDONED_AFTER_MS).take(MAX_ABANDONED);
         round.abandoned.extend(found.map(|pointer| (self.group, pointer)));
     }
 
-    /// The client of a request is gone: if it waits for a lock, it waits no more.
+    /// Cancels the lock wait of a request whose client has disconnected.
     pub fn cancel(&mut self, request: RequestId, round: &mut Round) {
         if self.pending.lock_waits.cancel(request) {
             round.replies.push((request, Reply::Refused(Refusal::TimedOut)));
         }
     }
 
-    /// The entry at this position is applied: answers whoever proposed it.
+    /// Replies to the requests that waited for the entry at `position`, and unblocks others.
     pub(super) fn entry_applied(&mut self, now: Instant, position: LogPosition, applied: &Applied, round: &mut Round) {
         let not_leader = self.not_leader();
         let mut proposed = Vec::new();
@@ -449,23 +453,23 @@ impl Replica {
         });
         for (request, until, share, fate) in proposed {
             let reply = match (fate, applied) {
-                (Fate::Committed, Applied::Write(outcome)) => Reply::Write(*outcome),
-                (Fate::Committed, Applied::Lock(applied)) => {
+                (ProposalOutcome::Committed, Applied::Write(outcome)) => Reply::Write(*outcome),
+                (ProposalOutcome::Committed, Applied::Lock(applied)) => {
                     match self.pending.lock_waits.proposed(request, until, position, applied) {
                         Some(reply) => reply,
                         None => continue,
                     }
                 }
-                (Fate::Committed, Applied::Txn(applied)) => {
+                (ProposalOutcome::Committed, Applied::Txn(applied)) => {
                     let reply = Reply::Txn(applied.outcome.clone());
                     match share {
                         Some((first, count)) => finish_queue::share(reply, first, count),
                         None => reply,
                     }
                 }
-                (Fate::Committed, Applied::Map(Some(changed))) => Reply::Changed(Ok(changed.clone())),
-                (Fate::Committed, Applied::Policy(outcome)) => Reply::PolicyReplaced(*outcome),
-                (Fate::Committed, Applied::Map(None)) => not_leader.clone(),
+                (ProposalOutcome::Committed, Applied::Map(Some(changed))) => Reply::Changed(Ok(changed.clone())),
+                (ProposalOutcome::Committed, Applied::Policy(outcome)) => Reply::PolicyReplaced(*outcome),
+                (ProposalOutcome::Committed, Applied::Map(None)) => not_leader.clone(),
                 _ => reply_for(fate, not_leader.clone()),
             };
             self.pending.lock_waits.forget(request);
@@ -473,7 +477,7 @@ impl Replica {
         }
         let claimed = self.txns.proposed_holds.applied(position.index);
         if let Machine::Partition(partition) = &self.machine {
-            self.txns.blocked.released(claimed.iter().filter(|thing| !partition.holds_exclusively(thing)));
+            self.txns.blocked.released(claimed.iter().filter(|resource| !partition.holds_exclusively(resource)));
         }
         if let Applied::Txn(txn::Applied { released, written, .. }) = applied {
             self.txns.blocked.released(released);
@@ -488,7 +492,8 @@ impl Replica {
         }
     }
 
-    /// Asks Raft to confirm this leader for the reads that wait, or turns them away.
+    /// Submits waiting reads to Raft and serves the confirmed ones. A replica that does not lead rejects its waiting
+    /// requests instead.
     pub(super) fn advance_reads(&mut self, now: Instant, state: &dyn State, round: &mut Round) -> Result<(), Error> {
         if !self.leads() {
             self.txns.proposed_holds.clear();
@@ -503,18 +508,19 @@ impl Replica {
             round.replies.extend(self.pending.reads.drain().into_iter().map(|read| (read.request, not_leader.clone())));
             return Ok(());
         }
-        // Before an entry of its own term is committed, Raft would drop the question.
+        // Raft drops ReadIndex requests until an entry of the current term is committed.
         if self.pending.reads.has_waiting() && self.holds_own_term() {
-            let number = self.pending.reads.ask();
+            let number = self.pending.reads.submit();
             self.node.read_index(number.to_be_bytes().to_vec());
         }
-        for read in self.pending.reads.answerable(self.applied().index) {
+        for read in self.pending.reads.take_ready(self.applied().index) {
             if let Machine::Partition(partition) = &self.machine
-                && let Admission::Blocked(thing) = admission_of(partition, &self.txns.proposed_holds, &read.operation)
+                && let Admission::Blocked(resource) =
+                    admission_of(partition, &self.txns.proposed_holds, &read.operation)
             {
                 let Read { request: id, deadline, operation } = read;
-                self.txns.finish_queue.hurry();
-                self.txns.blocked.push(Request { id, group: self.group, deadline, operation }, thing);
+                self.txns.finish_queue.mark_due();
+                self.txns.blocked.push(Request { id, group: self.group, deadline, operation }, resource);
                 continue;
             }
             let reply = self.read(now, &read.operation, state)?;
@@ -523,14 +529,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Raft has confirmed this leader for the reads under this number.
+    /// Confirms the batch of reads whose number is in `context`.
     pub(super) fn confirm_reads(&mut self, context: &[u8], index: u64) {
         if let Ok(number) = context.try_into() {
             self.pending.reads.confirm(u64::from_be_bytes(number), index);
         }
     }
 
-    pub(super) fn answer_expired(&mut self, now: Instant, round: &mut Round) {
+    pub(super) fn reply_to_expired(&mut self, now: Instant, round: &mut Round) {
         let cause = if self.leads() { UnknownCause::DeadlineExceeded } else { UnknownCause::LeaderLost };
         for request in self.pending.proposals.expired(now) {
             self.pending.lock_waits.forget(request);
@@ -547,7 +553,7 @@ impl Replica {
         round.replies.extend(late.map(|request| (request, Reply::Refused(Refusal::TimedOut))));
     }
 
-    /// Answers all requests, because the replica is being removed. The outcome of its proposed writes stays unknown.
+    /// Replies to all requests, because the replica is being removed. The outcome of its proposed writes stays unknown.
     pub fn abandon(&mut self, round: &mut Round) {
         let unknown = Reply::OutcomeUnknown(UnknownCause::ReplicaMoved);
         let proposals = self.pending.proposals.drain().into_iter().map(|request| (request, unknown.clone()));
@@ -607,7 +613,7 @@ impl Replica {
             (Machine::Map(machine), Operation::ReadPolicy { known }) => {
                 Reply::Policy((machine.policy().stamp() != *known).then(|| machine.policy().clone()))
             }
-            // A question to a group of the other kind: from a member that holds another map.
+            // The operation is for the other kind of group, so the sender has a different map.
             _ => Reply::Refused(Refusal::NoReplica),
         })
     }

@@ -6,18 +6,18 @@ use annulus_types::id::MemberId;
 
 use crate::replica::log_budget::LogBudget;
 
-/// What a replica must know of its surroundings.
+/// Settings that all replicas of a lane share.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The member that the replica belongs to.
     pub member: MemberId,
-    /// Where its randomness comes from.
+    /// Seed for the election timeouts.
     pub seed: u64,
-    /// How long a follower waits for its leader before it may vote for another. Ticks are a tenth of it.
+    /// Time without a heartbeat after which a follower may vote for another leader. A tick is a tenth of it.
     pub election_timeout: Duration,
-    /// Most bytes that proposals of one group may take before they are committed.
+    /// Size limit of the uncommitted proposals of one group.
     pub max_uncommitted_bytes: u64,
-    /// How much of the logs of a lane stays in memory for followers that lag.
+    /// Memory for the applied entries that lagging followers may need.
     pub log_budget: LogBudget,
 }
 
@@ -30,22 +30,21 @@ impl Settings {
 
 /// Ticks of one election timeout.
 pub(super) const ELECTION_TICKS: u32 = 10;
-/// A leader sends heartbeats every so many ticks: often enough that its lease, 0.8 of the timeout, outlives a lost one.
+/// Heartbeat interval. It is short enough that the lease (80% of the election timeout) survives a lost heartbeat.
 pub(super) const HEARTBEAT_TICKS: usize = 2;
-/// Followers stand for election after this many ticks at the earliest: one more than the timeout, so that the others'
-/// promise not to vote has surely ended (a tick may be short of a whole one by the time it is counted).
+/// Earliest tick at which a follower campaigns. The first tick can be partial, so one is added to be sure that the
+/// other followers' promises not to vote have ended.
 pub(super) const FIRST_CANDIDACY_TICK: usize = ELECTION_TICKS as usize + 1;
-/// How many ticks a place in the order of preference has to stand in, and the last place that has ticks of its own.
+/// Width of the timeout range of each preference rank. Ranks from `LAST_RANK` on share one range.
 pub(super) const RANK_TICKS: usize = 2;
 pub(super) const LAST_RANK: usize = 3;
 pub(super) const LAST_CANDIDACY_TICK: usize = FIRST_CANDIDACY_TICK + RANK_TICKS * (LAST_RANK + 1) - 1;
 
-/// Where a replica comes from.
+/// Whether a replica is new or may have made promises before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Life {
-    /// It was just made: it cannot have promised anything.
+    /// Created at bootstrap, so it has promised nothing.
     New,
-    /// It was read back: it may have promised its vote to a leader right before it stopped. So may the one that was here
-    /// before a blank one.
+    /// Restored from disk, or blank. It or its predecessor may have accepted a heartbeat just before.
     Recovered,
 }

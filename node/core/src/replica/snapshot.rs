@@ -1,4 +1,4 @@
-//! How a replica takes part in the sending of snapshots: see [`super::stream`] for the protocol.
+//! Connects snapshot transfers to Raft and to the state. [`super::stream`] has the protocol.
 
 use annulus_types::id::{GroupId, MemberId};
 use raft::eraftpb::{ConfState, Message, MessageType};
@@ -23,14 +23,14 @@ impl Replica {
         TableId { group: self.group, generation: self.generation + 1 }
     }
 
-    /// Raft wants a follower to have a snapshot. It gets its turn (see `Lane::send_snapshots`).
+    /// Queues a snapshot that Raft requested for a follower (see `Lane::send_snapshots`).
     pub(super) fn want_snapshot(&mut self, now: Instant, message: &Message, round: &mut Round) {
         let to = MemberId::new(message.to).expect("Raft sends to members");
         self.sending.insert(to, Sending::new(now));
         round.snapshots = true;
     }
 
-    /// The snapshot for this member has its turn: it is of the state as it is now.
+    /// Starts a queued snapshot from the current state.
     fn begin_snapshot(&mut self, now: Instant, to: MemberId, state: &dyn State) -> Result<(), Error> {
         let position = if planted(Bug::SnapshotRacesCompaction) {
             LogPosition { index: self.committed().max(self.applied().index), term: self.applied().term }
@@ -43,7 +43,7 @@ impl Replica {
         let stream = Stream { term: self.term(), position, attempt: self.sent_streams };
         let progress = self.node.raft.mut_prs().get_mut(to.get());
         if let (Some(sending), Some(progress)) = (self.sending.get_mut(&to), progress) {
-            // Raft goes on from here when the snapshot is there, not from where the group stood when it asked for one.
+            // Raft must resume from this position, not from the one at which it requested the snapshot.
             progress.pending_snapshot = position.index;
             sending.begin(stream, configuration, view, now);
         }
@@ -73,14 +73,14 @@ impl Replica {
         round.snapshots = true;
     }
 
-    /// The snapshots that are being sent from here or are to be: since when each is wanted, and by whom.
+    /// Returns the request time, group and receiver of each queued or active snapshot.
     pub fn wanted_snapshots(&self) -> impl Iterator<Item = (Instant, GroupId, MemberId)> {
         self.sending.iter().map(|(to, sending)| (sending.wanted_since(), self.group, *to))
     }
 
-    /// Takes what may be sent by now of the snapshot for this member. Returns whether there is more that only waits for its
-    /// time.
-    pub fn take_pieces(
+    /// Adds the chunks for `to` that may be sent now to `sends`. Returns whether more chunks wait only for the rate
+    /// limit.
+    pub fn take_chunks(
         &mut self,
         now: Instant,
         to: MemberId,
@@ -98,7 +98,7 @@ impl Replica {
         Ok(sending.has_room())
     }
 
-    /// How many bytes at the end of this leader's log some follower still needs: whoever gets a snapshot needs what comes after
+    /// Returns the size of the log suffix that followers still need. The receiver of a snapshot needs all entries after
     /// it.
     pub fn log_bytes_needed(&self) -> usize {
         if !self.leads() {
@@ -106,15 +106,15 @@ impl Replica {
         }
         let log = self.node.store();
         let has = |(id, peer): (&u64, &PeerProgress)| match peer.state {
-            // One that waits for its turn will be of the state as it is by then.
+            // A queued snapshot needs no log, because it will use the state at its start.
             ProgressState::Snapshot => Some(self.sending.get(&MemberId::new(*id)?)?.stream()?.position.index),
-            // Nothing was heard of it since the election: it may need all that is there.
+            // The follower has not responded since the election, so it may need the whole log.
             ProgressState::Probe if peer.matched == 0 => Some(log.start().index),
-            // After a snapshot it is not known yet that the follower has it.
+            // Right after a snapshot, `matched` does not include it yet.
             ProgressState::Probe => Some(peer.matched.max(peer.next_idx.saturating_sub(1))),
             ProgressState::Replicate => Some(peer.matched),
         };
-        // What is gone already can't be kept.
+        // Ignore followers whose entries are already compacted.
         let needed = self.node.raft.prs().iter().filter_map(has).filter(|index| *index >= log.start().index);
         needed.min().map_or(0, |index| log.bytes_after(index))
     }
@@ -124,11 +124,11 @@ impl Replica {
         let log_starts_after = self.node.store().start().index;
         let mut again = Vec::new();
         let progress = self.node.raft.prs();
-        // A follower that has caught up in another way needs the rest no longer.
+        // Stop sending to followers that no longer need a snapshot.
         self.sending.retain(|to, _| progress.get(to.get()).is_some_and(|peer| peer.state == ProgressState::Snapshot));
         for (to, sending) in &mut self.sending {
             if sending.stream().is_some_and(|stream| stream.position.index < log_starts_after) {
-                // The log has not been kept for so long: the follower would need another one right after this.
+                // The log after the snapshot was compacted, so the follower would immediately need another one.
                 round.pace.overtaken(now, sending.has_room());
                 sending.start_over(now);
                 round.snapshots = true;
@@ -149,11 +149,12 @@ impl Replica {
     }
 
     pub(super) fn receive_chunk(&mut self, from: MemberId, chunk: Chunk, state: &mut dyn State, round: &mut Round) {
-        // A whole snapshot that waits to be installed is not touched: a late copy of its first chunk would begin it anew.
+        // Ignore chunks while a complete snapshot waits to be installed. A duplicate of its first chunk would restart
+        // it.
         if !self.admits_chunk(from, &chunk) || chunk.stream.term < self.term() || self.node.snap().is_some() {
             return;
         }
-        if self.is_here(chunk.stream.position) {
+        if self.log_covers(chunk.stream.position) {
             self.decline(from, &chunk, state);
             return;
         }
@@ -170,19 +171,19 @@ impl Replica {
         round.gated.push((from, PeerMessage { group: self.group, body: Body::ChunkAck { stream, next } }));
     }
 
-    /// Whether the log holds everything up to here, so that a snapshot of it is not needed.
-    fn is_here(&self, position: LogPosition) -> bool {
+    /// Returns whether the log already covers `position`, so that a snapshot of it is not needed.
+    fn log_covers(&self, position: LogPosition) -> bool {
         position.index <= self.committed() || self.node.raft.raft_log.match_term(position.index, position.term)
     }
 
-    /// Nothing of this snapshot is needed: tells the leader how far the log goes, and lets go of what was staged.
+    /// Declines an unneeded snapshot. Drops staged records, and lets Raft report the log position to the leader.
     fn decline(&mut self, from: MemberId, chunk: &Chunk, state: &mut dyn State) {
         if self.receiving.take().is_some() {
             self.drop_staged(state);
         }
         let position = chunk.stream.position;
         if position.index == self.committed() && !self.node.raft.raft_log.match_term(position.index, position.term) {
-            // Two states at one index: no correct leader says so, and Raft would install the one that is not here.
+            // No correct leader sends a different term for a committed index. Raft would try to install that snapshot.
             return;
         }
         let mut known = self.raft_message(MessageType::MsgSnapshot, from, chunk.stream.term);
@@ -211,7 +212,7 @@ impl Replica {
             self.installing_epoch = configuration.epoch;
             let mut whole = self.raft_message(MessageType::MsgSnapshot, from, chunk.stream.term);
             fill_snapshot(&mut whole, chunk.stream.position, configuration.state);
-            // Raft takes it, and `install` follows, or it knows better.
+            // If Raft accepts the snapshot, `install` follows.
             let _ = self.node.step(whole);
             self.reseed();
             if self.node.snap().is_none() {
@@ -220,7 +221,7 @@ impl Replica {
         }
     }
 
-    /// Raft has taken the snapshot: what was staged becomes the state.
+    /// Makes the staged records the current state, after Raft has accepted the snapshot.
     pub(super) fn install(
         &mut self,
         position: LogPosition,
@@ -230,17 +231,17 @@ impl Replica {
     ) -> Result<Installed, Error> {
         let old = self.table();
         self.generation += 1;
-        self.reborn = false;
+        self.is_recreated = false;
         state.clear(old);
         self.machine = Machine::load(state, self.table())?;
         let configuration = Configuration { state: conf_state, epoch: self.installing_epoch };
         self.node.mut_store().install(position, configuration.clone());
-        // Raft lets only what is persisted be applied, and stops (with a panic) when it is to stand for election over a
-        // state that is not. What the disk has yet to do is known here: nothing that says so leaves before (`drain`).
+        // Raft applies only persisted entries, and panics if it campaigns with a state that is not persisted. Marking
+        // it early is safe, because `drain` holds back all dependent messages until the write is durable.
         self.node.raft.raft_log.persisted = position.index;
         self.node.advance_apply_to(position.index);
         self.unrecorded = true;
-        // Some of them may be in the snapshot, but their outcomes are not.
+        // The snapshot may include pending proposals, but not their outcomes.
         let unknown = Reply::OutcomeUnknown(UnknownCause::SnapshotInstalled);
         self.pending.proposals.applied(position, |gone, _| round.replies.push((gone.request, unknown.clone())));
         Ok(Installed { generation: self.generation, position, configuration })

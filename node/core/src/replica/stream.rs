@@ -1,4 +1,4 @@
-//! Sending and receiving a snapshot in chunks, when the log that a follower needs is gone.
+//! Transfers a snapshot in chunks to a follower whose log entries were compacted.
 //!
 //! ```text
 //! leader                                              follower
@@ -8,7 +8,7 @@
 //!                                                      last chunk: the next generation takes the old one's place
 //! ```
 //!
-//! The old state stands, and is read from, until the last chunk is there. Chunks are written like log entries, so the
+//! The follower keeps serving its old state until the last chunk arrives. Chunks are written like log entries, so the
 //! acknowledgement of the last one means that the whole snapshot is durable.
 
 use std::collections::VecDeque;
@@ -25,53 +25,52 @@ use crate::state;
 use crate::state::View;
 use crate::time::Instant;
 
-/// Most chunks on the way to one follower.
+/// Maximum number of chunks in flight to one follower.
 const WINDOW: usize = 12;
 /// A chunk is full when its records take this many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Chunks that were not acknowledged for this long are sent again: at first, and at most, as it doubles each time that
-/// nothing was heard. A follower whose disk is behind lets chunks wait, and says nothing meanwhile.
+/// Initial and maximum delay before unacknowledged chunks are resent. The backoff is exponential, because a follower
+/// with a slow disk queues chunks without acknowledging them.
 const RESEND_AFTER: Duration = Duration::from_millis(100);
 const RESEND_AFTER_AT_MOST: Duration = Duration::from_millis(800);
-/// A follower that acknowledges nothing for this long is given up on; Raft tries again later.
+/// A transfer is aborted after this time without an acknowledgement. Raft retries later.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 
-/// A snapshot on its way to one follower, or one that waits for its turn.
+/// An outgoing snapshot for one follower, queued or in progress.
 pub struct Sending {
     wanted_since: Instant,
-    /// What is sent; `None` while it waits: until then it keeps no log and no state from being let go of.
+    /// `None` while queued, so that a waiting snapshot pins neither log nor state.
     content: Option<Content>,
-    /// Where the next chunk starts; `None` when the last one was made.
+    /// First key of the next chunk, or `None` after the last chunk.
     from: Option<Bytes>,
     number: u32,
     unacknowledged: VecDeque<Chunk>,
     last_sent: Instant,
-    last_heard: Instant,
+    last_ack_at: Instant,
     resend_after: Duration,
     /// Bytes of records that were acknowledged.
     sent_bytes: u64,
 }
 
-/// A group's state at one point.
+/// A point-in-time view of a group.
 struct Content {
     stream: Stream,
     configuration: Configuration,
     view: Box<dyn View>,
 }
 
-/// What becomes of a sending.
+/// The status of an outgoing snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It goes on.
     Underway,
-    /// The follower has everything, durably.
+    /// The whole snapshot is durable on the follower.
     Finished,
-    /// The follower was not heard of for too long, or has lost what it had.
+    /// The follower timed out or lost the earlier chunks.
     GivenUp,
 }
 
 impl Sending {
-    /// One that waits for its turn.
+    /// Creates a queued snapshot.
     pub fn new(now: Instant) -> Self {
         Self {
             wanted_since: now,
@@ -80,13 +79,13 @@ impl Sending {
             number: 0,
             unacknowledged: VecDeque::new(),
             last_sent: now,
-            last_heard: now,
+            last_ack_at: now,
             resend_after: RESEND_AFTER,
             sent_bytes: 0,
         }
     }
 
-    /// How many bytes of records the follower has, durably.
+    /// Returns the number of acknowledged bytes.
     pub fn sent_bytes(&self) -> u64 {
         self.sent_bytes
     }
@@ -94,31 +93,31 @@ impl Sending {
     /// Begins to send this view.
     pub fn begin(&mut self, stream: Stream, configuration: Configuration, view: Box<dyn View>, now: Instant) {
         self.content = Some(Content { stream, configuration, view });
-        (self.last_sent, self.last_heard) = (now, now);
+        (self.last_sent, self.last_ack_at) = (now, now);
     }
 
-    /// What was sent is of no use: it waits for another turn, after those that wait already. It would hold them up for as long
-    /// as its group is written to faster than it can be sent.
+    /// Discards the progress and moves to the back of the queue. Otherwise a group that is written faster than it can
+    /// be sent would block the other snapshots.
     pub fn start_over(&mut self, now: Instant) {
         *self = Self::new(now);
     }
 
-    /// Since when the follower needs one.
+    /// Returns the time at which the snapshot was queued.
     pub fn wanted_since(&self) -> Instant {
         self.wanted_since
     }
 
-    /// Which snapshot this is; `None` while it waits for its turn.
+    /// Returns the id of the transfer, or `None` while it is queued.
     pub fn stream(&self) -> Option<Stream> {
         self.content.as_ref().map(|content| content.stream)
     }
 
-    /// Whether there is another chunk to send, and few enough are on their way.
+    /// Returns whether there is another chunk and the window has room for it.
     pub fn has_room(&self) -> bool {
         self.unacknowledged.len() < WINDOW && self.from.is_some()
     }
 
-    /// The chunks that may be sent now.
+    /// Returns as many new chunks as the window and the rate limit allow.
     pub fn fill_window(&mut self, now: Instant, pace: &mut Pace) -> Result<Vec<Chunk>, state::Error> {
         let mut chunks = Vec::new();
         while self.content.is_some() && self.has_room() && pace.allows(now) {
@@ -131,28 +130,29 @@ impl Sending {
         Ok(chunks)
     }
 
-    /// The follower wants chunk `next`; it has all before it.
+    /// Handles the acknowledgement of all chunks before `next`.
     pub fn acknowledged(&mut self, next: u32, now: Instant) -> Progress {
         if next == 0 && self.unacknowledged.front().is_some_and(|chunk| chunk.number > 0) {
-            // It has started again and knows nothing of this stream. What it had is not kept here: only a new one helps.
+            // The follower has restarted and lost this stream. Acknowledged chunks are not kept, so it needs a new
+            // snapshot.
             return Progress::GivenUp;
         }
         while let Some(chunk) = self.unacknowledged.pop_front_if(|chunk| chunk.number < next) {
             self.sent_bytes += chunk.bytes() as u64;
-            self.last_heard = now;
+            self.last_ack_at = now;
             self.resend_after = RESEND_AFTER;
         }
         if self.unacknowledged.is_empty() && self.from.is_none() { Progress::Finished } else { Progress::Underway }
     }
 
-    /// Time has passed: chunks to send again, and whether there is still hope.
+    /// Checks the timeouts. Returns the status and the chunks to resend.
     pub fn tick(&mut self, now: Instant) -> (Progress, Vec<Chunk>) {
         if self.unacknowledged.is_empty() {
-            // Held back by the pace, not by the follower.
-            self.last_heard = now;
+            // The transfer waits for the rate limit, not for the follower.
+            self.last_ack_at = now;
             return (Progress::Underway, Vec::new());
         }
-        if now.since(self.last_heard) >= GIVE_UP_AFTER {
+        if now.since(self.last_ack_at) >= GIVE_UP_AFTER {
             return (Progress::GivenUp, Vec::new());
         }
         if now.since(self.last_sent) < self.resend_after {
@@ -164,7 +164,7 @@ impl Sending {
     }
 
     fn make_chunk(&mut self) -> Result<Chunk, state::Error> {
-        let content = self.content.as_ref().expect("it has begun");
+        let content = self.content.as_ref().expect("the snapshot has started");
         let from = self.from.take().expect("there is more to send");
         let (mut records, mut bytes, mut next) = (Vec::new(), 0, None);
         content.view.range(&from, &mut |key, value| {
@@ -184,7 +184,7 @@ impl Sending {
     }
 }
 
-/// A snapshot as it arrives.
+/// The progress of an incoming snapshot.
 #[derive(Debug)]
 pub struct Receiving {
     stream: Stream,
@@ -192,23 +192,17 @@ pub struct Receiving {
     next: u32,
 }
 
-/// What a chunk is to the receiver.
+/// The receiver's classification of a chunk.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// The next one of its stream; `first`: whatever was staged before is to be dropped.
-    Wanted {
-        /// Whether it begins a stream.
-        first: bool,
-    },
-    /// Not the next one; the sender should be told which is.
-    Unwanted {
-        /// The number that is wanted.
-        next: u32,
-    },
+    /// The expected chunk. If `first`, it starts a new stream, and earlier staged records must be dropped.
+    Wanted { first: bool },
+    /// Out of order. The sender must continue with chunk `next`.
+    Unwanted { next: u32 },
 }
 
 impl Receiving {
-    /// Looks at a chunk. When it is wanted, `receiving` has moved on past it.
+    /// Classifies a chunk, and advances `receiving` if it is the expected one.
     pub fn arrive(receiving: &mut Option<Self>, from: MemberId, chunk: &Chunk) -> Arrival {
         match receiving {
             Some(known) if known.stream == chunk.stream && known.from == from => {

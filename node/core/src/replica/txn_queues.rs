@@ -1,4 +1,4 @@
-//! What a leader knows about the transactions of its partition beyond the replicated records. It is lost with the leadership.
+//! A leader's in-memory state for transactions. It is not replicated, and is lost with the leadership.
 
 use crate::replica::blocked::BlockedRequests;
 use crate::replica::finish_queue::FinishQueue;
@@ -15,9 +15,9 @@ pub struct TxnQueues {
     pub proposed_holds: ProposedHolds,
     /// Steps that finish transactions and wait to be proposed together.
     pub finish_queue: FinishQueue,
-    /// When transactions ended.
+    /// Recently prepared and ended transactions.
     pub recent: RecentTxns,
-    /// Pauses that listings have asked for.
+    /// Pauses that listings have requested.
     pub scan_pauses: ScanPauses,
 }
 

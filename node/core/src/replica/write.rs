@@ -7,29 +7,28 @@ use raft::eraftpb::{Entry, HardState};
 use crate::group::{Configuration, LogPosition, Tombstone};
 use crate::recovery::Plan;
 
-/// What one round writes for one group. Applied in the order of the fields.
+/// The WAL writes of one round for one group. They are applied in the order of the fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupWrite {
-    /// The group.
     pub group: GroupId,
-    /// The replica is no more; what it had promised is. Nothing else is written along with it.
+    /// The replica was removed, leaving this tombstone. No other field is set.
     pub dropped: Option<Tombstone>,
     /// Records of a snapshot that is being received.
     pub staged: Vec<Staged>,
-    /// A received snapshot takes the place of the group's state and log.
+    /// A received snapshot replaces the group's state and log.
     pub installed: Option<Installed>,
     /// A recovery continues the group from this copy. Nothing else is written along with it.
     pub rebased: Option<Box<Rebased>>,
-    /// The log begins anew after this point, with nothing in it (a base record, see `docs/storage.md`).
+    /// The log restarts empty after this position (a base record, see `docs/storage.md`).
     pub log_start: Option<LogPosition>,
     /// Term, vote and commit index.
     pub hard_state: Option<HardState>,
-    /// Log entries; the first takes the place of whatever stood at its index and after.
+    /// Log entries. They replace any existing entries from the first index on.
     pub entries: Vec<Entry>,
 }
 
 impl GroupWrite {
-    /// Nothing to write for this group yet.
+    /// Creates an empty write.
     pub fn new(group: GroupId) -> Self {
         Self {
             group,
@@ -44,25 +43,24 @@ impl GroupWrite {
     }
 }
 
-/// Some records of a snapshot that is being received, on their way into the group's next generation.
+/// Records of an incoming snapshot, written to the group's next generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Staged {
-    /// The generation that they are for.
     pub generation: u32,
-    /// Whether whatever was staged before is dropped first.
+    /// Whether to drop earlier staged records first.
     pub first: bool,
     /// The records, in key order.
     pub records: Vec<(Bytes, Bytes)>,
 }
 
-/// A received snapshot as it takes its place.
+/// The installation of a received snapshot.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Installed {
     /// The generation that becomes the current one.
     pub generation: u32,
     /// The last entry that the snapshot holds.
     pub position: LogPosition,
-    /// Who votes and who learns, as of that entry.
+    /// The configuration as of that entry.
     pub configuration: Configuration,
 }
 

@@ -1,4 +1,4 @@
-//! Byte forms of requests and replies.
+//! Encoding of requests and replies.
 
 use annulus_types::id::{GroupId, MemberId};
 use annulus_types::txn::MAX_OPERATIONS;
@@ -51,7 +51,7 @@ fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     }
 }
 
-/// Writes what is asked.
+/// Writes the operation of a forwarded request.
 pub fn write_operation(writer: &mut Writer, operation: &Operation) {
     match operation {
         Operation::Write(write) => match &write.fence {
@@ -143,7 +143,7 @@ fn write_map_operation(writer: &mut Writer, operation: &Operation) {
     }
 }
 
-/// Reads what is asked.
+/// Reads the operation of a forwarded request.
 pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
     Ok(match reader.u8()? {
         OP_WRITE => Operation::Write(read_write(reader)?),
@@ -209,7 +209,7 @@ const REPLY_SCAN_WITH_TXNS: u8 = 22;
 const REPLY_POLICY: u8 = 23;
 const REPLY_POLICY_REPLACED: u8 = 24;
 
-/// Writes an answer.
+/// Writes the reply to a forwarded request.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
     match reply {
         Reply::Write(_) | Reply::Get(_) | Reply::Scan(_) | Reply::Many(_) => write_key_reply(writer, reply),
@@ -259,7 +259,6 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
     }
 }
 
-/// Writes an answer about keys.
 fn write_key_reply(writer: &mut Writer, reply: &Reply) {
     match reply {
         Reply::Write(outcome @ Outcome::Written { ttl_ms: Some(ttl_ms), .. }) => {
@@ -297,11 +296,10 @@ fn write_key_reply(writer: &mut Writer, reply: &Reply) {
             writer.u8(REPLY_SCAN);
             write_page(writer, page, write_item);
         }
-        _ => unreachable!("another answer than one about keys"),
+        _ => unreachable!("the reply is not about keys"),
     }
 }
 
-/// Writes an answer of the map group.
 fn write_map_reply(writer: &mut Writer, reply: &Reply) {
     match reply {
         Reply::Map(map) => {
@@ -332,11 +330,11 @@ fn write_map_reply(writer: &mut Writer, reply: &Reply) {
             writer.u8(REPLY_PAST_MAP);
             writer.option(map.as_ref(), |writer, map| writer.bytes(map));
         }
-        _ => unreachable!("another answer than one of the map group"),
+        _ => unreachable!("the reply is not from the map group"),
     }
 }
 
-/// Reads an answer.
+/// Reads the reply to a forwarded request.
 pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
     Ok(match reader.u8()? {
         REPLY_WRITE => Reply::Write(read_outcome(reader)?),

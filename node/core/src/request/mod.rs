@@ -16,90 +16,51 @@ use crate::map::policy;
 use crate::partition::{Change, Item, Many, Outcome, Page, Scan, Write, lock, txn};
 use crate::time::Instant;
 
-/// Most open transactions that one partition lists.
+/// Maximum number of open transactions that one partition lists.
 pub const MAX_TXNS_LISTED: usize = 256;
 
-/// One client request for one group. The lane answers each exactly once, at the latest when its deadline has passed.
+/// A client request for one group. The lane replies exactly once, at the latest when the deadline has passed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Request {
-    /// The shell's name for it.
+    /// Assigned by the runtime, and returned with the reply.
     pub id: RequestId,
-    /// The group it is for.
     pub group: GroupId,
-    /// When waiting ends.
     pub deadline: Instant,
-    /// What is asked.
     pub operation: Operation,
 }
 
-/// What is asked of a group.
+/// An operation on a partition or on the map group.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Operation {
     /// Change one key of a partition.
     Write(Write),
     /// Acquire, renew or release a lock of a partition.
     Lock(lock::Command),
-    /// Do a transaction or a part of it, or hear what becomes of some.
+    /// Run, prepare, probe or finish transactions.
     Txn(txn::Command),
-    /// Read some keys of a partition at one moment.
-    GetMany {
-        /// The keys.
-        keys: Vec<Key>,
-        /// Who may answer.
-        consistency: Consistency,
-    },
-    /// Read what a partition knows of a transaction.
-    ReadTxn {
-        /// Its name.
-        name: txn::Name,
-        /// Who may answer.
-        consistency: Consistency,
-    },
+    /// Read several keys of a partition atomically.
+    GetMany { keys: Vec<Key>, consistency: Consistency },
+    /// Read the attempts of a transaction in a partition.
+    ReadTxn { name: txn::Name, consistency: Consistency },
     /// Read which transactions are open in a partition, the oldest first, up to [`MAX_TXNS_LISTED`].
-    ListTxns {
-        /// Who may answer.
-        consistency: Consistency,
-    },
+    ListTxns { consistency: Consistency },
     /// Read one key of a partition.
-    Get {
-        /// The key.
-        key: Key,
-        /// Who may answer.
-        consistency: Consistency,
-    },
+    Get { key: Key, consistency: Consistency },
     /// Read one page of a partition's keys.
-    Scan {
-        /// Which keys.
-        scan: Scan,
-        /// Who may answer.
-        consistency: Consistency,
-    },
+    Scan { scan: Scan, consistency: Consistency },
     /// Read one lock of a partition.
-    ReadLock {
-        /// Its name.
-        name: lock::Name,
-        /// Who may answer.
-        consistency: Consistency,
-    },
+    ReadLock { name: lock::Name, consistency: Consistency },
     /// Read one page of a partition's locks.
-    ListLocks {
-        /// Which names.
-        scan: Scan,
-        /// Who may answer.
-        consistency: Consistency,
-    },
+    ListLocks { scan: Scan, consistency: Consistency },
     /// Read the map from the map group.
-    ReadMap {
-        /// Who may answer.
-        consistency: Consistency,
-    },
+    ReadMap { consistency: Consistency },
     /// Change the map.
     ChangeMap(Intent),
-    /// Read what is about to happen to the ring, from the leader of the map group.
+    /// Read the remaining moves from the leader of the map group.
     ReadPlan,
-    /// Read the last changes of the map, or the map as one of them left it.
+    /// Read the history of the map.
     ReadHistory {
-        /// The epoch of that map.
+        /// If set, return the map at this epoch instead.
         epoch: Option<u64>,
     },
     /// Read the policy from the map group.
@@ -112,7 +73,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Who may answer, if this only reads.
+    /// Returns the consistency level of a read, or `None` for a write.
     pub fn consistency(&self) -> Option<Consistency> {
         match self {
             Self::Write(_) | Self::Lock(_) | Self::Txn(_) | Self::ChangeMap(_) | Self::ReplacePolicy(_) => None,
@@ -128,13 +89,13 @@ impl Operation {
         }
     }
 
-    /// Whether it may change something: then an answer that is lost leaves open whether it has.
+    /// Returns whether the operation can change state, so that a lost reply leaves its outcome unknown.
     pub fn is_write(&self) -> bool {
         self.consistency().is_none()
     }
 
-    /// Bytes that it adds to the store; `None` if it adds nothing. Then it is served on full disks, too: it needs little space, and most
-    /// of it frees some.
+    /// Returns the number of bytes that the operation adds, or `None` if it adds no data. Such operations are served
+    /// even on full disks, because they need little space and usually free some.
     pub fn added_bytes(&self) -> Option<usize> {
         match self {
             Self::Write(write) => {
@@ -148,30 +109,30 @@ impl Operation {
         }
     }
 
-    /// Whether its answer may take as long as somebody else holds a lock.
+    /// Returns whether the operation can wait in the queue of a lock.
     pub fn waits_for_lock(&self) -> bool {
-        matches!(self, Self::Lock(lock::Command::Acquire(wish)) if wish.wait_ms > 0)
+        matches!(self, Self::Lock(lock::Command::Acquire(acquire)) if acquire.wait_ms > 0)
     }
 
-    /// Whether it may be asked again when it is not known what came of it: it has its effect once.
+    /// Returns whether the operation is idempotent, and can be retried after an unknown outcome.
     pub fn is_repeatable(&self) -> bool {
         match self {
             Self::Lock(command) => matches!(command, lock::Command::Acquire(_) | lock::Command::Renew { .. }),
-            // Whoever asks again is told what came of it; a coordinator gives its own number.
+            // Attempt ids are unique, and a retry returns the recorded outcome.
             Self::Txn(_) => true,
             _ => !self.is_write(),
         }
     }
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum Reply {
-    /// The write was applied; `Outcome` says what came of it.
+    /// The outcome of an applied write.
     Write(Outcome),
-    /// The command to a lock was applied, and if it had to wait that has an end.
+    /// The outcome of a lock command, after any wait has ended.
     Lock(lock::Outcome),
-    /// The lock, if anybody holds it.
+    /// `None` if the lock is free.
     LockView(Option<lock::View>),
     /// A page of locks.
     Locks {
@@ -182,29 +143,26 @@ pub enum Reply {
     },
     /// The command to a transaction was applied.
     Txn(txn::Outcome),
-    /// Some keys at one moment.
+    /// The result of [`Operation::GetMany`].
     Many(Many),
-    /// What the partition knows of a transaction, all its attempts.
+    /// All attempts of a transaction that the partition knows.
     KnownTxn(Vec<txn::Known>),
     /// The open transactions.
     Txns(Vec<txn::View>),
-    /// The key's value, if it is there.
+    /// `None` if the key does not exist.
     Get(Option<Item>),
     /// A page of keys.
     Scan(Page),
     /// The map, encoded (see [`crate::map::Map::decode`]).
     Map(Bytes),
-    /// The map was changed, or why not.
     Changed(Result<Changed, map::Refusal>),
-    /// What is about to happen to the ring.
     Plan(Plan),
     /// The last changes of the map, the newest first.
     History(Vec<Event>),
-    /// The map as it was, encoded; `None` when that is not known any more.
+    /// An earlier map, encoded. `None` if it is no longer stored.
     PastMap(Option<Bytes>),
     /// The policy; `None` if the sender has it.
     Policy(Option<policy::Record>),
-    /// The policy was replaced, or why not.
     PolicyReplaced(policy::Outcome),
     /// Nothing was done.
     Refused(Refusal),
@@ -213,7 +171,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Why the outcome of a transaction is unknown, if it depends on the group that sent this reply.
+    /// Returns the cause to report if this reply leaves the outcome of a transaction unknown.
     pub fn unknown_cause(&self) -> UnknownCause {
         match self {
             Self::OutcomeUnknown(cause) => *cause,
@@ -241,20 +199,20 @@ impl Reply {
     }
 }
 
-/// Why a lane did nothing. Each may be tried again, elsewhere or later.
+/// The reason why a lane rejected a request without any effect. It is safe to retry, later or on another member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
     /// This member does not lead the group (or no longer does).
     NotLeader {
-        /// Who does, as far as this member knows.
+        /// The current leader, if this member knows it.
         leader: Option<MemberId>,
     },
     /// This member has no replica of the group.
     NoReplica,
-    /// Too much is waiting already: the log, the overlay or the disk is behind.
+    /// Too many requests are pending, because the log, the overlay or the disk is behind.
     Busy,
     /// The disk of this member is full, or that of another one that holds the group.
     DiskFull,
-    /// The deadline passed before the read could be answered.
+    /// The deadline passed before the request could be served.
     TimedOut,
 }

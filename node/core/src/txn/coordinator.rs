@@ -1,4 +1,4 @@
-//! Whoever makes a transaction happen.
+//! The coordinator of a transaction: runs attempts until one commits or the transaction fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::partition::txn::{
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 use crate::txn::finishing::{Finishing, Step};
 use crate::txn::recovery::Recovery;
-use crate::txn::transaction::{Asked, Machine, Share, Transaction, Turn};
+use crate::txn::transaction::{InFlight, Machine, Share, Transaction, Turn};
 
-/// The shortest and the longest pause before another attempt; each attempt doubles what is drawn from.
+/// Bounds of the exponential backoff between attempts, which has random jitter.
 const FIRST_PAUSE: Duration = Duration::from_micros(500);
 const LONGEST_PAUSE: Duration = Duration::from_millis(16);
 
-/// Makes a transaction happen, or finds out why it can't.
+/// State machine that runs one transaction to its outcome.
 #[derive(Debug)]
 pub struct Coordinator {
     transaction: Transaction,
@@ -30,98 +30,99 @@ pub struct Coordinator {
     digest: [u8; 32],
     number: u64,
     priority: u64,
-    /// Where the pauses are drawn from.
-    chance: u64,
+    /// State of the random generator for the backoff.
+    rng: u64,
     attempt: u32,
-    /// The next attempt has this number. It is made only when this one can't be committed any more, because the anchor has said so or
-    /// has kept nothing of it: by the next one the others hear of that.
+    /// Number of the next attempt. It starts only when the current one can no longer commit, because the anchor has
+    /// aborted it or stored nothing. Other partitions infer the abort from the new attempt.
     next_attempt: u32,
     attempts: u32,
-    /// The partitions that have said of this attempt that nothing is kept of it there.
+    /// Partitions that are known to have stored nothing for this attempt.
     clear: BTreeSet<PartitionId>,
-    /// Where an older transaction was in the way of the attempt before. The next one asks there first, and waits: it holds
-    /// nothing meanwhile.
+    /// The partition where an older transaction blocked the last attempt. The next attempt prepares there first, so
+    /// that it can wait without holding anything.
     blocked_at: Option<PartitionId>,
-    /// The only partition that was asked so far, if others are to be.
+    /// The partition that is being prepared before all others.
     first: Option<PartitionId>,
-    asked: Asked,
+    in_flight: InFlight,
     stage: Stage,
-    /// Whether it looks at the keys of its conditions before its first attempt.
-    looks_first: bool,
-    /// Whether its time is over.
+    /// Whether to check the conditions with plain reads before the first attempt.
+    prechecks: bool,
+    /// Whether the deadline has passed.
     is_late: bool,
     answered: bool,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// The keys of its conditions are read before anything is held.
-    Looking,
-    /// All of it is asked of one partition.
+    /// Checking the conditions before taking holds.
+    Prechecking,
+    /// Waiting for a single-partition transaction.
     Alone,
     Preparing(BTreeMap<PartitionId, Prepared>),
-    /// The anchor is to abort the attempt; then comes what is next.
+    /// Aborting the attempt, followed by `Next`.
     Aborting(Finishing, Next),
-    /// It is committed: the partitions are told.
+    /// Committed, and sending the decision to the partitions.
     Finishing(Finishing),
-    /// Another coordinator's attempt is in the way.
+    /// Resolving another coordinator's attempt of this transaction.
     Recovering(Recovery),
-    /// The transaction is committed by another attempt, as somebody says: the anchor knows what came of it, and whether it is
-    /// the same transaction.
+    /// A partition reported another attempt as committed. The anchor has its results, and can verify that it is the
+    /// same transaction.
     Confirming(Decision),
     Pausing,
     Over,
 }
 
-/// What follows on an attempt that is aborted.
+/// The action after an abort.
 #[derive(Debug)]
 enum Next {
     Again,
     Answer(Answer),
 }
 
-/// What came of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Answer {
-    /// It is committed.
     Committed {
-        /// Whether all conditions held, and `then` was done.
+        /// Whether all conditions held and the `then` branch ran.
         then: bool,
-        /// What came of each operation of the branch; `None`: it was committed before, and that was too long to be kept.
+        /// The result of each operation. `None` if the transaction was committed earlier and its results are not
+        /// stored.
         results: Option<Vec<Done>>,
     },
-    /// It has done nothing.
+    /// Nothing was changed.
     Failed(Failure),
-    /// It is committed, or will be aborted. A request with its name returns the outcome later.
+    /// The transaction may or may not be committed. A later request with its name returns the outcome.
     Unknown(UnknownCause),
 }
 
-/// Why a transaction has done nothing.
+/// The reason why a transaction failed without any effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// Its name was used for another.
+    /// The name was used for a different transaction.
     NameConflict,
-    /// The token does not hold the lock any more, or a write with a newer one was there.
+    /// The token no longer holds the lock, or a partition has seen a newer token.
     StaleFence {
-        /// The newest token that was there.
+        /// The newest token that the partition has seen.
         newest: Option<u64>,
     },
-    /// A partition can't remember one more fence.
+    /// A partition has reached its limit of fences.
     TooManyFences,
     /// Too many transactions are open in a partition.
     TooManyOpen,
-    /// What it reads in one partition has too many bytes.
+    /// The reads in one partition exceed the size limit.
     ReadsTooMuch,
     /// An increment is impossible: the value is not a number, or the result does not fit.
     NotANumber,
-    /// Others were in its way until its time was over.
+    /// The transaction conflicted with others until its deadline.
     Conflict,
-    /// A partition could not be asked, or had no room.
+    /// A partition was unavailable, overloaded or full.
     Refused(Refusal),
 }
 
 impl Coordinator {
-    /// Of this transaction, which was checked. `number` and `chance` are random, `priority` is about the time.
+    /// Creates a coordinator for a validated transaction. `number` is a random id, and `priority` is the approximate
+    /// start time.
     pub fn new(
         transaction: Transaction,
         partition_of: impl Fn(&[u8]) -> PartitionId,
@@ -135,44 +136,44 @@ impl Coordinator {
             digest,
             number,
             priority,
-            chance: number | 1,
+            rng: number | 1,
             attempt: 0,
             next_attempt: 0,
             attempts: 0,
             clear: BTreeSet::new(),
             blocked_at: None,
             first: None,
-            asked: Asked::default(),
+            in_flight: InFlight::default(),
             stage: Stage::Pausing,
-            looks_first: false,
+            prechecks: false,
             is_late: false,
             answered: false,
         }
     }
 
-    /// Has it look at the keys of its conditions before its first attempt: for when others are likely to change them.
+    /// Checks the conditions with plain reads before the first attempt. Use this for contended keys.
     pub fn look_first(self) -> Self {
-        Self { looks_first: true, ..self }
+        Self { prechecks: true, ..self }
     }
 
-    /// How many attempts were made.
+    /// Returns the number of attempts so far.
     pub fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    /// How many partitions take part.
+    /// Returns the number of participating partitions.
     pub fn participants(&self) -> usize {
         self.shares.len()
     }
 
-    /// Its time is over: it makes no more attempts, and gives up the one that it makes. What was asked is waited for, as that
-    /// has an end of its own.
+    /// Handles the deadline: aborts an attempt that is still preparing, and starts no new one. Other requests in flight
+    /// are awaited, because they have their own timeouts.
     pub fn give_up(&mut self) -> Turn<Answer> {
         self.is_late = true;
         match &self.stage {
             Stage::Pausing => self.pause(),
             Stage::Preparing(_) => self.abort(Next::Answer(Answer::Failed(Failure::Conflict))),
-            Stage::Looking => self.end(Answer::Failed(Failure::Conflict)),
+            Stage::Prechecking => self.end(Answer::Failed(Failure::Conflict)),
             _ => Turn::default(),
         }
     }
@@ -188,7 +189,7 @@ impl Coordinator {
 
     fn end(&mut self, answer: Answer) -> Turn<Answer> {
         self.stage = Stage::Over;
-        self.asked.forget();
+        self.in_flight.cancel_all();
         Turn { answer: self.answer_once(answer), is_over: true, ..Turn::default() }
     }
 
@@ -196,20 +197,20 @@ impl Coordinator {
         (!std::mem::replace(&mut self.answered, true)).then_some(answer)
     }
 
-    /// Reads the keys of its conditions before it holds any: where others change them all the time most attempts would hold
-    /// some in vain, and keep others waiting. Only if that a condition does not hold is the whole answer.
-    fn look(&mut self) -> Turn<Answer> {
+    /// Reads the keys of the conditions without taking holds. Under contention, most attempts would otherwise block
+    /// other requests and then fail. Valid only if a failed condition is the complete result.
+    fn precheck(&mut self) -> Turn<Answer> {
         let mut turn = Turn::default();
         for (partition, share) in self.shares.iter().filter(|(_, share)| !share.part.conditions.is_empty()) {
             let keys = share.part.conditions.iter().map(|condition| condition.key.clone()).collect();
             let operation = Operation::GetMany { keys, consistency: Consistency::Linearizable };
-            turn.asks.push(self.asked.ask(*partition, operation));
+            turn.asks.push(self.in_flight.request(*partition, operation));
         }
-        self.stage = Stage::Looking;
+        self.stage = Stage::Prechecking;
         turn
     }
 
-    fn heard_looking(&mut self, from: PartitionId, reply: &Reply) -> Turn<Answer> {
+    fn on_precheck_reply(&mut self, from: PartitionId, reply: &Reply) -> Turn<Answer> {
         if let Reply::Many(Many { items, .. }) = reply {
             let conditions = &self.shares[&from].part.conditions;
             let holds = conditions.iter().zip(items).all(|(condition, item)| condition.check.holds_of(item.as_ref()));
@@ -217,20 +218,20 @@ impl Coordinator {
                 return self.end(Answer::Committed { then: false, results: Some(Vec::new()) });
             }
         }
-        // Whoever can't be read from will say so again.
-        if self.asked.is_empty() { self.attempt() } else { Turn::default() }
+        // Ignore failed reads. The prepare will report the failure.
+        if self.in_flight.is_empty() { self.attempt() } else { Turn::default() }
     }
 
     fn attempt(&mut self) -> Turn<Answer> {
         self.attempts += 1;
         self.attempt = self.next_attempt;
-        self.asked.forget();
+        self.in_flight.cancel_all();
         if self.shares.len() == 1 {
             self.stage = Stage::Alone;
-            let (partition, share) = self.shares.first_key_value().expect("there is one");
+            let (partition, share) = self.shares.first_key_value().expect("there is exactly one partition");
             let alone = Alone { id: self.id(), digest: self.digest, part: share.part.clone() };
-            let ask = self.asked.ask(*partition, Operation::Txn(Command::Alone(alone)));
-            return Turn { asks: vec![ask], ..Turn::default() };
+            let request = self.in_flight.request(*partition, Operation::Txn(Command::Alone(alone)));
+            return Turn { asks: vec![request], ..Turn::default() };
         }
         self.stage = Stage::Preparing(BTreeMap::new());
         self.clear.clear();
@@ -243,7 +244,7 @@ impl Coordinator {
         turn
     }
 
-    /// Asks all partitions but this one.
+    /// Sends prepares to all partitions except `first`.
     fn prepare_others(&mut self, first: Option<PartitionId>, turn: &mut Turn<Answer>) {
         let partitions: Vec<_> = self.shares.keys().copied().filter(|partition| Some(*partition) != first).collect();
         for partition in partitions {
@@ -264,21 +265,21 @@ impl Coordinator {
             is_patient: self.first == Some(partition),
             part: self.shares[&partition].part.clone(),
         };
-        turn.asks.push(self.asked.ask(partition, Operation::Txn(Command::Prepare(prepare))));
+        turn.asks.push(self.in_flight.request(partition, Operation::Txn(Command::Prepare(prepare))));
     }
 
-    /// A partition has answered that which all of it was asked of.
-    fn heard_alone(&mut self, from: PartitionId, reply: Reply) -> Turn<Answer> {
+    /// Handles the reply to a single-partition transaction.
+    fn on_single_partition_reply(&mut self, from: PartitionId, reply: Reply) -> Turn<Answer> {
         match reply {
             Reply::Txn(Outcome::Done { decision, results }) => {
                 self.end(Answer::Committed { then: decision == Decision::Then, results: Some(results) })
             }
             Reply::Txn(Outcome::Blocked { .. }) => self.pause(),
-            reply => self.heard_otherwise(from, reply),
+            reply => self.on_other_reply(from, reply),
         }
     }
 
-    fn heard_prepared(&mut self, from: PartitionId, reply: Reply) -> Turn<Answer> {
+    fn on_prepare_reply(&mut self, from: PartitionId, reply: Reply) -> Turn<Answer> {
         match reply {
             Reply::Txn(Outcome::Prepared(here)) => {
                 let Stage::Preparing(prepared) = &mut self.stage else { return Turn::default() };
@@ -293,7 +294,7 @@ impl Coordinator {
                 if is_enough { self.commit() } else { Turn::default() }
             }
             Reply::Txn(Outcome::ConditionFailed) => {
-                // It has done nothing, whatever becomes of the attempt, and nobody else makes one.
+                // The result is final before the abort completes, because no other coordinator uses this name.
                 self.clear.insert(from);
                 let answer = Answer::Committed { then: false, results: Some(Vec::new()) };
                 let mut turn = self.abort(Next::Answer(answer.clone()));
@@ -315,13 +316,13 @@ impl Coordinator {
             {
                 self.confirm(decision)
             }
-            reply => self.heard_otherwise(from, reply),
+            reply => self.on_other_reply(from, reply),
         }
     }
 
-    /// Asks the anchor what came of the attempt that is committed.
+    /// Queries the anchor for the results of the committed attempt.
     fn confirm(&mut self, decision: Decision) -> Turn<Answer> {
-        self.asked.forget();
+        self.in_flight.cancel_all();
         self.first = None;
         self.stage = Stage::Confirming(decision);
         let mut turn = Turn::default();
@@ -329,17 +330,17 @@ impl Coordinator {
         turn
     }
 
-    /// The anchor has said what it knows of an attempt that is committed.
-    fn heard_confirmed(&mut self, reply: Reply) -> Turn<Answer> {
+    /// Handles the anchor's reply to `confirm`.
+    fn on_confirm_reply(&mut self, reply: Reply) -> Turn<Answer> {
         let Stage::Confirming(decision) = self.stage else { return Turn::default() };
         match reply {
             Reply::Txn(Outcome::Finished(finished)) if finished.decision != Decision::Abort => {
                 self.committed_before(&finished)
             }
             Reply::Txn(Outcome::NameConflict) => self.end(Answer::Failed(Failure::NameConflict)),
-            // It is still to hear what the other has been told.
+            // The anchor has not received the decision yet.
             Reply::Txn(Outcome::UnderWay(pointer)) => self.recover(pointer, self.anchor()),
-            // It has forgotten what the other partition still knows.
+            // The anchor's record has expired, but the other partition still has one.
             Reply::Txn(_) => {
                 self.abort(Next::Answer(Answer::Committed { then: decision == Decision::Then, results: None }))
             }
@@ -347,10 +348,10 @@ impl Coordinator {
         }
     }
 
-    /// What a partition may say of any transaction.
-    fn heard_otherwise(&mut self, from: PartitionId, reply: Reply) -> Turn<Answer> {
+    /// Handles the replies that prepares and single-partition transactions have in common.
+    fn on_other_reply(&mut self, from: PartitionId, reply: Reply) -> Turn<Answer> {
         let failure = match reply {
-            // Somebody took this attempt for abandoned.
+            // A recovery aborted this attempt as abandoned.
             Reply::Txn(Outcome::Finished(Finished { decision: Decision::Abort, .. })) => {
                 return if self.shares.len() == 1 {
                     self.next_attempt = self.attempt + 1;
@@ -368,9 +369,9 @@ impl Coordinator {
             Reply::Txn(Outcome::ReadsTooMuch) => Failure::ReadsTooMuch,
             Reply::Txn(Outcome::NotANumber) => Failure::NotANumber,
             Reply::Refused(refusal) => Failure::Refused(refusal),
-            // Of one partition nobody but itself knows what became of it.
+            // A single-partition transaction may already have been applied.
             reply if self.shares.len() == 1 => return self.end(Answer::Unknown(reply.unknown_cause())),
-            // It may be prepared there.
+            // The prepare may have succeeded, so that partition needs the abort too.
             _ => return self.abort(Next::Answer(Answer::Failed(Failure::Refused(Refusal::TimedOut)))),
         };
         self.clear.insert(from);
@@ -378,17 +379,18 @@ impl Coordinator {
         if self.shares.len() == 1 { self.end(answer) } else { self.abort(Next::Answer(answer)) }
     }
 
-    /// Every partition has prepared: the transaction is committed, whatever happens from here.
+    /// Returns the results and sends the decision. The transaction is committed as soon as all partitions have
+    /// prepared.
     fn commit(&mut self) -> Turn<Answer> {
         let Stage::Preparing(prepared) = std::mem::replace(&mut self.stage, Stage::Over) else { unreachable!() };
-        self.asked.forget();
+        self.in_flight.cancel_all();
         let holds = prepared.values().all(|prepared| prepared.holds);
         let decision = if holds { Decision::Then } else { Decision::Otherwise };
         let count = if holds { self.transaction.then.len() } else { self.transaction.otherwise.len() };
         let mut results = vec![None; count];
         for (partition, prepared) in &prepared {
-            let dones = if holds { &prepared.then } else { &prepared.otherwise };
-            self.shares[partition].place(decision, dones, &mut results);
+            let part_results = if holds { &prepared.then } else { &prepared.otherwise };
+            self.shares[partition].place(decision, part_results, &mut results);
         }
         let is_whole = prepared.len() == self.shares.len();
         let results: Vec<Done> = results.into_iter().flatten().collect();
@@ -398,9 +400,9 @@ impl Coordinator {
         let kept = (is_short && !self.transaction.name.is_made_up()).then(|| writer.finish());
         let participants: Vec<_> = self.shares.keys().copied().collect();
         let (finishing, step) =
-            Finishing::tell(self.id(), self.anchor(), participants, decision, kept, &mut self.asked);
+            Finishing::broadcast(self.id(), self.anchor(), participants, decision, kept, &mut self.in_flight);
         self.stage = Stage::Finishing(finishing);
-        // Only a bug commits what is not whole.
+        // Results are incomplete only with a planted bug.
         let answer = self.answer_once(Answer::Committed { then: holds, results: is_whole.then_some(results) });
         Turn { asks: step.asks, answer, ..Turn::default() }
     }
@@ -412,43 +414,43 @@ impl Coordinator {
         };
         let is_then = finished.decision == Decision::Then;
         let branch = if is_then { &self.transaction.then } else { &self.transaction.otherwise };
-        // Nothing comes of nothing, whoever has committed it.
+        // An empty branch has empty results, even if none were stored.
         let nothing = branch.is_empty().then(Vec::new);
         let results = finished.results.as_ref().and_then(read).or(nothing);
         self.end(Answer::Committed { then: is_then, results })
     }
 
-    /// Has the anchor abort the attempt. It need not be asked if it was asked for its part and has kept nothing: the attempt
-    /// can't be committed any more. Under a name that a client has given others may have to do with the transaction: then the
-    /// anchor has the last word in any case.
+    /// Aborts the attempt through the anchor. The anchor is skipped if it rejected its prepare, because the attempt can
+    /// then never commit. With a client-chosen name it is never skipped, because other coordinators may run the same
+    /// transaction.
     fn abort(&mut self, next: Next) -> Turn<Answer> {
-        self.asked.forget();
+        self.in_flight.cancel_all();
         self.next_attempt = self.attempt + 1;
-        // Those that may hold something are told, also when there is another attempt: others may wait for it.
-        let (is_ours_alone, anchor) = (self.transaction.name.is_made_up(), self.anchor());
+        // Notify every partition that may have holds, even before a retry, because other requests may be blocked.
+        let (has_generated_name, anchor) = (self.transaction.name.is_made_up(), self.anchor());
         let is_clear =
-            |partition: &PartitionId| (is_ours_alone || *partition != anchor) && self.clear.contains(partition);
+            |partition: &PartitionId| (has_generated_name || *partition != anchor) && self.clear.contains(partition);
         let participants: Vec<_> = self.shares.keys().copied().filter(|partition| !is_clear(partition)).collect();
         let (id, decision) = (self.id(), Decision::Abort);
         let (finishing, step) = if is_clear(&anchor) {
-            Finishing::follow(id, anchor, participants, decision, &mut self.asked)
+            Finishing::follow(id, anchor, participants, decision, &mut self.in_flight)
         } else {
-            Finishing::decide(id, anchor, participants, decision, None, &mut self.asked)
+            Finishing::decide(id, anchor, participants, decision, None, &mut self.in_flight)
         };
         self.stage = Stage::Aborting(finishing, next);
-        self.heard_aborting(step)
+        self.on_abort_step(step)
     }
 
-    fn heard_aborting(&mut self, step: Step) -> Turn<Answer> {
+    fn on_abort_step(&mut self, step: Step) -> Turn<Answer> {
         let Stage::Aborting(_, next) = &mut self.stage else { return Turn::default() };
         let mut turn = Turn { asks: step.asks, is_over: step.is_over, ..Turn::default() };
         if let Some((id, decision)) = step.other {
-            let mut next = self.heard_of_other(id, decision);
+            let mut next = self.on_other_attempt(id, decision);
             turn.asks.append(&mut next.asks);
             return Turn { asks: turn.asks, ..next };
         }
         match (step.decided, step.unknown) {
-            // Somebody found it prepared everywhere, and had it committed.
+            // A recovery found the attempt prepared everywhere and committed it.
             (Some(decision @ (Decision::Then | Decision::Otherwise)), _) => {
                 let id = self.id();
                 let results = None;
@@ -478,11 +480,11 @@ impl Coordinator {
         turn
     }
 
-    /// This attempt is aborted, and another was found that is not.
-    fn heard_of_other(&mut self, id: Id, decision: Option<Decision>) -> Turn<Answer> {
+    /// Handles another live attempt that the anchor reported when it aborted this one.
+    fn on_other_attempt(&mut self, id: Id, decision: Option<Decision>) -> Turn<Answer> {
         match (decision, &self.stage) {
             (Some(decision), _) => self.confirm(decision),
-            // Its time is over: nobody knows by now what becomes of the other.
+            // There is no time left to resolve the other attempt, so the outcome is unknown.
             (None, Stage::Aborting(_, Next::Answer(Answer::Failed(_)))) => {
                 self.end(Answer::Unknown(UnknownCause::DeadlineExceeded))
             }
@@ -490,28 +492,28 @@ impl Coordinator {
         }
     }
 
-    /// Brings another coordinator's attempt to its end, which was found in this partition.
+    /// Resolves another coordinator's attempt, which `found_in` reported.
     fn recover(&mut self, pointer: Pointer, found_in: PartitionId) -> Turn<Answer> {
-        self.asked.forget();
-        let mut recovery = Recovery::within(pointer, found_in, std::mem::take(&mut self.asked));
+        self.in_flight.cancel_all();
+        let mut recovery = Recovery::within(pointer, found_in, std::mem::take(&mut self.in_flight));
         let turn = recovery.begin();
         self.stage = Stage::Recovering(recovery);
         Turn { asks: turn.asks, ..Turn::default() }
     }
 
-    /// Nothing is done so far: another attempt is made in a while, if there is time.
+    /// Schedules a retry after a backoff, or fails if the deadline has passed.
     fn pause(&mut self) -> Turn<Answer> {
         if self.is_late {
             return self.end(Answer::Failed(Failure::Conflict));
         }
         self.stage = Stage::Pausing;
-        self.asked.forget();
-        // xorshift64: no more than that is asked of it.
-        self.chance ^= self.chance << 13;
-        self.chance ^= self.chance >> 7;
-        self.chance ^= self.chance << 17;
+        self.in_flight.cancel_all();
+        // xorshift64, which is good enough for jitter.
+        self.rng ^= self.rng << 13;
+        self.rng ^= self.rng >> 7;
+        self.rng ^= self.rng << 17;
         let most = (FIRST_PAUSE * 2u32.saturating_pow(self.attempts.min(6))).min(LONGEST_PAUSE);
-        let pause = FIRST_PAUSE + most.mul_f64((self.chance % 1024) as f64 / 1024.0);
+        let pause = FIRST_PAUSE + most.mul_f64((self.rng % 1024) as f64 / 1024.0);
         Turn { wake_in: Some(pause), ..Turn::default() }
     }
 }
@@ -521,9 +523,9 @@ impl Machine for Coordinator {
 
     fn begin(&mut self) -> Turn<Answer> {
         let fails_fast = self.transaction.otherwise.is_empty() && self.transaction.name.is_made_up();
-        let may_look = !self.transaction.conditions.is_empty() && self.transaction.fence.is_none();
-        if self.looks_first && fails_fast && may_look && self.shares.len() > 1 {
-            return self.look();
+        let may_precheck = !self.transaction.conditions.is_empty() && self.transaction.fence.is_none();
+        if self.prechecks && fails_fast && may_precheck && self.shares.len() > 1 {
+            return self.precheck();
         }
         self.attempt()
     }
@@ -532,7 +534,7 @@ impl Machine for Coordinator {
         if let Stage::Recovering(recovery) = &mut self.stage {
             let turn = recovery.hear(number, reply);
             if turn.answer.is_some() {
-                self.asked = recovery.take_asked();
+                self.in_flight = recovery.take_in_flight();
             }
             return match turn.answer {
                 Some(_) if self.shares.len() > 1 => self.abort(Next::Again),
@@ -540,20 +542,20 @@ impl Machine for Coordinator {
                 None => Turn { asks: turn.asks, ..Turn::default() },
             };
         }
-        let Some(from) = self.asked.answered(number) else { return Turn::default() };
+        let Some(from) = self.in_flight.complete(number) else { return Turn::default() };
         match &mut self.stage {
-            Stage::Looking => self.heard_looking(from, &reply),
-            Stage::Alone => self.heard_alone(from, reply),
-            Stage::Preparing(_) => self.heard_prepared(from, reply),
+            Stage::Prechecking => self.on_precheck_reply(from, &reply),
+            Stage::Alone => self.on_single_partition_reply(from, reply),
+            Stage::Preparing(_) => self.on_prepare_reply(from, reply),
             Stage::Aborting(finishing, _) => {
-                let step = finishing.hear(&reply, &mut self.asked);
-                self.heard_aborting(step)
+                let step = finishing.on_reply(&reply, &mut self.in_flight);
+                self.on_abort_step(step)
             }
             Stage::Finishing(finishing) => {
-                let step = finishing.hear(&reply, &mut self.asked);
+                let step = finishing.on_reply(&reply, &mut self.in_flight);
                 Turn { asks: step.asks, is_over: step.is_over, ..Turn::default() }
             }
-            Stage::Confirming(_) => self.heard_confirmed(reply),
+            Stage::Confirming(_) => self.on_confirm_reply(reply),
             Stage::Recovering(_) | Stage::Pausing | Stage::Over => Turn::default(),
         }
     }

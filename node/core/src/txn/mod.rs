@@ -1,5 +1,5 @@
-//! Transactions over several partitions, as whoever coordinates them sees them. Pure: what is asked of partitions comes out,
-//! their answers go in.
+//! The coordinator side of transactions. These are pure state machines that emit requests to partitions and consume
+//! their replies.
 //!
 //! ```text
 //!             ┌─ one partition: Alone ────────────────────────────────────────────────▶ answer
@@ -9,18 +9,19 @@
 //!                   └──────── the next attempt ◀──────────────────────────┘
 //! ```
 //!
-//! The first of a transaction's partitions is its *anchor*. What decides is this: an attempt that is prepared at all of its
-//! partitions is committed, and nobody else can find otherwise; one that a partition has refused for good, or that the anchor
-//! has decided to abort, is not, and never will be. Only the coordinator acts upon the first by itself, and tells all partitions at
-//! once; each keeps that until all have heard. Whoever finds an abandoned attempt ([`Recovery`]) has each partition that has not
-//! prepared refuse it, and then has the anchor decide.
+//! `docs/transactions.md#commit-protocol` explains the protocol, and [`crate::partition::txn`] is the participant side.
+//! The commit rule is from CockroachDB's "Parallel Commits" (2019). Deadlocks are avoided with wait-die (Rosenkrantz,
+//! Stearns and Lewis, "System level concurrency control for distributed database systems", 1978).
 //!
-//! Nobody waits for each other in a circle: of two in each other's way the one that was first tried earlier waits at
-//! the partition, and the other gives everything back, waits there with nothing held, and tries again. It keeps its rank, so its turn
-//! comes.
+//! # Invariants
 //!
-//! Source of the commit rule: CockroachDB, "Parallel Commits" (2019); of the rank: Rosenkrantz, Stearns and Lewis,
-//! "System level concurrency control for distributed database systems" (1978), wait-die.
+//! - An attempt is committed once all its partitions have prepared it. It never commits after a partition has
+//!   permanently rejected it, or after the *anchor*, its first partition, has aborted it.
+//! - Until a partition has recorded the decision, only the coordinator knows that the transaction is committed. A
+//!   [`Recovery`] first makes every unprepared partition reject the attempt, and then lets the anchor decide.
+//! - A coordinator never reports that nothing was changed while another attempt may still commit.
+//! - A transaction that holds keys or locks never waits for an older one. It releases everything, waits, and retries
+//!   with its original priority, so it cannot starve.
 
 mod coordinator;
 mod finishing;
@@ -31,4 +32,6 @@ mod transaction;
 pub use coordinator::{Answer, Coordinator, Failure};
 pub use recovery::Recovery;
 pub use snapshot::{Seen, Snapshot};
+#[doc(hidden)]
+pub use transaction::GroupRequest as Ask;
 pub use transaction::*;

@@ -1,4 +1,4 @@
-//! What anybody does who finds an abandoned attempt: finds out what must become of it, and brings that about.
+//! Recovery of attempts that their coordinator has abandoned.
 
 use std::collections::BTreeMap;
 
@@ -8,62 +8,62 @@ use crate::bugs::{Bug, planted};
 use crate::partition::txn::{Command, Decision, Finished, Outcome, Pointer, Prepared};
 use crate::request::{Operation, Reply};
 use crate::txn::finishing::{Finishing, Step};
-use crate::txn::transaction::{Asked, Machine, Turn};
+use crate::txn::transaction::{InFlight, Machine, Turn};
 
-/// Finds out what must become of an abandoned attempt, and brings it about.
+/// State machine that determines the decision of an abandoned attempt and applies it in all partitions.
 ///
 /// ```text
-/// Probe the anchor ─┬─ prepared ─▶ probe the others ─┬─ all prepared, or one is told ─▶ Decide: commit ─┐
+/// Probe the anchor ─┬─ prepared ─▶ probe the others ─┬─ all prepared, or one decided ─▶ Decide: commit ─┐
 ///                   │                                └─ one refuses ──────────────────▶ Decide: abort ──┼─▶ Resolve ─▶ Close
-///                   └─ decided, or it refuses it from now on ───────────────────────────────────────────┘
+///                   └─ decided, or unknown and now aborted ─────────────────────────────────────────────┘
 /// ```
 ///
-/// Its answer is what was decided, or `None` when a partition could not be asked.
+/// The result is the decision, or `None` if a partition was unavailable.
 #[derive(Debug)]
 pub struct Recovery {
     pointer: Pointer,
-    /// The partition where it was found.
+    /// The partition that reported the attempt.
     found_in: PartitionId,
-    asked: Asked,
+    in_flight: InFlight,
     stage: Stage,
 }
 
 #[derive(Debug)]
 enum Stage {
-    AskingAnchor,
-    AskingOthers { participants: Vec<PartitionId>, prepared: BTreeMap<PartitionId, Prepared> },
+    ProbingAnchor,
+    ProbingOthers { participants: Vec<PartitionId>, prepared: BTreeMap<PartitionId, Prepared> },
     Finishing(Finishing),
     Over,
 }
 
 impl Recovery {
-    /// Of this attempt, which was found in this partition.
+    /// Creates a recovery for an attempt that `found_in` reported.
     pub fn new(pointer: Pointer, found_in: PartitionId) -> Self {
-        Self { pointer, found_in, asked: Asked::default(), stage: Stage::AskingAnchor }
+        Self { pointer, found_in, in_flight: InFlight::default(), stage: Stage::ProbingAnchor }
     }
 
-    /// The same, as a part of something that has asked before: none of its late answers is taken for one of these.
-    pub(super) fn within(pointer: Pointer, found_in: PartitionId, asked: Asked) -> Self {
-        Self { asked, ..Self::new(pointer, found_in) }
+    /// Like [`Self::new`], but continues the caller's request numbers, so that late replies are not mismatched.
+    pub(super) fn within(pointer: Pointer, found_in: PartitionId, in_flight: InFlight) -> Self {
+        Self { in_flight, ..Self::new(pointer, found_in) }
     }
 
-    /// Gives back what it was given, at its end.
-    pub(super) fn take_asked(&mut self) -> Asked {
-        std::mem::take(&mut self.asked)
+    /// Returns the request numbering to the caller when the recovery ends.
+    pub(super) fn take_in_flight(&mut self) -> InFlight {
+        std::mem::take(&mut self.in_flight)
     }
 
     fn probe(&mut self, partition: PartitionId, turn: &mut Turn<Option<Decision>>) {
         let operation = Operation::Txn(Command::Probe(self.pointer.id.clone()));
-        turn.asks.push(self.asked.ask(partition, operation));
+        turn.asks.push(self.in_flight.request(partition, operation));
     }
 
     fn give_up(&mut self) -> Turn<Option<Decision>> {
         self.stage = Stage::Over;
-        self.asked.forget();
+        self.in_flight.cancel_all();
         Turn { answer: Some(None), is_over: true, ..Turn::default() }
     }
 
-    fn anchor_answered(&mut self, reply: Reply) -> Turn<Option<Decision>> {
+    fn on_anchor_reply(&mut self, reply: Reply) -> Turn<Option<Decision>> {
         match reply {
             Reply::Txn(Outcome::Prepared(prepared)) if planted(Bug::RecoveryAbortsCommitted) => {
                 self.decide(prepared.participants, Decision::Abort)
@@ -76,16 +76,16 @@ impl Recovery {
                     self.probe(*other, &mut turn);
                 }
                 let prepared = BTreeMap::from([(anchor, prepared)]);
-                self.stage = Stage::AskingOthers { participants, prepared };
+                self.stage = Stage::ProbingOthers { participants, prepared };
                 turn
             }
             Reply::Txn(Outcome::Finished(Finished { decision, mut participants, .. })) => {
                 let (id, anchor) = (self.pointer.id.clone(), self.pointer.anchor);
-                // The anchor knows who takes part for as long as it is not sure that all of them know.
+                // The anchor lists the participants only until it closes the attempt.
                 if !participants.contains(&self.found_in) {
                     participants.push(self.found_in);
                 }
-                let (finishing, step) = Finishing::follow(id, anchor, participants, decision, &mut self.asked);
+                let (finishing, step) = Finishing::follow(id, anchor, participants, decision, &mut self.in_flight);
                 self.stage = Stage::Finishing(finishing);
                 self.step(step)
             }
@@ -93,8 +93,8 @@ impl Recovery {
         }
     }
 
-    fn other_answered(&mut self, from: PartitionId, reply: Reply) -> Turn<Option<Decision>> {
-        let Stage::AskingOthers { participants, prepared } = &mut self.stage else { return Turn::default() };
+    fn on_participant_reply(&mut self, from: PartitionId, reply: Reply) -> Turn<Option<Decision>> {
+        let Stage::ProbingOthers { participants, prepared } = &mut self.stage else { return Turn::default() };
         match reply {
             Reply::Txn(Outcome::Prepared(here)) => {
                 prepared.insert(from, here);
@@ -106,7 +106,7 @@ impl Recovery {
                 let participants = participants.clone();
                 self.decide(participants, decision)
             }
-            // It refuses the attempt; or it has been told already what becomes of it, because all have prepared.
+            // The partition has rejected the attempt, or already has the decision.
             Reply::Txn(Outcome::Finished(Finished { decision, .. })) => {
                 let participants = participants.clone();
                 self.decide(participants, decision)
@@ -116,9 +116,9 @@ impl Recovery {
     }
 
     fn decide(&mut self, participants: Vec<PartitionId>, decision: Decision) -> Turn<Option<Decision>> {
-        self.asked.forget();
+        self.in_flight.cancel_all();
         let (id, anchor) = (self.pointer.id.clone(), self.pointer.anchor);
-        let (finishing, step) = Finishing::decide(id, anchor, participants, decision, None, &mut self.asked);
+        let (finishing, step) = Finishing::decide(id, anchor, participants, decision, None, &mut self.in_flight);
         self.stage = Stage::Finishing(finishing);
         self.step(step)
     }
@@ -143,12 +143,12 @@ impl Machine for Recovery {
     }
 
     fn hear(&mut self, number: u32, reply: Reply) -> Turn<Self::Answer> {
-        let Some(from) = self.asked.answered(number) else { return Turn::default() };
+        let Some(from) = self.in_flight.complete(number) else { return Turn::default() };
         match &mut self.stage {
-            Stage::AskingAnchor => self.anchor_answered(reply),
-            Stage::AskingOthers { .. } => self.other_answered(from, reply),
+            Stage::ProbingAnchor => self.on_anchor_reply(reply),
+            Stage::ProbingOthers { .. } => self.on_participant_reply(from, reply),
             Stage::Finishing(finishing) => {
-                let step = finishing.hear(&reply, &mut self.asked);
+                let step = finishing.on_reply(&reply, &mut self.in_flight);
                 self.step(step)
             }
             Stage::Over => Turn::default(),

@@ -1,4 +1,4 @@
-//! Several keys as they all were at one moment, without a hold on any of them: read twice, and nothing changed in between.
+//! Consistent reads across partitions without holds. The keys are read twice, and must be unchanged in between.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,20 @@ use annulus_types::key::{Consistency, Key};
 use crate::partition::txn::Outcome;
 use crate::partition::{Item, Many};
 use crate::request::{Operation, Refusal, Reply};
-use crate::txn::transaction::{Asked, Machine, Turn};
+use crate::txn::transaction::{InFlight, Machine, Turn};
 
-/// Reads some keys until all partitions answer twice in a row that nothing has changed. What an open transaction is about to
-/// change the partitions do not tell before that is over.
+/// Reads keys until two consecutive rounds return the same versions. A partition delays its reply while an open
+/// transaction writes one of the keys.
 ///
 /// ```text
-/// GetMany everywhere ─▶ again ─┬─ the same versions, and of absent keys nothing went away meanwhile ─▶ answer
-///                              └─ not the same ─▶ again …, until it was tried often enough
+/// GetMany everywhere ─▶ again ─┬─ same versions, and no deletions where a key is absent ─▶ answer
+///                              └─ changed ─▶ again, up to 8 rounds
 /// ```
 #[derive(Debug)]
 pub struct Snapshot {
     keys: Vec<Key>,
     places: BTreeMap<PartitionId, Vec<usize>>,
-    asked: Asked,
+    in_flight: InFlight,
     before: Option<Collected>,
     now: Collected,
     rounds: u32,
@@ -30,30 +30,38 @@ pub struct Snapshot {
 
 type Collected = BTreeMap<PartitionId, (Vec<Option<Item>>, u64)>;
 
-/// What came of it.
+/// The result of a [`Snapshot`] read.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Seen {
     /// The values at one moment, in the order of the keys.
     Items(Vec<Option<Item>>),
-    /// Something changed each time. A transaction that holds the keys will do.
+    /// The keys changed in every round. The caller should fall back to a transaction with holds.
     Changing,
-    /// What is read in one partition has too many bytes.
+    /// The reads in one partition exceed the size limit.
     ReadsTooMuch,
-    /// A partition could not be asked.
+    /// A partition rejected the read or did not reply.
     Refused(Refusal),
 }
 
-/// So often it is tried before the keys are held instead.
-const MOST_ROUNDS: u32 = 8;
+/// Maximum number of rounds before the read falls back to holds.
+const MAX_ROUNDS: u32 = 8;
 
 impl Snapshot {
-    /// Of these keys.
+    /// Creates a consistent read of `keys`.
     pub fn new(keys: Vec<Key>, partition_of: impl Fn(&[u8]) -> PartitionId) -> Self {
         let mut places = BTreeMap::<_, Vec<usize>>::new();
         for (at, key) in keys.iter().enumerate() {
             places.entry(partition_of(key.bytes())).or_default().push(at);
         }
-        Self { keys, places, asked: Asked::default(), before: None, now: Collected::new(), rounds: 0, is_over: false }
+        Self {
+            keys,
+            places,
+            in_flight: InFlight::default(),
+            before: None,
+            now: Collected::new(),
+            rounds: 0,
+            is_over: false,
+        }
     }
 
     fn collect(&mut self) -> Turn<Seen> {
@@ -62,22 +70,22 @@ impl Snapshot {
         for (partition, places) in &self.places {
             let keys = places.iter().map(|at| self.keys[*at].clone()).collect();
             let operation = Operation::GetMany { keys, consistency: Consistency::Linearizable };
-            turn.asks.push(self.asked.ask(*partition, operation));
+            turn.asks.push(self.in_flight.request(*partition, operation));
         }
         turn
     }
 
     fn end(&mut self, seen: Seen) -> Turn<Seen> {
         self.is_over = true;
-        self.asked.forget();
+        self.in_flight.cancel_all();
         Turn { answer: Some(seen), is_over: true, ..Turn::default() }
     }
 
     fn all_collected(&mut self) -> Turn<Seen> {
         let now = std::mem::take(&mut self.now);
-        // One partition answers all at one moment.
-        let is_still = self.places.len() == 1 || self.before.as_ref().is_some_and(|before| is_same(before, &now));
-        if is_still {
+        // A read from a single partition is atomic.
+        let is_stable = self.places.len() == 1 || self.before.as_ref().is_some_and(|before| is_same(before, &now));
+        if is_stable {
             let mut items = vec![None; self.keys.len()];
             for (partition, (found, _)) in now {
                 for (at, item) in self.places[&partition].iter().zip(found) {
@@ -87,7 +95,7 @@ impl Snapshot {
             return self.end(Seen::Items(items));
         }
         self.before = Some(now);
-        if self.rounds >= MOST_ROUNDS { self.end(Seen::Changing) } else { self.collect() }
+        if self.rounds >= MAX_ROUNDS { self.end(Seen::Changing) } else { self.collect() }
     }
 }
 
@@ -108,11 +116,11 @@ impl Machine for Snapshot {
     }
 
     fn hear(&mut self, number: u32, reply: Reply) -> Turn<Seen> {
-        let Some(from) = self.asked.answered(number) else { return Turn::default() };
+        let Some(from) = self.in_flight.complete(number) else { return Turn::default() };
         match reply {
             Reply::Many(Many { items, deletions }) if items.len() == self.places[&from].len() => {
                 self.now.insert(from, (items, deletions));
-                if self.asked.is_empty() { self.all_collected() } else { Turn::default() }
+                if self.in_flight.is_empty() { self.all_collected() } else { Turn::default() }
             }
             Reply::Txn(Outcome::ReadsTooMuch) => self.end(Seen::ReadsTooMuch),
             Reply::Refused(refusal) => self.end(Seen::Refused(refusal)),

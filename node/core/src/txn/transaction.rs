@@ -14,48 +14,43 @@ use crate::partition::txn::codec::write_part;
 use crate::partition::txn::{Action, Condition, Decision, Done, LockHeld, Part};
 use crate::request::{Operation, Reply};
 
-/// All of a transaction.
+/// A complete transaction, as a client submits it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transaction {
-    /// Its name.
     pub name: Name,
-    /// What must hold of keys.
     pub conditions: Vec<Condition>,
-    /// Which locks must be held.
+    /// Locks that must be held.
     pub locks: Vec<LockHeld>,
-    /// What is done if all conditions hold…
+    /// Runs if all conditions hold.
     pub then: Vec<Action>,
-    /// …and what if one does not.
+    /// Runs if any condition fails.
     pub otherwise: Vec<Action>,
-    /// The lock under which it writes.
+    /// The fence of the writes.
     pub fence: Option<Fence>,
 }
 
-/// Why a transaction can't be.
+/// A validation error of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Invalid {
-    /// It asks for nothing.
     #[error("it has no operation and no condition")]
     Empty,
-    /// It has too many parts.
-    #[error("it has {0} operations and conditions; it has at most {MAX_OPERATIONS}")]
+    #[error("it has {0} operations and conditions; the limit is {MAX_OPERATIONS}")]
     TooManyOperations(usize),
-    /// Its keys and values are too large.
-    #[error("its keys and values have {0} bytes; they have at most {MAX_BYTES}")]
+    #[error("its keys and values have {0} bytes; the limit is {MAX_BYTES}")]
     TooLarge(usize),
     /// A branch has two operations on one key.
     #[error("`{branch}` names a key twice: operations {first} and {second} (counted from 0)")]
     KeyTwice {
         /// `then` or `else`.
         branch: &'static str,
-        /// Where it stands first.
+        /// Index of the first operation.
         first: usize,
-        /// Where it stands again.
+        /// Index of the second operation.
         second: usize,
     },
 }
 
-/// What one partition has to do with a transaction, and where in the transaction its operations stand.
+/// One partition's part of a transaction, with the original positions of its operations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Share {
     pub(crate) part: Part,
@@ -64,7 +59,7 @@ pub(crate) struct Share {
 }
 
 impl Transaction {
-    /// Says what is wrong with it, if anything is.
+    /// Checks the limits, and that no branch uses a key twice.
     pub fn check(&self) -> Result<(), Invalid> {
         let conditions = self.conditions.len() + self.locks.len();
         let count = conditions + self.then.len() + self.otherwise.len();
@@ -89,7 +84,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The keys, if all that it does is to read them: no condition, no write.
+    /// Returns the keys if the transaction has only reads and no conditions.
     pub fn only_reads(&self) -> Option<Vec<Key>> {
         let unconditional = self.conditions.is_empty() && self.locks.is_empty() && self.otherwise.is_empty();
         if !unconditional || self.then.iter().any(Action::is_write) {
@@ -98,7 +93,7 @@ impl Transaction {
         Some(self.then.iter().map(|action| action.key().clone()).collect())
     }
 
-    /// What tells it from every other but its name: SHA-256 of its byte form, fence left out.
+    /// Returns the SHA-256 of the encoded transaction, excluding its name and fence.
     pub fn digest(&self) -> [u8; 32] {
         let whole = self.whole();
         let mut writer = Writer::with_capacity(256 + whole.bytes());
@@ -106,16 +101,16 @@ impl Transaction {
         Sha256::digest(writer.finish()).into()
     }
 
-    /// All of it as if one partition had it, without its fence.
+    /// Returns the transaction as a single part, without its fence.
     fn whole(&self) -> Part {
         let Self { conditions, locks, then, otherwise, .. } = self.clone();
         Part { conditions, locks, then, otherwise, fence: None }
     }
 
-    /// Takes it apart into what each partition has to do.
+    /// Splits the transaction by partition.
     ///
-    /// If a person or a program chose the name, the partition of the name takes part, too. All transactions with this name meet there, so
-    /// that a second one is rejected, whatever keys it has.
+    /// Unless the name is random, the partition of the name participates too. It sees every transaction with that name,
+    /// so it can reject a second one even if the keys differ.
     pub(crate) fn split(&self, partition_of: &impl Fn(&[u8]) -> PartitionId) -> BTreeMap<PartitionId, Share> {
         let mut shares = BTreeMap::<PartitionId, Share>::new();
         if !self.name.is_random() {
@@ -147,40 +142,38 @@ impl Transaction {
 }
 
 impl Share {
-    /// Puts what came of the branch here to its places among the results of the whole.
-    pub(crate) fn place(&self, decision: Decision, dones: &[Done], results: &mut [Option<Done>]) {
+    /// Copies this partition's results to their positions in the transaction's results.
+    pub(crate) fn place(&self, decision: Decision, part_results: &[Done], results: &mut [Option<Done>]) {
         let places = match decision {
             Decision::Then => &self.then_at,
             Decision::Otherwise => &self.otherwise_at,
             Decision::Abort => return,
         };
-        for (at, done) in places.iter().zip(dones) {
+        for (at, done) in places.iter().zip(part_results) {
             results[*at] = Some(done.clone());
         }
     }
 }
 
-/// Something to ask of a group.
+/// A request from a [`Machine`] to a group.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Ask {
-    /// The number that the answer must carry.
+pub struct GroupRequest {
+    /// Must be passed back with the reply.
     pub number: u32,
-    /// The group.
     pub group: GroupId,
-    /// What is asked.
     pub operation: Operation,
 }
 
-/// What is to be done next.
+/// The output of one step of a [`Machine`].
 #[derive(Debug)]
 pub struct Turn<A> {
-    /// Things to ask, all at once.
-    pub asks: Vec<Ask>,
-    /// It wants to be woken after so long.
+    /// Requests to send concurrently.
+    pub asks: Vec<GroupRequest>,
+    /// Delay after which the caller must call [`Machine::wake`].
     pub wake_in: Option<Duration>,
-    /// The answer. What is still to be done after it is done in the background.
+    /// The result for the client. Any remaining work continues in the background.
     pub answer: Option<A>,
-    /// Whether nothing more is to be done, and no answer is waited for.
+    /// Whether the machine has finished and expects no further replies.
     pub is_over: bool,
 }
 
@@ -190,41 +183,41 @@ impl<A> Default for Turn<A> {
     }
 }
 
-/// What asks groups, and goes on by their answers.
+/// A state machine that sends requests to groups and advances on their replies.
 pub trait Machine {
-    /// What it finds out, or brings about.
+    /// The final result.
     type Answer;
 
-    /// Begins.
+    /// Starts the machine and returns its first requests.
     fn begin(&mut self) -> Turn<Self::Answer>;
-    /// A group has answered, or nobody could be asked in time ([`Reply::Refused`], [`Reply::OutcomeUnknown`]).
+    /// Handles the reply to request `number`. Failures arrive as [`Reply::Refused`] or [`Reply::OutcomeUnknown`].
     fn hear(&mut self, number: u32, reply: Reply) -> Turn<Self::Answer>;
-    /// The time that it wanted to wait has passed.
+    /// Continues after the delay in [`Turn::wake_in`].
     fn wake(&mut self) -> Turn<Self::Answer>;
 }
 
-/// The questions that wait for an answer.
+/// The requests that wait for a reply.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct InFlight {
     last: u32,
     waiting: BTreeMap<u32, PartitionId>,
 }
 
-impl Asked {
-    /// A question to a partition.
-    pub(super) fn ask(&mut self, partition: PartitionId, operation: Operation) -> Ask {
+impl InFlight {
+    /// Registers a request to a partition and assigns its number.
+    pub(super) fn request(&mut self, partition: PartitionId, operation: Operation) -> GroupRequest {
         self.last += 1;
         self.waiting.insert(self.last, partition);
-        Ask { number: self.last, group: partition.group(), operation }
+        GroupRequest { number: self.last, group: partition.group(), operation }
     }
 
-    /// The partition whose answer this is; `None`: nobody waits for it any more.
-    pub(super) fn answered(&mut self, number: u32) -> Option<PartitionId> {
+    /// Completes a request and returns its partition, or `None` if it was cancelled.
+    pub(super) fn complete(&mut self, number: u32) -> Option<PartitionId> {
         self.waiting.remove(&number)
     }
 
-    /// Nobody waits for the answers that are still to come.
-    pub(super) fn forget(&mut self) {
+    /// Cancels all requests, so that their replies are ignored.
+    pub(super) fn cancel_all(&mut self) {
         self.waiting.clear();
     }
 

@@ -1,7 +1,7 @@
-//! Locks as records of a partition: what commands and the clock do to them.
+//! Applies lock commands and expiry to the records of a partition.
 //!
-//! A lock has one record, and one expiry record for when something at it is over next. Renewing a lease does not move the
-//! latter: when its time comes and nothing is over yet, it is put where something will be.
+//! A lock has one record, plus one expiry record for its next deadline. A renewal does not move the expiry record. If
+//! it fires too early, it is rescheduled.
 
 use std::ops::ControlFlow;
 
@@ -20,7 +20,7 @@ use crate::state::State;
 
 /// Locks that [`Partition::waiting_places`] reads at once.
 const LOCKS_PER_SEARCH: usize = 64;
-/// Most locks that one page holds: each may be long.
+/// Maximum number of locks per page. It is low because lock records can be large.
 const MAX_PAGE_LOCKS: usize = 100;
 
 impl Partition {
@@ -46,7 +46,7 @@ impl Partition {
         let mut ended = Vec::new();
         let clock_ms = self.meta.clock_ms;
         let outcome = match command {
-            Command::Acquire(wish) => lock.acquire(index, clock_ms, wish),
+            Command::Acquire(acquire) => lock.acquire(index, clock_ms, acquire),
             Command::Renew { token, ttl_ms, .. } => lock.renew(*token, clock_ms, *ttl_ms),
             Command::Release { token, .. } => lock.release(*token, clock_ms, &mut ended),
             Command::Leave { token, asked, .. } => lock.leave(*token, *asked, clock_ms, &mut ended),
@@ -73,8 +73,8 @@ impl Partition {
         Ok(Applied { name: command.name().clone(), outcome, ended })
     }
 
-    /// Ends what is over at the lock with this record, whose expiry record has just been taken away. `later_ms`: nothing is
-    /// over before then, whatever the clock says.
+    /// Expires the leases and waits of a lock whose expiry record was just removed. With `later_ms`, postpones them
+    /// until that time instead.
     pub(in crate::partition) fn expire_lock(
         &mut self,
         state: &mut dyn State,
@@ -84,10 +84,10 @@ impl Partition {
     ) -> Result<(), Error> {
         let Some(mut lock) = self.read_lock(state, &key)? else { return Ok(()) };
         let before = Some(lock.waiting());
-        lock.looks_at_ms = None;
+        lock.expiry_ms = None;
         match later_ms {
             None => lock.expire(self.meta.clock_ms, self.meta.leases_from_ms, ended),
-            Some(later_ms) => lock.put_off_until(later_ms),
+            Some(later_ms) => lock.postpone_until(later_ms),
         }
         self.put_lock(state, key, lock, before);
         Ok(())
@@ -117,16 +117,17 @@ impl Partition {
         Ok(keys)
     }
 
-    /// Writes a lock, or takes it away if nobody is at it. `before`: how many waited, if there was a record.
+    /// Stores a lock, or deletes it if it is empty. `before` is the previous number of waiters, or `None` if there was
+    /// no record.
     fn put_lock(&mut self, state: &mut dyn State, key: Bytes, mut lock: Lock, before: Option<usize>) {
         self.meta.locks -= u64::from(before.is_some());
         self.meta.waiting -= before.unwrap_or(0) as u64;
         let next = lock.next_deadline_ms(self.meta.leases_from_ms);
-        if let Some(looks_at) = lock.looks_at_ms
-            && next.is_none_or(|next| next < looks_at)
+        if let Some(expiry_ms) = lock.expiry_ms
+            && next.is_none_or(|next| next < expiry_ms)
         {
-            state.delete(self.table, expiry_key(LOCK_EXPIRY, looks_at, &key));
-            lock.looks_at_ms = None;
+            state.delete(self.table, expiry_key(LOCK_EXPIRY, expiry_ms, &key));
+            lock.expiry_ms = None;
         }
         let Some(next) = next else {
             state.delete(self.table, key);
@@ -134,8 +135,8 @@ impl Partition {
         };
         self.meta.locks += 1;
         self.meta.waiting += lock.waiting() as u64;
-        if lock.looks_at_ms.is_none() {
-            lock.looks_at_ms = Some(next);
+        if lock.expiry_ms.is_none() {
+            lock.expiry_ms = Some(next);
             state.put(self.table, expiry_key(LOCK_EXPIRY, next, &key), Bytes::new());
             self.next_expiry_ms = self.next_expiry_ms.min(next);
         }
@@ -156,13 +157,13 @@ impl Partition {
         Ok(self.read_lock(state, &lock_key(name.bytes()))?.is_some_and(|lock| lock.is_held_by(token)))
     }
 
-    /// A lock at this clock, as of everything applied.
+    /// Returns the applied state of a lock, with times relative to `clock_ms`.
     pub fn view_lock(&self, state: &dyn State, name: &Name, clock_ms: u64) -> Result<Option<View>, Error> {
         let lock = self.read_lock(state, &lock_key(name.bytes()))?;
         Ok(lock.map(|lock| lock.view(name.clone(), clock_ms, self.meta.leases_from_ms)))
     }
 
-    /// The places that wait at the next locks after this record, and the last record that was read, if there may be more.
+    /// Returns the waiters of the next locks after the record key `after`, and a cursor if there may be more.
     pub fn waiting_places(
         &self,
         state: &dyn State,
@@ -186,8 +187,7 @@ impl Partition {
         Ok((places, keys.pop().filter(|_| keys.len() + 1 == LOCKS_PER_SEARCH)))
     }
 
-    /// One page of locks in the order of their names, as of everything applied, and whether there are more. (Values are not
-    /// looked at.)
+    /// Returns one page of locks, sorted by name, and whether there are more. Ignores `scan.values`.
     pub fn list_locks(&self, state: &dyn State, scan: &Scan, clock_ms: u64) -> Result<(Vec<View>, bool), Error> {
         let from = scan.after.as_ref().filter(|after| after[..] > scan.prefix[..]);
         let from = lock_key(from.unwrap_or(&scan.prefix));
@@ -221,26 +221,26 @@ impl Partition {
         damaged.map_or(Ok((views, more)), |source| Err(self.damaged(source)))
     }
 
-    /// Panics when the locks contradict themselves, or what is remembered of them.
+    /// Panics if the lock records or their counters are inconsistent.
     pub(in crate::partition) fn check_locks(&self, state: &dyn State) -> Result<(), Error> {
         let keys = self.lock_keys(state)?;
         let mut waiting = 0;
         for key in &keys {
-            let lock = self.read_lock(state, key)?.expect("it was just there");
+            let lock = self.read_lock(state, key)?.expect("the key was listed above");
             lock.check();
             waiting += lock.waiting() as u64;
-            let looks_at = lock.looks_at_ms.expect("checked");
-            let expiry = state.get(self.table, &expiry_key(LOCK_EXPIRY, looks_at, key))?;
-            assert!(expiry.is_some(), "a lock is looked at when it says");
+            let expiry_ms = lock.expiry_ms.expect("checked");
+            let expiry = state.get(self.table, &expiry_key(LOCK_EXPIRY, expiry_ms, key))?;
+            assert!(expiry.is_some(), "each lock has an expiry record");
         }
         assert_eq!(keys.len() as u64, self.meta.locks, "locks are counted");
-        assert_eq!(waiting, self.meta.waiting, "those who wait are counted");
+        assert_eq!(waiting, self.meta.waiting, "waiters are counted");
         Ok(())
     }
 }
 
 impl Acquire {
-    /// Whether every part of it has a length and a value that it can have.
+    /// Returns whether all fields are within their limits.
     pub fn is_valid(&self) -> bool {
         (1..=super::MAX_OWNER_BYTES).contains(&self.owner.len())
             && (1..=super::MAX_REQUEST_BYTES).contains(&self.request.len())

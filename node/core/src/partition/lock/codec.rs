@@ -1,5 +1,5 @@
-//! Byte forms of locks: commands, which are log entries too; records; outcomes and views, which only go over links.
-//! `docs/storage.md` has the layout of what is stored.
+//! Encoding of lock commands, records, outcomes and views. Commands and records are stored (see `docs/storage.md`).
+//! Outcomes and views are only sent between members.
 
 use annulus_types::lock::{Mode, Name};
 
@@ -62,7 +62,7 @@ pub fn write_command(writer: &mut Writer, command: &Command) {
     }
 }
 
-/// Reads a command, with every limit checked.
+/// Reads a command and checks all limits.
 pub fn read_command(reader: &mut Reader) -> Result<Command> {
     let command = match reader.u8()? {
         1 => Command::Acquire(Acquire {
@@ -81,7 +81,7 @@ pub fn read_command(reader: &mut Reader) -> Result<Command> {
         id => return Err(reader.unknown(id)),
     };
     let is_valid = match &command {
-        Command::Acquire(wish) => wish.is_valid(),
+        Command::Acquire(acquire) => acquire.is_valid(),
         Command::Renew { ttl_ms, .. } => is_ttl(*ttl_ms),
         Command::Release { .. } | Command::Leave { .. } | Command::Disconnect { .. } => true,
     };
@@ -121,7 +121,7 @@ pub(super) fn write_lock(writer: &mut Writer, lock: &Lock) {
         }
     };
     writer.u8(if has_absent { VERSION } else { VERSION_1 });
-    writer.option(lock.looks_at_ms, Writer::u64);
+    writer.option(lock.expiry_ms, Writer::u64);
     writer.list(&lock.holders, place);
     writer.u32(u32::try_from(lock.waiting.len()).expect("a queue is short"));
     lock.waiting.iter().for_each(|waiting| place(writer, waiting));
@@ -145,7 +145,7 @@ pub(super) fn read_lock(reader: &mut Reader) -> Result<Lock> {
         })
     };
     Ok(Lock {
-        looks_at_ms: reader.option(Reader::u64)?,
+        expiry_ms: reader.option(Reader::u64)?,
         holders: reader.list(place)?,
         waiting: reader.list(place)?.into(),
     })
@@ -230,7 +230,7 @@ fn read_shown_mode(reader: &mut Reader) -> Result<(Mode, bool)> {
     }
 }
 
-/// Writes a lock as it is shown.
+/// Writes the client-visible view of a lock.
 pub fn write_view(writer: &mut Writer, view: &View) {
     let place = |writer: &mut Writer, place: &PlaceView| {
         writer.u64(place.token);
@@ -247,7 +247,7 @@ pub fn write_view(writer: &mut Writer, view: &View) {
     writer.u32(view.waiting_count);
 }
 
-/// Reads a lock as it is shown.
+/// Reads the client-visible view of a lock.
 pub fn read_view(reader: &mut Reader) -> Result<View> {
     let place = |reader: &mut Reader| {
         let (token, owner, description) = (reader.u64()?, reader.bytes()?, reader.bytes()?);
@@ -280,9 +280,9 @@ mod tests {
         })
     }
 
-    /// The fixture is a lock that an absent client holds, with another one that waits.
+    /// In the fixture, an absent client holds the lock and another client waits.
     #[test]
-    fn a_lock_with_an_absent_client_is_read_and_written_alike() {
+    fn lock_with_absent_client_keeps_its_encoding() {
         let bytes = include_bytes!("../../../tests/fixtures/lock-2");
         let mut reader = Reader::new(Bytes::from_static(bytes), "lock");
         let lock = read_lock(&mut reader).unwrap();
@@ -296,13 +296,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_lock_is_read_back_as_it_was_written(
+        fn lock_round_trips(
             holders in vec(place(), 0..4),
             waiting in vec(place(), 0..4),
-            looks_at_ms: Option<u64>,
+            expiry_ms: Option<u64>,
             absent: Option<prop::sample::Index>,
         ) {
-            let mut lock = Lock { holders, waiting: waiting.into(), looks_at_ms };
+            let mut lock = Lock { holders, waiting: waiting.into(), expiry_ms };
             if let Some(absent) = absent.filter(|_| !lock.waiting.is_empty()) {
                 let count = lock.waiting.len();
                 lock.waiting[absent.index(count)].is_absent = true;
@@ -315,7 +315,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_reading_a_lock_panic(bytes in vec(prop_oneof![Just(1u8), Just(2), Just(0), any::<u8>()], 0..120)) {
+        fn decoding_never_panics(bytes in vec(prop_oneof![Just(1u8), Just(2), Just(0), any::<u8>()], 0..120)) {
             let _ = read_lock(&mut Reader::new(bytes.into(), "lock"));
         }
     }

@@ -3,43 +3,37 @@
 use annulus_types::lock::{MAX_TTL_MS, MIN_TTL_MS, Mode, Name};
 use bytes::Bytes;
 
-/// What is asked of a lock.
+/// An operation on a lock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// To hold it.
     Acquire(Acquire),
-    /// To hold it for longer: the lease begins anew with the entry.
+    /// Restarts the lease at the clock of the entry.
     Renew {
-        /// The lock.
         name: Name,
         /// The holder's token.
         token: u64,
         /// The new lease, in milliseconds.
         ttl_ms: u64,
     },
-    /// To hold it no more.
     Release {
-        /// The lock.
         name: Name,
         /// The holder's token.
         token: u64,
     },
-    /// Whoever asked for it is gone: its place goes, unless it was asked for again since.
+    /// Removes the place of a client that gave up, unless the client has retried since.
     Leave {
-        /// The lock.
         name: Name,
-        /// The token of whoever holds it or waits.
+        /// The token of the holder or waiter.
         token: u64,
-        /// The index of the entry that asked for it last, as far as the leader knows.
+        /// Index of the last acquire entry for this place that the leader knows.
         asked: u64,
     },
-    /// The client that asked for it has lost its connection. Only from format level 2.
+    /// The client has lost its connection. Requires format level 2.
     Disconnect {
-        /// The lock.
         name: Name,
         /// The token of the client's place.
         token: u64,
-        /// The index of the entry that asked for it last, as far as the leader knows.
+        /// Index of the last acquire entry for this place that the leader knows.
         asked: u64,
     },
 }
@@ -47,36 +41,33 @@ pub enum Command {
 /// A client's place in the queue of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitingPlace {
-    /// The lock.
     pub name: Name,
     /// The token that the client will get.
     pub token: u64,
-    /// Index of the latest entry that asked for the place.
+    /// Index of the last acquire entry for this place.
     pub asked: u64,
 }
 
-/// A wish to hold a lock.
+/// A request to acquire a lock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acquire {
-    /// The lock.
     pub name: Name,
-    /// Who wants it: 1 to [`MAX_OWNER_BYTES`](annulus_types::lock::MAX_OWNER_BYTES) bytes.
+    /// Name of the client: 1 to [`MAX_OWNER_BYTES`](annulus_types::lock::MAX_OWNER_BYTES) bytes.
     pub owner: Bytes,
     /// Idempotency key of the request: 1 to [`MAX_REQUEST_BYTES`](annulus_types::lock::MAX_REQUEST_BYTES) bytes. A repeated request keeps its
     /// place in the queue.
     pub request: Bytes,
-    /// What for, for people: up to [`MAX_DESCRIPTION_BYTES`](annulus_types::lock::MAX_DESCRIPTION_BYTES) bytes.
+    /// Free text: up to [`MAX_DESCRIPTION_BYTES`](annulus_types::lock::MAX_DESCRIPTION_BYTES) bytes.
     pub description: Bytes,
-    /// Whether others may share it.
     pub mode: Mode,
     /// The lease, in milliseconds from the entry that grants it.
     pub ttl_ms: u64,
-    /// How long to wait for it, in milliseconds; 0: not at all.
+    /// Maximum time in the queue. With 0, the request fails immediately if the lock is held.
     pub wait_ms: u64,
 }
 
 impl Command {
-    /// The lock that it is about.
+    /// Returns the name of the lock.
     pub fn name(&self) -> &Name {
         match self {
             Self::Acquire(Acquire { name, .. })
@@ -88,122 +79,108 @@ impl Command {
     }
 }
 
-/// Who holds a lock, as others are told.
+/// The holder of a lock, as reported to other clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Holder {
-    /// Its token.
     pub token: u64,
-    /// Its name.
     pub owner: Bytes,
-    /// What for.
     pub description: Bytes,
 }
 
-/// What an entry did to a lock.
+/// The result of applying a lock entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// The lock.
     pub name: Name,
-    /// What came of the command.
     pub outcome: Outcome,
-    /// What became of those that waited.
+    /// Waits that ended because of the command.
     pub ended: Vec<WaitEnd>,
 }
 
-/// What came of a [`Command`].
+/// The result of a [`Command`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The lock is held.
+    /// The client holds the lock.
     Granted {
-        /// The token.
         token: u64,
-        /// The lease ends so many milliseconds after the request was made: count from when it was *sent*.
+        /// Length of the lease. The client must count it from the time when it *sent* the request.
         valid_ms: u64,
     },
-    /// It waits: the lane answers when that has an end.
+    /// The client is in the queue. The lane replies when the wait ends.
     Queued {
-        /// The token that it will have.
+        /// The token that the client will get.
         token: u64,
-        /// The partition's clock by then.
+        /// The partition clock when the request was applied.
         clock_ms: u64,
     },
-    /// Somebody else holds it, and the wait, if there was one, is over.
+    /// Another client holds the lock, and the wait time is over.
     Held {
-        /// Who.
         by: Holder,
-        /// How many wait.
+        /// Number of waiters.
         waiting: u32,
     },
-    /// Too many wait for it, or share it, already.
+    /// The limit on waiters or shared holders is reached.
     Full,
-    /// The owner has used the request's name for another wish, which still stands.
+    /// The owner has an active request with the same idempotency key and a different mode.
     RequestConflict,
-    /// The lease goes on.
     Renewed {
-        /// It ends so many milliseconds after the request was made: count from when it was *sent*.
+        /// Length of the lease. The client must count it from the time when it *sent* the request.
         valid_ms: u64,
     },
-    /// It is held or waited for no more.
+    /// The client no longer holds the lock or waits for it.
     Released,
-    /// Nobody holds it, or waits for it, with this token. Nothing was changed.
+    /// No holder or waiter has this token. Nothing was changed.
     NotHeld {
-        /// Who holds it, if anybody does.
+        /// The current holder, if any.
         by: Option<Holder>,
     },
-    /// A transaction relies on its being held, and is not over yet. Nothing was changed: try again.
+    /// An open transaction depends on the lock. Nothing was changed, and the client can retry.
     Pinned,
 }
 
-/// What an entry did to one that waited.
+/// The end of a wait for a lock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WaitEnd {
-    /// It holds the lock now.
+    /// The waiter now holds the lock.
     Granted {
-        /// Its token.
         token: u64,
-        /// When its lease ends, on the partition's clock.
+        /// End of the lease, on the partition clock.
         deadline_ms: u64,
     },
-    /// Its wait is over.
+    /// The waiter left the queue without the lock.
     Gone {
         /// The token that it would have had.
         token: u64,
-        /// Who holds the lock, and how many wait; `None`: it was taken out of the queue, and may ask again.
+        /// The holder and the number of waiters. `None` if the waiter was removed from the queue and can retry.
         held: Option<(Holder, u32)>,
     },
 }
 
-/// One place at a lock, as it is shown.
+/// The client-visible state of a holder or waiter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlaceView {
-    /// Its token.
     pub token: u64,
-    /// Whose it is.
     pub owner: Bytes,
-    /// What for.
     pub description: Bytes,
-    /// Whether others may share it.
     pub mode: Mode,
-    /// The lease that was asked for, in milliseconds.
+    /// The requested length of the lease.
     pub ttl_ms: u64,
-    /// How long it is held, or waited for, in milliseconds.
+    /// Time spent holding or waiting so far.
     pub since_ms: u64,
-    /// How long the lease, or the wait, still lasts at least, in milliseconds.
+    /// Minimum remaining time of the lease or the wait.
     pub left_ms: u64,
-    /// Whether its client has lost its connection, and has not asked again yet.
+    /// Whether the client has lost its connection and has not retried yet.
     pub is_absent: bool,
 }
 
-/// A lock, as it is shown.
+/// The client-visible state of a lock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
-    /// Its name.
     pub name: Name,
-    /// Who holds it: one, or some that share it.
+    /// One exclusive holder, or all shared holders.
     pub holders: Vec<PlaceView>,
-    /// The first [`MAX_WAITING_SHOWN`](annulus_types::lock::MAX_WAITING_SHOWN) that wait, in order.
+    /// The first [`MAX_WAITING_SHOWN`](annulus_types::lock::MAX_WAITING_SHOWN) waiters, in order.
     pub waiting: Vec<PlaceView>,
-    /// How many wait.
+    /// Total number of waiters.
     pub waiting_count: u32,
 }
 

@@ -1,4 +1,4 @@
-//! One lock: its holders and its queue. Pure; the clock comes with each call.
+//! Pure state machine of one lock: its holders and its queue. The caller passes in the clock.
 
 use std::collections::VecDeque;
 
@@ -8,91 +8,91 @@ use bytes::Bytes;
 use crate::bugs::{Bug, planted};
 use crate::partition::lock::command::{Acquire, Holder, Outcome, PlaceView, View, WaitEnd};
 
-/// One that holds a lock, or waits for it.
+/// A holder or a waiter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     pub(super) token: u64,
-    /// The index of the entry that asked for it last.
+    /// Index of the last acquire entry for this place.
     pub(super) asked: u64,
     pub(super) mode: Mode,
     pub(super) owner: Bytes,
     pub(super) request: Bytes,
     pub(super) description: Bytes,
     pub(super) ttl_ms: u64,
-    /// Since when it holds, or waits.
+    /// Time at which the client started to hold or wait.
     pub(super) since_ms: u64,
-    /// When the lease, or the wait, is over.
+    /// End of the lease or the wait.
     pub(super) deadline_ms: u64,
-    /// Whether its client lost its connection before it had an answer. Until the client asks again, its lease lasts at most
+    /// Whether the client disconnected before it got a response. Until it retries, its lease lasts at most
     /// [`PLACE_KEPT_MS`].
     pub(super) is_absent: bool,
 }
 
-/// One lock. With nobody at it there is none.
+/// The holders and waiters of a lock. An empty lock is not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lock {
     pub(super) holders: Vec<Place>,
     pub(super) waiting: VecDeque<Place>,
-    /// When the partition next looks whether something is over: there is an expiry record for then, and no other.
-    pub(super) looks_at_ms: Option<u64>,
+    /// Deadline of the lock's only expiry record.
+    pub(super) expiry_ms: Option<u64>,
 }
 
 impl Lock {
-    /// Whether there is nobody at it.
+    /// Returns whether there are no holders and no waiters.
     pub fn is_empty(&self) -> bool {
         self.holders.is_empty() && self.waiting.is_empty()
     }
 
-    /// How many wait.
+    /// Returns the number of waiters.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether the holder with this token holds it.
+    /// Returns whether a holder has this token.
     pub fn is_held_by(&self, token: u64) -> bool {
         self.holders.iter().any(|holder| holder.token == token)
     }
 
-    /// Takes a wish, made by the entry at this index.
-    pub fn acquire(&mut self, index: u64, clock_ms: u64, wish: &Acquire) -> Outcome {
-        if let Some(outcome) = self.find_again(index, clock_ms, wish) {
+    /// Applies the acquire request in the entry at `index`.
+    pub fn acquire(&mut self, index: u64, clock_ms: u64, acquire: &Acquire) -> Outcome {
+        if let Some(outcome) = self.acquire_again(index, clock_ms, acquire) {
             return outcome;
         }
         let token = if planted(Bug::TokenCountedAnew) { self.next_token() } else { index };
         let place = |deadline_ms: u64| Place {
             token,
             asked: index,
-            mode: wish.mode,
-            owner: wish.owner.clone(),
-            request: wish.request.clone(),
-            description: wish.description.clone(),
-            ttl_ms: wish.ttl_ms,
+            mode: acquire.mode,
+            owner: acquire.owner.clone(),
+            request: acquire.request.clone(),
+            description: acquire.description.clone(),
+            ttl_ms: acquire.ttl_ms,
             since_ms: clock_ms,
             deadline_ms,
             is_absent: false,
         };
-        if self.waiting.is_empty() && self.fits(wish.mode) {
+        if self.waiting.is_empty() && self.fits(acquire.mode) {
             if self.holders.len() >= MAX_HOLDERS {
                 return Outcome::Full;
             }
-            self.holders.push(place(clock_ms.saturating_add(wish.ttl_ms)));
-            return Outcome::Granted { token, valid_ms: wish.ttl_ms };
+            self.holders.push(place(clock_ms.saturating_add(acquire.ttl_ms)));
+            return Outcome::Granted { token, valid_ms: acquire.ttl_ms };
         }
-        if wish.wait_ms == 0 {
+        if acquire.wait_ms == 0 {
             return self.held();
         }
         if self.waiting.len() >= MAX_WAITING {
             return Outcome::Full;
         }
-        self.waiting.push_back(place(clock_ms.saturating_add(wish.wait_ms)));
+        self.waiting.push_back(place(clock_ms.saturating_add(acquire.wait_ms)));
         Outcome::Queued { token, clock_ms }
     }
 
-    /// A wish that was made before and still has a place. One that waits does so for as long as it says now.
-    fn find_again(&mut self, index: u64, clock_ms: u64, wish: &Acquire) -> Option<Outcome> {
-        let is_it = |place: &Place| place.owner == wish.owner && place.request == wish.request;
-        if let Some(holder) = self.holders.iter_mut().find(|place| is_it(place)) {
-            if holder.mode != wish.mode {
+    /// Handles a retry of a request that still has a place. A waiter gets the wait time of the retry.
+    fn acquire_again(&mut self, index: u64, clock_ms: u64, acquire: &Acquire) -> Option<Outcome> {
+        let is_match = |place: &Place| place.owner == acquire.owner && place.request == acquire.request;
+        if let Some(holder) = self.holders.iter_mut().find(|place| is_match(place)) {
+            if holder.mode != acquire.mode {
                 return Some(Outcome::RequestConflict);
             }
             holder.asked = index;
@@ -102,17 +102,17 @@ impl Lock {
             let valid_ms = holder.deadline_ms.saturating_sub(clock_ms);
             return Some(Outcome::Granted { token: holder.token, valid_ms });
         }
-        let waiting = self.waiting.iter_mut().find(|place| is_it(place))?;
-        if waiting.mode != wish.mode {
+        let waiting = self.waiting.iter_mut().find(|place| is_match(place))?;
+        if waiting.mode != acquire.mode {
             return Some(Outcome::RequestConflict);
         }
         waiting.asked = index;
         waiting.is_absent = false;
-        waiting.deadline_ms = clock_ms.saturating_add(wish.wait_ms);
+        waiting.deadline_ms = clock_ms.saturating_add(acquire.wait_ms);
         Some(Outcome::Queued { token: waiting.token, clock_ms })
     }
 
-    /// Begins a holder's lease anew.
+    /// Restarts a holder's lease.
     pub fn renew(&mut self, token: u64, clock_ms: u64, ttl_ms: u64) -> Outcome {
         match self.holders.iter_mut().find(|holder| holder.token == token) {
             None => Outcome::NotHeld { by: self.holders.first().map(Place::shown) },
@@ -125,25 +125,25 @@ impl Lock {
         }
     }
 
-    /// Takes out the holder with this token.
+    /// Removes the holder with this token.
     pub fn release(&mut self, token: u64, clock_ms: u64, ended: &mut Vec<WaitEnd>) -> Outcome {
-        self.take_out(|holder| holder.token == token, |_| false, clock_ms, ended)
+        self.remove_place(|holder| holder.token == token, |_| false, clock_ms, ended)
     }
 
-    /// Takes out whoever has this token, if nobody has asked for its place since the entry `asked`. A holder that was asked
-    /// for more than once stays: attempts may come in another order than they were sent, and one that was told that it
-    /// holds the lock may have come before the one that is gone.
+    /// Removes the place with this token, unless its request was retried after the entry `asked`. A holder whose
+    /// request was retried at all stays. Attempts can arrive out of order, so an earlier attempt may already have
+    /// returned the lock to the client.
     pub fn leave(&mut self, token: u64, asked: u64, clock_ms: u64, ended: &mut Vec<WaitEnd>) -> Outcome {
-        let is_it = |place: &Place| place.token == token && place.asked == asked;
-        self.take_out(|holder| is_it(holder) && asked == token, is_it, clock_ms, ended)
+        let is_match = |place: &Place| place.token == token && place.asked == asked;
+        self.remove_place(|holder| is_match(holder) && asked == token, is_match, clock_ms, ended)
     }
 
-    /// The client that asked for this place has lost its connection, and had no answer. With an idempotency key it can ask for the place
-    /// again, so the place is kept for [`PLACE_KEPT_MS`]. Otherwise as [`Lock::leave`].
+    /// Handles a client that disconnected before it got a response. If it has an idempotency key it can retry, so its
+    /// place is kept for [`PLACE_KEPT_MS`]. Otherwise this is the same as [`Lock::leave`].
     pub fn disconnect(&mut self, token: u64, asked: u64, clock_ms: u64, ended: &mut Vec<WaitEnd>) -> Outcome {
-        let is_it = |place: &&mut Place| place.token == token && place.asked == asked && place.has_idempotency_key();
-        let holder = self.holders.iter_mut().filter(|_| asked == token).find(is_it);
-        let Some(place) = holder.or_else(|| self.waiting.iter_mut().find(is_it)) else {
+        let is_match = |place: &&mut Place| place.token == token && place.asked == asked && place.has_idempotency_key();
+        let holder = self.holders.iter_mut().filter(|_| asked == token).find(is_match);
+        let Some(place) = holder.or_else(|| self.waiting.iter_mut().find(is_match)) else {
             return self.leave(token, asked, clock_ms, ended);
         };
         place.is_absent = true;
@@ -151,7 +151,7 @@ impl Lock {
         Outcome::Released
     }
 
-    fn take_out(
+    fn remove_place(
         &mut self,
         is_holder: impl Fn(&Place) -> bool,
         is_waiting: impl Fn(&Place) -> bool,
@@ -170,26 +170,26 @@ impl Lock {
         Outcome::Released
     }
 
-    /// Takes out whose time is over. Leases last at least one whole term from `leases_from_ms` on.
+    /// Removes expired holders and waiters. Every lease lasts at least one full TTL from `leases_from_ms`.
     pub fn expire(&mut self, clock_ms: u64, leases_from_ms: u64, ended: &mut Vec<WaitEnd>) {
         self.holders.retain(|holder| holder.lease_ends_ms(leases_from_ms) > clock_ms);
         self.grant(clock_ms, ended);
         let is_over = |place: &Place| place.deadline_ms <= clock_ms;
         let over: Vec<u64> = self.waiting.iter().filter(|place| is_over(place)).map(|place| place.token).collect();
         self.waiting.retain(|place| !is_over(place));
-        // Someone left from in front of others that share may have been all that kept them.
+        // A removed waiter may have been blocking shared waiters behind it.
         self.grant(clock_ms, ended);
         ended.extend(over.into_iter().map(|token| WaitEnd::Gone { token, held: self.shown_holder() }));
     }
 
-    /// Whoever's time would be over before then has a little more.
-    pub fn put_off_until(&mut self, later_ms: u64) {
+    /// Moves all earlier deadlines to `later_ms`.
+    pub fn postpone_until(&mut self, later_ms: u64) {
         for place in self.holders.iter_mut().chain(&mut self.waiting) {
             place.deadline_ms = place.deadline_ms.max(later_ms);
         }
     }
 
-    /// When something is over next.
+    /// Returns the earliest end of a lease or a wait.
     pub fn next_deadline_ms(&self, leases_from_ms: u64) -> Option<u64> {
         let leases = self.holders.iter().map(|holder| holder.lease_ends_ms(leases_from_ms));
         leases.chain(self.waiting.iter().map(|waiting| waiting.deadline_ms)).min()
@@ -200,18 +200,18 @@ impl Lock {
         tokens.max().map_or(1, |newest| newest + 1)
     }
 
-    /// Whether one of this mode may hold it beside those who do.
+    /// Returns whether `mode` is compatible with the current holders.
     fn fits(&self, mode: Mode) -> bool {
         mode == Mode::Shared && self.holders.iter().all(|holder| holder.mode == Mode::Shared) || self.holders.is_empty()
     }
 
-    /// Gives it to those at the head of the queue.
+    /// Grants the lock to the waiters at the head of the queue.
     fn grant(&mut self, clock_ms: u64, ended: &mut Vec<WaitEnd>) {
         while self.waiting.front().is_some_and(|first| self.fits(first.mode)) && self.holders.len() < MAX_HOLDERS {
             if planted(Bug::QueueSkipsWaiter) && self.waiting.len() > 1 && self.holders.is_empty() {
                 self.waiting.swap(0, 1);
             }
-            let mut place = self.waiting.pop_front().expect("it was just looked at");
+            let mut place = self.waiting.pop_front().expect("the queue is not empty");
             place.since_ms = clock_ms;
             place.deadline_ms = clock_ms.saturating_add(place.term_ms());
             ended.push(WaitEnd::Granted { token: place.token, deadline_ms: place.deadline_ms });
@@ -225,11 +225,11 @@ impl Lock {
     }
 
     fn held(&self) -> Outcome {
-        let first = self.holders.first().or(self.waiting.front()).expect("there is somebody at it");
+        let first = self.holders.first().or(self.waiting.front()).expect("the lock is not empty");
         Outcome::Held { by: first.shown(), waiting: u32::try_from(self.waiting.len()).expect("a queue is short") }
     }
 
-    /// The lock at this clock, for people.
+    /// Returns the client-visible state at `clock_ms`.
     pub fn view(&self, name: Name, clock_ms: u64, leases_from_ms: u64) -> View {
         let show = |place: &Place, ends_ms: u64| PlaceView {
             token: place.token,
@@ -251,36 +251,39 @@ impl Lock {
         }
     }
 
-    /// Panics when it contradicts itself.
+    /// Panics if an invariant is violated.
     pub fn check(&self) {
-        assert!(!self.is_empty(), "a lock that nobody is at has no record");
-        assert!(!self.holders.is_empty(), "nobody waits for what nobody holds");
+        assert!(!self.is_empty(), "an empty lock has no record");
+        assert!(!self.holders.is_empty(), "a free lock has no waiters");
         let exclusive = self.holders.iter().any(|holder| holder.mode == Mode::Exclusive);
-        assert!(self.holders.len() == 1 || !exclusive, "who holds it alone is alone");
-        assert!(self.waiting.iter().map(|place| place.token).is_sorted(), "the queue is in the order of the wishes");
+        assert!(self.holders.len() == 1 || !exclusive, "an exclusive holder is the only holder");
+        assert!(self.waiting.iter().map(|place| place.token).is_sorted(), "the queue is sorted by token");
         let skips = planted(Bug::QueueSkipsWaiter);
         let newest = self.holders.iter().map(|holder| holder.token).max();
-        assert!(skips || self.waiting.front().is_none_or(|first| Some(first.token) > newest), "nobody was overtaken");
+        assert!(
+            skips || self.waiting.front().is_none_or(|first| Some(first.token) > newest),
+            "no waiter was overtaken"
+        );
         assert!(
             self.waiting.front().is_none_or(|first| !self.fits(first.mode) || self.holders.len() >= MAX_HOLDERS),
-            "nobody waits for what it could have"
+            "the first waiter cannot be granted the lock"
         );
-        assert!(self.looks_at_ms.is_some(), "every lock ends some time");
+        assert!(self.expiry_ms.is_some(), "every lock has an expiry record");
     }
 }
 
 impl Place {
-    /// When its lease is over: a new leader gives every lease one whole term.
+    /// Returns the end of the lease, including the extension by a new leader.
     fn lease_ends_ms(&self, leases_from_ms: u64) -> u64 {
         self.deadline_ms.max(leases_from_ms.saturating_add(self.term_ms()))
     }
 
-    /// How long its lease lasts.
+    /// Returns the effective length of the lease.
     fn term_ms(&self) -> u64 {
         if self.is_absent { self.ttl_ms.min(PLACE_KEPT_MS) } else { self.ttl_ms }
     }
 
-    /// Whether the client named its request, so that it can find this place again.
+    /// Returns whether the client can find this place again by retrying.
     fn has_idempotency_key(&self) -> bool {
         self.request.first() != Some(&UNNAMED_REQUEST)
     }

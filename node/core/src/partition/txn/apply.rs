@@ -1,4 +1,4 @@
-//! What commands do to a partition: preparing, probing, and all of a transaction at once.
+//! Applies prepares, probes and single-partition transactions, and looks up holds.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -10,17 +10,17 @@ use bytes::Bytes;
 use crate::bugs::{Bug, planted};
 use crate::codec::Writer;
 use crate::partition::command::{Item, PreparedKey, Write};
-use crate::partition::fence::Passed;
+use crate::partition::fence::FenceCheck;
 use crate::partition::machine::{Error, Partition};
 use crate::partition::record::{OPEN_TXN, split_txn_key, txn_key};
 use crate::partition::txn::codec::write_dones;
 use crate::partition::txn::command::{
     Action, Alone, Applied, Check, Command, Condition, Decision, Done, Finished, Id, Known, MAX_KEPT_RESULTS_BYTES,
-    MAX_OPEN, MAX_READ_BYTES, Outcome, Part, Pointer, Prepare, Prepared, Thing, View,
+    MAX_OPEN, MAX_READ_BYTES, Outcome, Part, Pointer, Prepare, Prepared, Resource, View,
 };
 use crate::partition::txn::deadlines::{UNKNOWN_DIGEST, kept_ms};
 use crate::partition::txn::finished::finished;
-use crate::partition::txn::holds::{Blocker, Open, things};
+use crate::partition::txn::holds::{Blocker, Open, resources};
 use crate::partition::txn::record::{FinishedRecord, OpenRecord, State as Stage};
 use crate::state::State;
 
@@ -61,7 +61,7 @@ impl Partition {
         if let Some(outcome) = self.known_attempt(state, &id, &digest)? {
             return Ok(outcome);
         }
-        if let Some(Blocker { by, .. }) = self.holds.blocker_of(&part, &things(&part), 0) {
+        if let Some(Blocker { by, .. }) = self.holds.blocker_of(&part, &resources(&part), 0) {
             return Ok(Outcome::Blocked { by, waits: true });
         }
         if let Some(refused) = self.refused_by_fence(state, &part)? {
@@ -72,7 +72,7 @@ impl Partition {
         if decision == Decision::Otherwise && is_fast {
             return Ok(Outcome::Done { decision, results: Vec::new() });
         }
-        let results = match self.dones(state, index, actions)? {
+        let results = match self.results_of(state, index, actions)? {
             Ok(results) => results,
             Err(refused) => return Ok(refused),
         };
@@ -88,9 +88,9 @@ impl Partition {
 
     /// Keys that an open transaction writes.
     fn written_by(&self, id: &Id) -> impl Iterator<Item = PreparedKey> {
-        let things = self.holds.get(id).into_iter().flat_map(|open| &open.things);
-        things.filter_map(|(thing, exclusively)| match thing {
-            Thing::Key(key) if *exclusively => Some(PreparedKey { key: key.clone(), is_local: false }),
+        let resources = self.holds.get(id).into_iter().flat_map(|open| &open.resources);
+        resources.filter_map(|(resource, exclusively)| match resource {
+            Resource::Key(key) if *exclusively => Some(PreparedKey { key: key.clone(), is_local: false }),
             _ => None,
         })
     }
@@ -100,7 +100,7 @@ impl Partition {
         state: &mut dyn State,
         index: u64,
         prepare: Prepare,
-        released: &mut Vec<Thing>,
+        released: &mut Vec<Resource>,
     ) -> Result<Outcome, Error> {
         if let Some(outcome) = self.prepared_before(state, &prepare)? {
             return Ok(outcome);
@@ -113,8 +113,8 @@ impl Partition {
         if self.holds.len() >= MAX_OPEN {
             return Ok(Outcome::TooManyOpen);
         }
-        self.take_place_of_earlier(state, &id, released)?;
-        if let Some(Blocker { by, waits, .. }) = self.holds.blocker_of(&part, &things(&part), priority) {
+        self.abort_earlier_attempts(state, &id, released)?;
+        if let Some(Blocker { by, waits, .. }) = self.holds.blocker_of(&part, &resources(&part), priority) {
             return Ok(Outcome::Blocked { by, waits: waits || is_patient });
         }
         if let Some(refused) = self.refused_by_fence(state, &part)? {
@@ -124,10 +124,10 @@ impl Partition {
         if !holds && is_fast {
             return Ok(Outcome::ConditionFailed);
         }
-        // It will do nothing here, whatever is decided, so it holds nothing and is in nobody's way.
+        // Neither decision will change this partition, so the attempt needs no holds.
         let part = if holds || !without_else { part } else { Part::default() };
         let (then, otherwise) =
-            match (self.dones(state, index, &part.then)?, self.dones(state, index, &part.otherwise)?) {
+            match (self.results_of(state, index, &part.then)?, self.results_of(state, index, &part.otherwise)?) {
                 (Ok(then), Ok(otherwise)) => (then, otherwise),
                 (Err(refused), _) | (_, Err(refused)) => return Ok(refused),
             };
@@ -140,13 +140,13 @@ impl Partition {
         Ok(Outcome::Prepared(Prepared { holds, then, otherwise, participants }))
     }
 
-    /// A coordinator makes another attempt only when the anchor has said that its earlier ones are aborted: this is how the others
-    /// hear of it.
-    fn take_place_of_earlier(
+    /// Aborts earlier attempts of the same coordinator. A coordinator retries only after the anchor has confirmed the
+    /// abort, so a new attempt implies that decision.
+    fn abort_earlier_attempts(
         &mut self,
         state: &mut dyn State,
         id: &Id,
-        released: &mut Vec<Thing>,
+        released: &mut Vec<Resource>,
     ) -> Result<(), Error> {
         let is_earlier = |(other, open): &(&Id, &Open)| {
             other.coordinator == id.coordinator && other.attempt < id.attempt && !open.is_decided
@@ -158,7 +158,7 @@ impl Partition {
         Ok(())
     }
 
-    /// The answer to a coordinator that asks again.
+    /// Returns the response to a repeated prepare.
     fn prepared_before(&self, state: &dyn State, prepare: &Prepare) -> Result<Option<Outcome>, Error> {
         if self.holds.get(&prepare.id).is_none() {
             return Ok(None);
@@ -167,11 +167,11 @@ impl Partition {
         if record.digest != prepare.digest {
             return Ok(Some(Outcome::NameConflict));
         }
-        self.standing(state, &prepare.id, &record).map(Some)
+        self.attempt_state(state, &prepare.id, &record).map(Some)
     }
 
-    /// How an open attempt stands.
-    fn standing(&self, state: &dyn State, id: &Id, record: &OpenRecord) -> Result<Outcome, Error> {
+    /// Returns the current state of an open attempt.
+    fn attempt_state(&self, state: &dyn State, id: &Id, record: &OpenRecord) -> Result<Outcome, Error> {
         let participants = record.participants.clone();
         Ok(match &record.state {
             Stage::Decided { decision, results } => {
@@ -179,19 +179,22 @@ impl Partition {
                 Outcome::Finished(Finished { id: id.clone(), decision, results, participants })
             }
             Stage::Prepared { index, holds, part } => {
-                // What it holds has not changed since.
-                let branches = (self.dones(state, *index, &part.then)?, self.dones(state, *index, &part.otherwise)?);
-                let (Ok(then), Ok(otherwise)) = branches else { unreachable!("they were possible before") };
+                // The held keys have not changed since the prepare.
+                let branches =
+                    (self.results_of(state, *index, &part.then)?, self.results_of(state, *index, &part.otherwise)?);
+                let (Ok(then), Ok(otherwise)) = branches else {
+                    unreachable!("both branches were valid when they were prepared")
+                };
                 Outcome::Prepared(Prepared { holds: *holds, then, otherwise, participants })
             }
         })
     }
 
-    /// What is known of an attempt; one that is not is refused from now on.
+    /// Returns the state of an attempt. An unknown attempt is recorded as aborted, so that it can never prepare.
     fn probe(&mut self, state: &mut dyn State, id: Id) -> Result<Outcome, Error> {
         if self.holds.get(&id).is_some() {
             let record = self.read_open(state, &id)?;
-            return self.standing(state, &id, &record);
+            return self.attempt_state(state, &id, &record);
         }
         if let Some(record) = self.read_finished(state, &id)? {
             return Ok(Outcome::Finished(finished(id, record)));
@@ -201,7 +204,8 @@ impl Partition {
         Ok(Outcome::Finished(finished(id, mark)))
     }
 
-    /// Why an attempt must not begin: it is finished, or another at the same transaction is committed or under way.
+    /// Returns an outcome if the attempt must not start: it is finished, or another attempt of the transaction is
+    /// committed or in progress.
     pub(crate) fn known_attempt(
         &self,
         state: &dyn State,
@@ -209,7 +213,7 @@ impl Partition {
         digest: &[u8; 32],
     ) -> Result<Option<Outcome>, Error> {
         let attempts = if id.name.is_made_up() {
-            // Nobody tries it but whoever has made the name up.
+            // Only the coordinator that generated the name uses it.
             self.read_finished(state, id)?.map(|record| (id.clone(), record)).into_iter().collect()
         } else {
             self.finished_of(state, &id.name)?
@@ -236,8 +240,8 @@ impl Partition {
                 return Ok(Some(Outcome::NameConflict));
             }
             if open.is_decided {
-                // Decided, and not to be aborted: it would be finished then.
-                return self.standing(state, other, &record).map(Some);
+                // The attempt is committed, because an aborted one would no longer be open.
+                return self.attempt_state(state, other, &record).map(Some);
             }
             let is_replaced = other.coordinator == id.coordinator && other.attempt < id.attempt;
             if own.is_none() && !is_replaced {
@@ -247,16 +251,16 @@ impl Partition {
         Ok(own)
     }
 
-    /// Whether a condition of a part surely fails: nobody holds its key exclusively, and the key does not meet it; or whoever
-    /// holds the key is committed (`known` says so) and leaves it at another version.
+    /// Returns whether a condition of `part` is certain to fail. Either its key is not held exclusively and does not
+    /// match, or the holder is committed (according to `known`) and will leave a different version.
     pub fn certainly_fails(&self, state: &dyn State, part: &Part, known: impl Fn(&Id) -> bool) -> Result<bool, Error> {
         for condition in &part.conditions {
             let fails = match self.hides(&condition.key) {
                 None => !self.condition_holds(state, condition)?,
                 Some(by) => match condition.check {
-                    Check::Version(version) if known(&by.id) => {
-                        self.version_to_be(state, &by.id, &condition.key)?.is_some_and(|to_be| to_be != Some(version))
-                    }
+                    Check::Version(version) if known(&by.id) => self
+                        .pending_version(state, &by.id, &condition.key)?
+                        .is_some_and(|pending| pending != Some(version)),
                     _ => false,
                 },
             };
@@ -267,9 +271,9 @@ impl Partition {
         Ok(false)
     }
 
-    /// The version that a key will have if this attempt commits with `then`: no version if it deletes the key, and `None` if it does
-    /// not change it.
-    fn version_to_be(&self, state: &dyn State, id: &Id, key: &Key) -> Result<Option<Option<u64>>, Error> {
+    /// Returns the version that `key` will have if the attempt commits with `then`. Returns `Some(None)` if it deletes
+    /// the key, and `None` if it does not change it.
+    fn pending_version(&self, state: &dyn State, id: &Id, key: &Key) -> Result<Option<Option<u64>>, Error> {
         let record = self.read_open(state, id)?;
         let Stage::Prepared { index, part, .. } = &record.state else { return Ok(None) };
         Ok(part.then.iter().find(|action| action.key() == key).and_then(|action| match action {
@@ -290,10 +294,10 @@ impl Partition {
 
     fn refused_by_fence(&mut self, state: &mut dyn State, part: &Part) -> Result<Option<Outcome>, Error> {
         let Some(fence) = &part.fence else { return Ok(None) };
-        Ok(match self.pass_fence(state, fence)? {
-            Passed::Yes => None,
-            Passed::Stale(newest) => Some(Outcome::StaleFence { newest }),
-            Passed::Full => Some(Outcome::TooManyFences),
+        Ok(match self.check_fence(state, fence)? {
+            FenceCheck::Passed => None,
+            FenceCheck::Stale(newest) => Some(Outcome::StaleFence { newest }),
+            FenceCheck::Full => Some(Outcome::TooManyFences),
         })
     }
 
@@ -312,7 +316,7 @@ impl Partition {
         Ok(true)
     }
 
-    /// What will come of preparing this at `index`, if nothing comes in between: the bug of a leader that says so at once.
+    /// Predicts the outcome of a prepare at `index` before it is committed. Only for [`Bug::PrepareNotDurable`].
     pub fn prepared_too_early(
         &self,
         state: &dyn State,
@@ -320,7 +324,8 @@ impl Partition {
         prepare: &Prepare,
     ) -> Result<Option<Outcome>, Error> {
         let Prepare { id, digest, participants, part, .. } = prepare;
-        let (then, otherwise) = (self.dones(state, index, &part.then)?, self.dones(state, index, &part.otherwise)?);
+        let (then, otherwise) =
+            (self.results_of(state, index, &part.then)?, self.results_of(state, index, &part.otherwise)?);
         let holds = self.part_holds(state, part)?;
         let is_known = self.holds.get(id).is_some() || self.known_attempt(state, id, digest)?.is_some();
         let prepared = |(then, otherwise)| {
@@ -330,12 +335,17 @@ impl Partition {
         Ok(then.ok().zip(otherwise.ok()).filter(|_| !is_known && (holds || !prepare.fails_fast())).map(prepared))
     }
 
-    /// Results of operations that are done at `index`, or why they are impossible.
-    fn dones(&self, state: &dyn State, index: u64, actions: &[Action]) -> Result<Result<Vec<Done>, Outcome>, Error> {
+    /// Computes the results of `actions` at `index` without applying them, or the outcome that rejects them.
+    fn results_of(
+        &self,
+        state: &dyn State,
+        index: u64,
+        actions: &[Action],
+    ) -> Result<Result<Vec<Done>, Outcome>, Error> {
         let mut bytes = 0;
-        let mut dones = Vec::with_capacity(actions.len());
+        let mut results = Vec::with_capacity(actions.len());
         for action in actions {
-            dones.push(match action {
+            results.push(match action {
                 Action::Put { .. } | Action::Update { .. } => Done::Put(index),
                 Action::Increment { key, by } => match incremented(self.get(state, key)?.as_ref(), *by) {
                     Some(number) => Done::Incremented { version: index, number },
@@ -349,7 +359,7 @@ impl Partition {
                 }
             });
         }
-        Ok(if bytes <= MAX_READ_BYTES { Ok(dones) } else { Err(Outcome::ReadsTooMuch) })
+        Ok(if bytes <= MAX_READ_BYTES { Ok(results) } else { Err(Outcome::ReadsTooMuch) })
     }
 
     /// The record of an attempt that is open.
@@ -357,15 +367,15 @@ impl Partition {
         if let Some(Open { record: Some(record), .. }) = self.holds.get(id) {
             return Ok(Arc::clone(record));
         }
-        let record = state.get(self.table, &txn_key(OPEN_TXN, id))?.expect("what is open has a record");
+        let record = state.get(self.table, &txn_key(OPEN_TXN, id))?.expect("an open attempt has a record");
         OpenRecord::decode(record).map(Arc::new).map_err(|source| self.damaged(source))
     }
 
-    /// All that is known here of a transaction.
+    /// Returns all attempts of a transaction that this partition knows.
     pub fn known_of(&self, state: &dyn State, name: &Name, clock_ms: u64) -> Result<Vec<Known>, Error> {
         let mut known = Vec::new();
         for (id, _) in self.holds.attempts_at(name) {
-            known.push(match self.standing(state, id, &*self.read_open(state, id)?)? {
+            known.push(match self.attempt_state(state, id, &*self.read_open(state, id)?)? {
                 Outcome::Finished(finished) => Known::Finished(finished),
                 _ => Known::Open(self.view_of(state, id, clock_ms)?),
             });
@@ -376,7 +386,7 @@ impl Partition {
         Ok(known)
     }
 
-    /// Open transactions that were prepared, or decided, at least so long ago, the oldest first, up to `most`.
+    /// Returns up to `most` open transactions that were prepared or decided at least `older_than_ms` ago, oldest first.
     pub fn open_txns(
         &self,
         state: &dyn State,
@@ -391,7 +401,7 @@ impl Partition {
         ids.into_iter().map(|(_, id)| self.view_of(state, id, clock_ms)).collect()
     }
 
-    /// Those of the open transactions that were prepared, or decided, at least so long ago.
+    /// Returns the open transactions that were prepared or decided at least `older_than_ms` ago.
     pub fn abandoned_txns(&self, clock_ms: u64, older_than_ms: u64) -> impl Iterator<Item = Pointer> {
         let is_old = move |since_ms: u64| clock_ms.saturating_sub(since_ms) >= older_than_ms;
         let old = self.holds.iter().filter(move |(_, open)| is_old(open.since_ms));
@@ -400,8 +410,8 @@ impl Partition {
 
     fn view_of(&self, state: &dyn State, id: &Id, clock_ms: u64) -> Result<View, Error> {
         let record = self.read_open(state, id)?;
-        let is_shown = |(thing, _): &&(Thing, bool)| !matches!(thing, Thing::Fence(_));
-        let keys = self.holds.get(id).map_or(0, |open| open.things.iter().filter(is_shown).count());
+        let is_shown = |(resource, _): &&(Resource, bool)| !matches!(resource, Resource::Fence(_));
+        let keys = self.holds.get(id).map_or(0, |open| open.resources.iter().filter(is_shown).count());
         Ok(View {
             pointer: Pointer { id: id.clone(), anchor: record.anchor },
             participants: record.participants.clone(),
@@ -414,71 +424,71 @@ impl Partition {
         })
     }
 
-    /// Whoever keeps this key from being read.
+    /// Returns the transaction that blocks reads of `key`.
     pub fn hides(&self, key: &Key) -> Option<Pointer> {
         if self.holds.is_empty() || planted(Bug::ReadPastIntent) {
             return None;
         }
-        self.holds.blocker(&Thing::Key(key.bytes().clone()), false)
+        self.holds.blocker(&Resource::Key(key.bytes().clone()), false)
     }
 
-    /// Whoever keeps this key from being changed.
+    /// Returns the transaction that blocks writes to `key`.
     pub fn holds_key(&self, key: &Key) -> Option<Pointer> {
         if self.holds.is_empty() {
             return None;
         }
-        self.holds.blocker(&Thing::Key(key.bytes().clone()), true)
+        self.holds.blocker(&Resource::Key(key.bytes().clone()), true)
     }
 
-    /// What a write must wait for: its key, or those who are about to write under an older token.
-    pub fn blocks_write(&self, write: &Write) -> Option<Thing> {
+    /// Returns the hold that blocks a write: its key, or the fence of a transaction with an older token.
+    pub fn blocks_write(&self, write: &Write) -> Option<Resource> {
         if self.holds.is_empty() {
             return None;
         }
-        let key = self.holds_key(&write.key).map(|_| Thing::Key(write.key.bytes().clone()));
-        key.or_else(|| self.holds.older_writers(write.fence.as_ref()?).next().map(|(_, thing)| thing))
+        let key = self.holds_key(&write.key).map(|_| Resource::Key(write.key.bytes().clone()));
+        key.or_else(|| self.holds.older_writers(write.fence.as_ref()?).next().map(|(_, resource)| resource))
     }
 
-    /// What an open attempt holds.
-    pub fn things_of(&self, id: &Id) -> impl Iterator<Item = &Thing> {
-        self.holds.get(id).into_iter().flat_map(|open| &open.things).map(|(thing, _)| thing)
+    /// Returns the holds of an open attempt.
+    pub fn resources_of(&self, id: &Id) -> impl Iterator<Item = &Resource> {
+        self.holds.get(id).into_iter().flat_map(|open| &open.resources).map(|(resource, _)| resource)
     }
 
-    /// Whether somebody holds this so that nobody else can.
-    pub fn holds_exclusively(&self, thing: &Thing) -> bool {
-        self.holds.blocker(thing, false).is_some()
+    /// Returns whether a transaction holds `resource` exclusively.
+    pub fn holds_exclusively(&self, resource: &Resource) -> bool {
+        self.holds.blocker(resource, false).is_some()
     }
 
-    /// Whoever keeps this lock from passing on.
+    /// Returns the transaction that keeps this lock from being released.
     pub fn pins_lock(&self, name: &[u8]) -> Option<Pointer> {
         if self.holds.is_empty() {
             return None;
         }
-        self.holds.blocker(&Thing::Lock(Bytes::copy_from_slice(name)), true)
+        self.holds.blocker(&Resource::Lock(Bytes::copy_from_slice(name)), true)
     }
 
-    /// A key with this prefix that is kept from being read.
-    pub fn hides_any(&self, prefix: &[u8]) -> Option<Thing> {
+    /// Returns a key with this prefix whose reads are blocked.
+    pub fn hides_any(&self, prefix: &[u8]) -> Option<Resource> {
         if planted(Bug::ReadPastIntent) {
             return None;
         }
         self.holds.hidden(prefix)
     }
 
-    /// Whoever is in the way of a part with this priority.
+    /// Returns the transaction that blocks a part with this priority.
     pub fn blocks_part(&self, part: &Part, priority: u64) -> Option<Blocker> {
         if self.holds.is_empty() {
             return None;
         }
-        self.holds.blocker_of(part, &things(part), priority)
+        self.holds.blocker_of(part, &resources(part), priority)
     }
 
-    /// How many transactions are open.
+    /// Returns the number of open transactions.
     pub fn open_count(&self) -> usize {
         self.holds.len()
     }
 
-    /// Finds out anew which transactions are open, and what they hold.
+    /// Rebuilds the holds from the records of the open transactions.
     pub(in crate::partition) fn load_holds(&self, state: &dyn State) -> Result<super::Holds, Error> {
         let (mut holds, mut damaged) = (super::Holds::default(), None);
         state.range(self.table, &[OPEN_TXN], Some(&[OPEN_TXN + 1]), &mut |key, record| {
@@ -491,29 +501,29 @@ impl Partition {
         damaged.map_or(Ok(holds), |source| Err(self.damaged(source)))
     }
 
-    /// Panics when what is kept in memory is not what the records say.
+    /// Panics if the in-memory indexes differ from the records.
     pub(in crate::partition) fn check_txns(&self, state: &dyn State) -> Result<(), Error> {
-        let is_sound = self.load_holds(state)? == self.holds || planted(Bug::ResolveAppliedTwice);
-        assert!(is_sound, "what is held is what the open transactions hold");
+        let is_consistent = self.load_holds(state)? == self.holds || planted(Bug::ResolveAppliedTwice);
+        assert!(is_consistent, "the holds match the open transactions");
         let (deadlines, count) = self.load_deadlines(state)?;
         assert_eq!(count, self.meta.finished, "finished transactions are counted");
-        assert!(deadlines == self.deadlines, "the records of made-up names are where they are thought to be");
+        assert!(deadlines == self.deadlines, "the index of generated names matches the records");
         for (id, _) in self.holds.iter() {
             let is_finished = self.read_finished(state, id)?.is_some() && !planted(Bug::PreventedForgottenOnRestart);
-            assert!(!is_finished, "what is open is not finished");
+            assert!(!is_finished, "no attempt is both open and finished");
         }
         Ok(())
     }
 }
 
-/// The number in a value, increased; `None` if the value is not a number, or the result does not fit into 64 bits.
+/// Adds `by` to the number in `item`. Returns `None` if the value is not a number or the sum overflows 64 bits.
 pub(super) fn incremented(item: Option<&Item>, by: i64) -> Option<i64> {
     let Some(item) = item else { return Some(by) };
     let text = std::str::from_utf8(&item.value).ok().filter(|text| !text.starts_with('+'))?;
     text.parse::<i64>().ok()?.checked_add(by)
 }
 
-/// Results in the form in which they are kept, if they are short.
+/// Encodes results for storage, unless they are too large.
 fn kept(results: &[Done]) -> Option<Bytes> {
     let mut writer = Writer::with_capacity(64);
     write_dones(&mut writer, results);

@@ -1,5 +1,5 @@
-//! Byte forms of transactions: commands, which are log entries too, and outcomes, which only go over links.
-//! `docs/storage.md` has the layout of what is stored.
+//! Encoding of transaction commands and outcomes. Commands are stored as log entries (see `docs/storage.md`). Outcomes
+//! are only sent between members.
 
 use annulus_types::id::PartitionId;
 use annulus_types::txn::{MAX_OPERATIONS, Name};
@@ -159,7 +159,7 @@ fn read_condition(reader: &mut Reader) -> Result<Condition> {
     Ok(Condition { key, check })
 }
 
-/// Writes a part.
+/// Writes one partition's part of a transaction.
 pub fn write_part(writer: &mut Writer, part: &Part) {
     writer.list(&part.conditions, write_condition);
     writer.list(&part.locks, |writer, held| {
@@ -171,7 +171,7 @@ pub fn write_part(writer: &mut Writer, part: &Part) {
     writer.option(part.fence.as_ref(), write_fence);
 }
 
-/// Reads a part.
+/// Reads one partition's part of a transaction, and checks the number of operations.
 pub fn read_part(reader: &mut Reader) -> Result<Part> {
     let part = Part {
         conditions: reader.list(read_condition)?,
@@ -215,7 +215,7 @@ pub fn write_command(writer: &mut Writer, command: &Command) {
     }
 }
 
-/// Reads a command, with every limit checked.
+/// Reads a command and checks all limits.
 pub fn read_command(reader: &mut Reader) -> Result<Command> {
     Ok(match reader.u8()? {
         1 => Command::Alone(Alone { id: read_id(reader)?, digest: read_digest(reader)?, part: read_part(reader)? }),
@@ -268,16 +268,16 @@ fn read_finish_step(reader: &mut Reader) -> Result<FinishStep> {
     })
 }
 
-/// Writes what came of operations.
-pub fn write_dones(writer: &mut Writer, dones: &[Done]) {
-    writer.list(dones, |writer, done| match done {
+/// Writes the results of operations.
+pub fn write_dones(writer: &mut Writer, results: &[Done]) {
+    writer.list(results, |writer, done| match done {
         Done::Put(version) => {
             writer.u8(1);
             writer.u64(*version);
         }
-        Done::Deleted(was_there) => {
+        Done::Deleted(existed) => {
             writer.u8(2);
-            writer.bool(*was_there);
+            writer.bool(*existed);
         }
         Done::Incremented { version, number } => {
             writer.u8(4);
@@ -291,7 +291,7 @@ pub fn write_dones(writer: &mut Writer, dones: &[Done]) {
     });
 }
 
-/// Reads what came of operations.
+/// Reads the results of operations.
 pub fn read_dones(reader: &mut Reader) -> Result<Vec<Done>> {
     reader.list(|reader| {
         Ok(match reader.u8()? {
@@ -410,7 +410,7 @@ pub fn read_outcome(reader: &mut Reader) -> Result<Outcome> {
     })
 }
 
-/// Writes an open transaction as it is shown.
+/// Writes the client-visible view of an open transaction.
 pub fn write_view(writer: &mut Writer, view: &View) {
     write_pointer(writer, &view.pointer);
     write_participants(writer, &view.participants);
@@ -419,7 +419,7 @@ pub fn write_view(writer: &mut Writer, view: &View) {
     writer.u32(view.keys);
 }
 
-/// Reads an open transaction as it is shown.
+/// Reads the client-visible view of an open transaction.
 pub fn read_view(reader: &mut Reader) -> Result<View> {
     Ok(View {
         pointer: read_pointer(reader)?,
@@ -430,7 +430,7 @@ pub fn read_view(reader: &mut Reader) -> Result<View> {
     })
 }
 
-/// Writes what is known of one attempt.
+/// Writes the state of one attempt.
 pub fn write_known(writer: &mut Writer, known: &Known) {
     match known {
         Known::Open(view) => {
@@ -444,7 +444,7 @@ pub fn write_known(writer: &mut Writer, known: &Known) {
     }
 }
 
-/// Reads what is known of one attempt.
+/// Reads the state of one attempt.
 pub fn read_known(reader: &mut Reader) -> Result<Known> {
     Ok(match reader.u8()? {
         1 => Known::Open(read_view(reader)?),

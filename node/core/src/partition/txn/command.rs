@@ -9,69 +9,65 @@ use crate::partition::command::{Item, PreparedKey};
 use crate::partition::fence::Fence;
 use crate::partition::lock;
 
-/// Most bytes of values that the reads of one transaction may have in one partition.
+/// Maximum size of the values that one transaction reads from one partition.
 pub const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
-/// Most transactions that are open in one partition.
+/// Maximum number of open transactions per partition.
 pub const MAX_OPEN: usize = 4096;
-/// A transaction that is open for so long is taken for abandoned. Whoever began it may be slow only: then it learns from the
-/// anchor what has become of it.
+/// Age at which an open transaction counts as abandoned. If its coordinator is only slow, it learns the outcome from
+/// the anchor.
 pub const ABANDONED_AFTER_MS: u64 = 1000;
-/// How long it is known what became of a transaction, on the partition's clock…
+/// Retention of the outcome of a transaction with a client-chosen name, on the partition clock.
 pub const KEPT_MS: u64 = 10 * 60 * 1000;
-/// …and if its name was made up. It is longer than any transaction has time: nobody commits one after its deadline, so nobody
-/// can be misled by what is not known any more.
+/// Retention of the outcome of a transaction with a generated name. It exceeds every transaction timeout, and no
+/// coordinator commits after its deadline, so removing the record is safe.
 pub const MADE_UP_KEPT_MS: u64 = 2 * 60 * 1000;
-/// Most finished transactions that one partition knows of: with one more the one that would be forgotten next goes. But never
-/// an attempt that the partition has refused before it came: its Prepare may still be on its way, for as long as its transaction has
-/// time.
+/// Maximum number of finished transactions per partition. The record that would expire next is evicted first. Records
+/// of attempts that were aborted before their prepare arrived are never evicted, because the prepare may still be in
+/// flight.
 pub const MAX_FINISHED: u64 = 128 * 1024;
-/// Most bytes of a number of 64 bits as text: `-9223372036854775808`.
+/// Maximum length of an `i64` as text: `-9223372036854775808`.
 const MAX_NUMBER_BYTES: usize = 20;
-/// Results are kept with the decision if they have no more bytes than this, so that whoever asks again is told them.
+/// Results up to this size are stored with the decision, so that a retry can return them.
 pub const MAX_KEPT_RESULTS_BYTES: usize = 4096;
 
 /// One attempt at a transaction.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Id {
-    /// The transaction's name: its client's, or one that nobody else has.
+    /// Chosen by the client, or generated and unique.
     pub name: Name,
-    /// Whoever makes it, by a random number: nobody ends or goes on with another's attempt as if it were his own.
+    /// Random id of the coordinator. It keeps the attempts of different coordinators apart.
     pub coordinator: u64,
-    /// Which of his attempts this is, from 0. Of all attempts at a transaction at most one is committed.
+    /// Number of the coordinator's attempt, from 0. At most one attempt of a transaction commits.
     pub attempt: u32,
 }
 
-/// Where more about an attempt is known.
+/// An attempt and the partition that knows its outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pointer {
-    /// The attempt.
     pub id: Id,
-    /// The partition where it is decided: the first of those that it touches.
+    /// The partition that decides the attempt: the first of its participants.
     pub anchor: PartitionId,
 }
 
-/// What must hold of a key.
+/// A precondition on one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Condition {
-    /// The key.
     pub key: Key,
-    /// What must hold.
     pub check: Check,
 }
 
-/// What must hold.
+/// The comparison in a [`Condition`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Check {
-    /// The key is there with this version.
+    /// The key exists and has this version.
     Version(u64),
-    /// The key is there, or is not.
     Exists(bool),
-    /// The key is there with this value.
+    /// The key exists and has this value.
     Value(Bytes),
 }
 
 impl Check {
-    /// Whether it holds of a key that stands so.
+    /// Returns whether `item` satisfies the check. `None` is a missing key.
     pub fn holds_of(&self, item: Option<&Item>) -> bool {
         match self {
             Self::Version(version) => item.is_some_and(|item| item.version == *version),
@@ -84,7 +80,6 @@ impl Check {
 /// A lock that must be held.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LockHeld {
-    /// The lock.
     pub lock: lock::Name,
     /// The token that must hold it.
     pub token: u64,
@@ -93,44 +88,35 @@ pub struct LockHeld {
 /// One operation of a branch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// The key gets this value.
     Put {
-        /// The key.
         key: Key,
-        /// The value.
         value: Bytes,
-        /// It goes away by itself after this long; `None`: it stays.
+        /// With `None`, the key does not expire.
         ttl_ms: Option<u64>,
     },
     /// The key gets this value and keeps its expiry time, as with [`Change::Update`](crate::partition::Change::Update). Only from format
     /// level 2.
     Update {
-        /// The key.
         key: Key,
-        /// The value.
         value: Bytes,
     },
-    /// The key's value, a decimal number, becomes larger by `by`. An absent key counts as 0. The expiry time stays. Only from format level 3.
+    /// Adds `by` to the key's decimal value and keeps its expiry time. A missing key counts as 0. Requires format level
+    /// 3.
     Increment {
-        /// The key.
         key: Key,
-        /// What is added; a negative number is subtracted.
+        /// Can be negative.
         by: i64,
     },
-    /// The key goes away.
     Delete {
-        /// The key.
         key: Key,
     },
-    /// The key is read.
     Get {
-        /// The key.
         key: Key,
     },
 }
 
 impl Action {
-    /// The key that it is about.
+    /// Returns the key that the operation reads or writes.
     pub fn key(&self) -> &Key {
         match self {
             Self::Put { key, .. }
@@ -147,23 +133,22 @@ impl Action {
     }
 }
 
-/// What a transaction has to do with one partition.
+/// The conditions and operations of a transaction that belong to one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Part {
-    /// What must hold of its keys.
     pub conditions: Vec<Condition>,
-    /// Which of its locks must be held.
+    /// Locks that must be held.
     pub locks: Vec<LockHeld>,
-    /// What is done if all conditions of the whole transaction hold…
+    /// Runs if all conditions of the whole transaction hold.
     pub then: Vec<Action>,
-    /// …and what if one does not.
+    /// Runs if any condition fails.
     pub otherwise: Vec<Action>,
-    /// The lock under which it writes.
+    /// The fence of the writes.
     pub fence: Option<Fence>,
 }
 
 impl Part {
-    /// Bytes of its keys, names and values.
+    /// Returns the total size of the keys, lock names and values.
     pub fn bytes(&self) -> usize {
         let conditions = self.conditions.iter().map(|condition| {
             let value = if let Check::Value(value) = &condition.check { value.len() } else { 0 };
@@ -199,43 +184,41 @@ impl Part {
     }
 }
 
-/// What is decided of an attempt.
+/// The final outcome of an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// It is committed, and all conditions held.
+    /// Committed, and all conditions held.
     Then,
-    /// It is committed, and a condition did not hold.
+    /// Committed, and a condition failed.
     Otherwise,
-    /// It has done nothing and never will.
+    /// Aborted without any effect.
     Abort,
 }
 
-/// An attempt that is to be made, and one partition's part in it.
+/// A request to prepare one partition's part of an attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Prepare {
-    /// The attempt.
     pub id: Id,
-    /// When the transaction was first tried, as a number that need not be exact: of two in each other's way the one with the
-    /// lower waits for the other, and the one with the higher gives way.
+    /// Approximate time of the first attempt. In a conflict, the lower value waits and the higher value aborts
+    /// (wait-die).
     pub priority: u64,
-    /// SHA-256 of the whole transaction: the same name for another is noticed.
+    /// SHA-256 of the whole transaction, to detect reuse of its name.
     pub digest: [u8; 32],
-    /// The partition where it is decided.
+    /// The partition that decides the attempt.
     pub anchor: PartitionId,
-    /// For the anchor: all partitions that it touches, in order. For others: none.
+    /// All partitions of the transaction, sorted. Empty except at the anchor.
     pub participants: Vec<PartitionId>,
-    /// Whether nothing is to be done anywhere if a condition does not hold. Such a one is not prepared if its name is made up,
-    /// and holds nothing here otherwise.
+    /// Whether the whole transaction has an empty `else` branch. If a condition then fails, the part takes no holds,
+    /// and with a generated name it is not prepared at all.
     pub without_else: bool,
-    /// Whether it waits for whoever is in its way, also for older ones: its transaction holds nothing anywhere.
+    /// Whether the prepare also waits for older transactions. This is safe because its transaction holds nothing yet.
     pub is_patient: bool,
-    /// What is to be done here.
     pub part: Part,
 }
 
 impl Prepare {
-    /// Whether a condition that does not hold is all that anybody wants to know of it: nobody asks again by a name that was made
-    /// up, so nothing is kept of it.
+    /// Returns whether a failed condition can be reported without storing a record. That requires a generated name,
+    /// which no client can retry.
     pub fn fails_fast(&self) -> bool {
         self.without_else && self.id.name.is_made_up()
     }
@@ -248,58 +231,47 @@ impl Alone {
     }
 }
 
-/// All of a transaction, if one partition has all of it.
+/// A transaction that involves only one partition, and needs no prepare.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Alone {
-    /// The attempt.
     pub id: Id,
     /// SHA-256 of the transaction.
     pub digest: [u8; 32],
-    /// What is to be done.
     pub part: Part,
 }
 
-/// What is asked of a partition.
+/// A transaction operation on one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// To do all of a transaction.
+    /// Runs a single-partition transaction.
     Alone(Alone),
-    /// To hold keys for it, and to say how they are.
+    /// Takes holds, evaluates the conditions and computes the results of both branches.
     Prepare(Prepare),
-    /// To say how it stands, and to refuse it from now on if it is not known.
+    /// Returns the state of an attempt. An unknown attempt is recorded as aborted.
     Probe(Id),
-    /// To hear what becomes of some.
+    /// Applies the decisions of one or more attempts.
     Finish(Vec<FinishStep>),
 }
 
-/// One step towards the end of an attempt.
+/// A step after the decision of an attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FinishStep {
-    /// It is decided: to the anchor, or to any if all of them have prepared. What is decided already stays so.
+    /// Records the decision, unless there already is one. Sent to the anchor, or to any participant if all have
+    /// prepared.
     Decide {
-        /// The attempt.
         id: Id,
-        /// What.
         decision: Decision,
-        /// What its operations have come to, encoded, if that is short.
+        /// The encoded results, if they are small enough to store.
         results: Option<Bytes>,
     },
-    /// To any but the anchor: the anchor has decided.
-    Resolve {
-        /// The attempt.
-        id: Id,
-        /// What.
-        decision: Decision,
-    },
-    /// Everybody has heard: it is no longer open here. What became of it is kept, as of any that is finished.
-    Close {
-        /// The attempt.
-        id: Id,
-    },
+    /// Passes the anchor's decision to another participant.
+    Resolve { id: Id, decision: Decision },
+    /// Turns an open attempt into a finished one, after all participants have the decision.
+    Close { id: Id },
 }
 
 impl FinishStep {
-    /// The attempt that it is about.
+    /// Returns the attempt that the step belongs to.
     pub fn id(&self) -> &Id {
         match self {
             Self::Decide { id, .. } | Self::Resolve { id, .. } | Self::Close { id } => id,
@@ -307,155 +279,140 @@ impl FinishStep {
     }
 }
 
-/// What came of one operation.
+/// The result of one operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Done {
-    /// The key has this version now.
+    /// The new version of the key.
     Put(u64),
-    /// The key has this version and this number now.
+    /// The new version and value of the key.
     Incremented {
-        /// The version.
         version: u64,
-        /// The number.
         number: i64,
     },
-    /// Whether the key was there, and is not any more.
+    /// Whether the key existed.
     Deleted(bool),
-    /// What was read.
     Got(Option<Item>),
 }
 
-/// How a prepared attempt stands in one partition.
+/// A partition's response to a successful prepare.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Prepared {
-    /// Whether its conditions here hold.
+    /// Whether the conditions in this partition hold.
     pub holds: bool,
-    /// What comes of the operations of its branch here, if the conditions of the whole hold…
+    /// Results of this partition's operations if all conditions of the transaction hold.
     pub then: Vec<Done>,
-    /// …and if not.
+    /// Results if any condition fails.
     pub otherwise: Vec<Done>,
-    /// At the anchor: all partitions that it touches.
+    /// All partitions of the transaction. Empty except at the anchor.
     pub participants: Vec<PartitionId>,
 }
 
-/// What is known of a finished attempt.
+/// The recorded outcome of an attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finished {
-    /// The attempt.
     pub id: Id,
-    /// What was decided.
     pub decision: Decision,
-    /// What its operations have come to, encoded, if that was kept.
+    /// The encoded results, if they were stored.
     pub results: Option<Bytes>,
-    /// At the anchor, while it is not sure that all others know: all partitions that it touches. None otherwise.
+    /// All partitions of the transaction. Set only at the anchor, until the attempt is closed.
     pub participants: Vec<PartitionId>,
 }
 
-/// What came of a [`Command`].
+/// The result of a [`Command`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It is all done.
+    /// A single-partition transaction has completed.
     Done {
-        /// Which branch was.
+        /// The branch that ran.
         decision: Decision,
-        /// What came of its operations.
         results: Vec<Done>,
     },
-    /// It is prepared here.
     Prepared(Prepared),
-    /// A condition does not hold, and so there is nothing to do.
+    /// A condition failed and there is no `else` branch.
     ConditionFailed,
-    /// Keys are held by another. Nothing was kept.
+    /// Another transaction holds a key. Nothing was stored.
     Blocked {
-        /// By whom.
         by: Pointer,
-        /// Whether this one is the older, and should try again without giving anything back.
+        /// Whether the blocked transaction may keep its other holds and retry.
         waits: bool,
     },
     /// This attempt, or another of the same transaction, is finished.
     Finished(Finished),
-    /// Another attempt at the same transaction is under way.
+    /// Another attempt of the same transaction is in progress.
     UnderWay(Pointer),
     /// The name was used for another transaction.
     NameConflict,
-    /// A newer token of its fence was here, or it does not hold the lock.
+    /// The fence's token does not hold the lock, or the partition has seen a newer token.
     StaleFence {
-        /// The newest token that was here.
+        /// The newest token that the partition has seen.
         newest: Option<u64>,
     },
-    /// The partition can't remember one more fence.
+    /// The partition has reached its limit of fences.
     TooManyFences,
-    /// Too many are open here.
+    /// The partition has [`MAX_OPEN`] open transactions.
     TooManyOpen,
-    /// What it reads has too many bytes.
+    /// The reads exceed [`MAX_READ_BYTES`].
     ReadsTooMuch,
     /// An increment is impossible: the value is not a number, or the result does not fit.
     NotANumber,
-    /// What came of each step.
+    /// One result for each step.
     Finish(Vec<FinishResult>),
 }
 
-/// What came of a [`FinishStep`].
+/// The result of a [`FinishStep`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FinishResult {
-    /// This is decided, whatever was asked for.
+    /// The recorded decision, which can differ from the requested one.
     Decided(Decision),
-    /// It is aborted, and that does not mean that the transaction has done nothing: this attempt at it is committed, or under
-    /// way.
+    /// This attempt is aborted, but another attempt of the transaction is committed or in progress.
     Other {
-        /// The other attempt.
         id: Id,
-        /// What is decided of it, if that is known.
+        /// The decision of the other attempt, if known.
         decision: Option<Decision>,
     },
-    /// It is done, here and for good.
+    /// The step is durably applied.
     Done,
-    /// It is not known: it was forgotten long ago.
+    /// The partition has no record of the attempt, because it expired.
     Unknown,
 }
 
-/// An open transaction, as it is shown.
+/// The client-visible state of an open transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
-    /// The attempt, and where it is decided.
     pub pointer: Pointer,
-    /// All that it touches, if this is the anchor.
+    /// All partitions of the transaction. Empty except at the anchor.
     pub participants: Vec<PartitionId>,
-    /// What is decided, if it is.
     pub decision: Option<Decision>,
-    /// How long ago it was prepared here, in milliseconds.
+    /// Time since the prepare or the decision in this partition.
     pub age_ms: u64,
-    /// How many keys and locks it holds here.
+    /// Number of keys and locks held in this partition.
     pub keys: u32,
 }
 
-/// What a partition knows of an attempt.
+/// The state of an attempt in one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Known {
-    /// It is open, and nobody has told this partition what is decided.
+    /// Prepared, and the partition has not received the decision.
     Open(View),
-    /// It is finished, or decided.
+    /// Decided or finished.
     Finished(Finished),
 }
 
-/// What an entry did to transactions.
+/// The result of applying a transaction entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// What came of the command.
     pub outcome: Outcome,
-    /// What is not held any more by one who held it before: whoever waits for that may try again.
-    pub released: Vec<Thing>,
-    /// Keys that a prepared transaction writes, and those that one without other partitions has written if they are several.
+    /// Holds that were released. Requests that they blocked can be retried.
+    pub released: Vec<Resource>,
+    /// Keys that a prepare will write, or that a single-partition transaction with several writes has written.
     pub written: Vec<PreparedKey>,
 }
 
-/// What can be held.
+/// A resource that a prepared transaction can hold.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Thing {
-    /// A key.
+pub enum Resource {
     Key(Bytes),
-    /// A lock.
     Lock(Bytes),
-    /// That nobody writes here under a newer token of this lock.
+    /// Blocks writes to this partition with a newer token of this lock.
     Fence(Bytes),
 }

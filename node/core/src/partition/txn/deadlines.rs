@@ -6,17 +6,17 @@ use annulus_types::txn::Name;
 
 use crate::partition::txn::command::{KEPT_MS, MADE_UP_KEPT_MS};
 
-/// The digest of a transaction that is only known to be refused.
+/// Placeholder digest for an attempt that was aborted before its prepare arrived.
 pub(super) const UNKNOWN_DIGEST: [u8; 32] = [0; 32];
 
-/// How long it is known what became of an attempt at a transaction with this name. One that was only refused matters for as long as
-/// its Prepare may be on its way.
+/// Returns the retention of an attempt's outcome. An attempt that was never prepared matters only while its prepare may
+/// be in flight.
 pub(super) fn kept_ms(name: &Name, digest: &[u8; 32]) -> u64 {
     if name.is_made_up() || *digest == UNKNOWN_DIGEST { MADE_UP_KEPT_MS } else { KEPT_MS }
 }
 
-/// Where the records of made-up names are: how many there are by the hash of the name and the deadline. Two names with one hash
-/// only cost a look in vain.
+/// Index of finished transactions with generated names: the number of records per name hash and deadline. A hash
+/// collision only costs an extra lookup.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Deadlines(BTreeMap<(u64, u64), u32>);
 
@@ -39,7 +39,7 @@ impl Deadlines {
     }
 }
 
-/// FNV-1a: names are chance already.
+/// FNV-1a, which is enough because the names are random.
 fn hash(name: &Name) -> u64 {
     name.bytes()
         .iter()

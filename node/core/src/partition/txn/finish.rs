@@ -1,5 +1,5 @@
-//! What becomes of prepared attempts. A partition is told the decision (Decide), or that the anchor has made it (Resolve), and
-//! closes the attempt when all have heard.
+//! Finishes prepared attempts. `Decide` records a decision, `Resolve` passes on the anchor's decision, and `Close` ends
+//! the attempt after all participants have it.
 
 use bytes::Bytes;
 
@@ -8,14 +8,14 @@ use crate::partition::command::Change;
 use crate::partition::machine::{Error, Partition};
 use crate::partition::record::{OPEN_TXN, txn_key};
 use crate::partition::txn::apply::incremented;
-use crate::partition::txn::command::{Action, Applied, Decision, FinishResult, FinishStep, Id, Outcome, Thing};
+use crate::partition::txn::command::{Action, Applied, Decision, FinishResult, FinishStep, Id, Outcome, Resource};
 use crate::partition::txn::deadlines::UNKNOWN_DIGEST;
 use crate::partition::txn::holds::Open;
 use crate::partition::txn::record::{FinishedRecord, OpenRecord, State as Stage};
 use crate::state::State;
 
 impl Partition {
-    /// Takes the steps one after the other.
+    /// Applies the steps in order.
     pub(super) fn finish_all(&mut self, state: &mut dyn State, steps: Vec<FinishStep>) -> Result<Applied, Error> {
         let mut released = Vec::new();
         let mut results = Vec::with_capacity(steps.len());
@@ -41,9 +41,9 @@ impl Partition {
         id: &Id,
         decision: Decision,
         results: Option<Bytes>,
-        released: &mut Vec<Thing>,
+        released: &mut Vec<Resource>,
     ) -> Result<FinishResult, Error> {
-        // What is open is not finished.
+        // An open attempt has no finished record, so look for one only if it is not open.
         if self.holds.get(id).is_none() {
             if let Some(known) = self.read_finished(state, id)? {
                 return Ok(FinishResult::Decided(known.decision));
@@ -59,14 +59,14 @@ impl Partition {
             Stage::Decided { decision, .. } => Ok(FinishResult::Decided(*decision)),
             Stage::Prepared { index, part, .. } => {
                 self.do_actions(state, *index, part.branch(decision))?;
-                // At the anchor nobody would come back to it.
+                // The bug skips the anchor, which would not receive the decision a second time.
                 if planted(Bug::ResolveAppliedTwice) && record.anchor.group() != self.table.group {
                     released.append(&mut self.holds.free(id));
                     return Ok(FinishResult::Decided(decision));
                 }
                 released.append(&mut self.holds.remove(id));
                 if decision == Decision::Abort {
-                    // Whoever still holds something for it asks here, and need not be known.
+                    // An abort needs no list of participants. Those that still have holds query the anchor.
                     state.delete(self.table, txn_key(OPEN_TXN, id));
                     let digest = record.digest;
                     self.finish(state, id, FinishedRecord { decision, digest, results: None, deadline_ms: 0 })?;
@@ -78,8 +78,8 @@ impl Partition {
         }
     }
 
-    /// Another attempt at the transaction, which is committed or under way. There is none if its name was made up for it: whoever
-    /// made it up makes one attempt after the other.
+    /// Returns another attempt of the transaction that is committed or in progress. A generated name has none, because
+    /// its only coordinator runs one attempt at a time.
     fn other_attempt(&self, state: &dyn State, id: &Id) -> Result<Option<FinishResult>, Error> {
         if id.name.is_made_up() {
             return Ok(None);
@@ -99,7 +99,7 @@ impl Partition {
         Ok(Some(FinishResult::Other { id: other.clone(), decision }))
     }
 
-    /// The record of what is decided stays open until every other participant has decided, too.
+    /// Stores the decision. The record stays open until all participants have it.
     fn put_decided(
         &mut self,
         state: &mut dyn State,
@@ -121,7 +121,7 @@ impl Partition {
         state: &mut dyn State,
         id: &Id,
         decision: Decision,
-        released: &mut Vec<Thing>,
+        released: &mut Vec<Resource>,
     ) -> Result<FinishResult, Error> {
         if self.holds.get(id).is_none() {
             if decision == Decision::Abort && self.read_finished(state, id)?.is_none() {
@@ -131,7 +131,8 @@ impl Partition {
         }
         let record = self.read_open(state, id)?;
         let Stage::Prepared { index, part, .. } = &record.state else {
-            // Nobody tells the anchor what it has decided. Any other needs to know it no longer than the anchor does.
+            // Already decided. The anchor waits for `Close`. Other participants can close now, because the anchor has
+            // the decision.
             return if record.anchor.group() == self.table.group {
                 Ok(FinishResult::Done)
             } else {
@@ -150,7 +151,7 @@ impl Partition {
         Ok(FinishResult::Done)
     }
 
-    /// Every participant has heard: it is no longer open, and the decision is kept for as long as others are.
+    /// Replaces the open record with a finished one, after all participants have the decision.
     fn close(&mut self, state: &mut dyn State, id: &Id) -> Result<FinishResult, Error> {
         if self.holds.get(id).is_none() {
             return Ok(if self.read_finished(state, id)?.is_some() {
@@ -168,13 +169,13 @@ impl Partition {
         Ok(FinishResult::Done)
     }
 
-    /// An attempt that was not prepared here never will be.
+    /// Records an unknown attempt as aborted, so that a late prepare is rejected.
     fn refuse(&mut self, state: &mut dyn State, id: &Id) -> Result<(), Error> {
         let mark = FinishedRecord { decision: Decision::Abort, digest: UNKNOWN_DIGEST, results: None, deadline_ms: 0 };
         self.finish(state, id, mark)
     }
 
-    /// Does the operations that change something.
+    /// Applies the writes among `actions`.
     pub(super) fn do_actions(&mut self, state: &mut dyn State, index: u64, actions: &[Action]) -> Result<(), Error> {
         for action in actions {
             match action {
@@ -186,7 +187,7 @@ impl Partition {
                     self.change(state, index, key, &Change::Update { value: value.clone() })?;
                 }
                 Action::Increment { key, by } => {
-                    // It was possible when the attempt was prepared, and the key is held since then.
+                    // The increment was valid at the prepare, and the key has been held since.
                     if let Some(number) = incremented(self.get(state, key)?.as_ref(), *by) {
                         let value = Bytes::from(number.to_string());
                         self.change(state, index, key, &Change::Update { value })?;

@@ -1,12 +1,13 @@
-//! What became of attempts, for a while: it answers whoever asks late, and keeps late messages from beginning them anew.
+//! Outcomes of finished attempts. They are kept for a while to serve retries, and to stop late messages from restarting
+//! an attempt.
 //!
 //! ```text
-//! a client's name:   FINISHED_TXN, name, attempt ─▶ what became of it      FINISHED_TXN_EXPIRY, deadline, that key ─▶ nothing
-//! a made-up name:                                                          FINISHED_TXN_EXPIRY, deadline, that key ─▶ what became of it
+//! a client's name:   FINISHED_TXN, name, attempt ─▶ outcome                FINISHED_TXN_EXPIRY, deadline, that key ─▶ (empty)
+//! a generated name:                                                        FINISHED_TXN_EXPIRY, deadline, that key ─▶ outcome
 //! ```
 //!
-//! Nearly all have made-up names, which nobody lists and few ask for again. So there is one record of each, and it stands where the
-//! others of its time stand; which deadlines go with a name is kept in memory.
+//! Most transactions have generated names, which are never listed and rarely looked up. Each therefore has a single
+//! record, sorted by deadline. An in-memory index maps names to deadlines.
 
 use std::ops::ControlFlow;
 
@@ -27,7 +28,7 @@ pub(super) fn finished(id: Id, record: FinishedRecord) -> Finished {
 }
 
 impl Partition {
-    /// Keeps what became of an attempt, for a while from now.
+    /// Stores the outcome of an attempt and schedules its expiry.
     pub(super) fn finish(&mut self, state: &mut dyn State, id: &Id, record: FinishedRecord) -> Result<(), Error> {
         if self.meta.finished >= MAX_FINISHED {
             self.forget_oldest_finished(state)?;
@@ -35,7 +36,7 @@ impl Partition {
         let deadline_ms = self.meta.clock_ms.saturating_add(kept_ms(&id.name, &record.digest));
         let key = txn_key(FINISHED_TXN, id);
         let expiry = expiry_key(FINISHED_TXN_EXPIRY, deadline_ms, &key);
-        // One with a made-up name may have to go before the last that went: the search begins there.
+        // A generated name has a shorter retention, so it can sort before the eviction cursor.
         if expiry < self.oldest_finished {
             self.oldest_finished.clone_from(&expiry);
         }
@@ -52,7 +53,7 @@ impl Partition {
         Ok(())
     }
 
-    /// What became of an attempt, if it is finished.
+    /// Returns the record of a finished attempt.
     pub(super) fn read_finished(&self, state: &dyn State, id: &Id) -> Result<Option<FinishedRecord>, Error> {
         let key = txn_key(FINISHED_TXN, id);
         let mut record = None;
@@ -81,7 +82,7 @@ impl Partition {
         Ok(found)
     }
 
-    /// Those whose records' keys begin with this; `id_key` tells the key that names the attempt.
+    /// Returns the finished attempts under `prefix`. `id_key` extracts the attempt's key from a record key.
     fn finished_under(
         &self,
         state: &dyn State,
@@ -103,7 +104,7 @@ impl Partition {
         damaged.map_or(Ok(found), |source| Err(self.damaged(source)))
     }
 
-    /// An expiry is gone: what it told of goes with it.
+    /// Removes a finished attempt whose expiry record was deleted.
     pub(in crate::partition) fn forget_finished(
         &mut self,
         state: &mut dyn State,
@@ -120,9 +121,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Makes room for one more. What was refused before it came is passed over, and goes when its time has come.
+    /// Evicts the record that would expire next. Skips attempts that were aborted before their prepare arrived.
     fn forget_oldest_finished(&mut self, state: &mut dyn State) -> Result<(), Error> {
-        // No need to look at what is gone, or was passed over.
+        // Resume at the cursor, after the deleted and skipped records.
         let mut from = std::mem::take(&mut self.oldest_finished);
         if from.is_empty() {
             from = Bytes::from_static(&[FINISHED_TXN_EXPIRY]);
@@ -146,7 +147,7 @@ impl Partition {
         }
     }
 
-    /// Finds out anew where the records of made-up names are, and how many finished transactions there are.
+    /// Rebuilds the index of generated names, and counts the finished transactions.
     pub(in crate::partition) fn load_deadlines(&self, state: &dyn State) -> Result<(Deadlines, u64), Error> {
         let (mut deadlines, mut count, mut damaged) = (Deadlines::default(), 0, None);
         state.range(self.table, &[FINISHED_TXN_EXPIRY], Some(&[FINISHED_TXN_EXPIRY + 1]), &mut |key, _| {
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn to_make_room_the_next_one_goes_but_nothing_that_was_refused_before_it_came() {
+    fn eviction_skips_attempts_aborted_before_their_prepare() {
         let mut state = MemoryState::default();
         let mut partition = Partition::load(&state, TABLE).unwrap();
         let id = |name: Name| Id { name, coordinator: 1, attempt: 0 };
@@ -194,12 +195,12 @@ mod tests {
         assert!(known(&partition, &state, named(1)));
         partition.finish(&mut state, &made_up(1), record([1; 32])).unwrap();
         assert_eq!(partition.meta.finished, MAX_FINISHED);
-        assert!(!known(&partition, &state, named(1)), "the next to be forgotten went");
+        assert!(!known(&partition, &state, named(1)), "the record that expires next is evicted");
         partition.finish(&mut state, &made_up(2), record([1; 32])).unwrap();
-        assert!(!known(&partition, &state, made_up(1)), "a made-up name is forgotten sooner");
+        assert!(!known(&partition, &state, made_up(1)), "a generated name expires sooner");
         assert!(known(&partition, &state, named(3)));
         for refused in [made_up(0), named(0)] {
-            assert!(known(&partition, &state, refused), "its Prepare may still be on its way");
+            assert!(known(&partition, &state, refused), "its prepare may still be in flight");
         }
         partition.check_txns(&state).unwrap();
     }

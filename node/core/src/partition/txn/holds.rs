@@ -1,4 +1,4 @@
-//! Which keys and locks are held by open transactions: in memory, made from their records.
+//! In-memory index of the keys and locks that open transactions hold. It is rebuilt from their records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,52 +7,51 @@ use annulus_types::id::PartitionId;
 use annulus_types::txn::Name;
 
 use crate::partition::fence::Fence;
-use crate::partition::txn::command::{Id, Part, Pointer, Thing};
+use crate::partition::txn::command::{Id, Part, Pointer, Resource};
 use crate::partition::txn::record::{OpenRecord, State};
 
-/// Whoever is in the way.
+/// A transaction that blocks a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocker {
-    /// The oldest of those who are.
+    /// The oldest of the conflicting transactions.
     pub by: Pointer,
-    /// What he holds.
-    pub thing: Thing,
-    /// Whether he, and so all of them, are younger than who asks.
+    /// The conflicting hold.
+    pub thing: Resource,
+    /// Whether all conflicting transactions are younger than the requester.
     pub waits: bool,
 }
 
-/// Records of open attempts whose keys and values have no more bytes than this are kept in memory, too: they are soon wanted again.
+/// Records of open attempts up to this size are cached, because the decision needs them soon.
 const MAX_REMEMBERED_BYTES: usize = 16 * 1024;
 
-/// What is known of an open attempt without a look at its record.
+/// In-memory summary of an open attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Open {
     pub(super) anchor: PartitionId,
     pub(super) priority: u64,
-    /// When it was prepared, or decided, on the partition's clock.
+    /// Time of the prepare or the decision, on the partition clock.
     pub(super) since_ms: u64,
-    /// Whether it is decided, and not all others know of it.
+    /// Whether the attempt is decided but not yet closed.
     pub(super) is_decided: bool,
-    /// What it holds, and whether exclusively. None when it is decided.
-    pub(super) things: Vec<(Thing, bool)>,
-    /// The token under which it writes.
+    /// The holds, each with whether it is exclusive. Empty after the decision.
+    pub(super) resources: Vec<(Resource, bool)>,
+    /// The token of the attempt's fence.
     pub(super) token: Option<u64>,
-    /// Its record, if that is short.
+    /// The cached record, if it is small.
     pub(super) record: Option<Arc<OpenRecord>>,
 }
 
 impl Open {
-    /// What is kept in memory of an attempt with this record.
     pub(super) fn new(record: OpenRecord) -> Self {
         let OpenRecord { priority, anchor, since_ms, .. } = record;
-        let (is_decided, things, token, bytes) = match &record.state {
+        let (is_decided, resources, token, bytes) = match &record.state {
             State::Prepared { part, .. } => {
-                (false, things(part), part.fence.as_ref().map(|fence| fence.token), part.bytes())
+                (false, resources(part), part.fence.as_ref().map(|fence| fence.token), part.bytes())
             }
             State::Decided { .. } => (true, Vec::new(), None, 0),
         };
         let record = (bytes <= MAX_REMEMBERED_BYTES).then(|| Arc::new(record));
-        Self { anchor, priority, since_ms, is_decided, things, token, record }
+        Self { anchor, priority, since_ms, is_decided, resources, token, record }
     }
 }
 
@@ -60,21 +59,21 @@ impl Open {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Holds {
     open: BTreeMap<Id, Open>,
-    held: BTreeMap<Thing, Vec<(Id, bool)>>,
+    held: BTreeMap<Resource, Vec<(Id, bool)>>,
 }
 
 impl Holds {
-    /// How many are open.
+    /// Returns the number of open attempts.
     pub fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// Whether nothing is held, and so nobody is in the way.
+    /// Returns whether nothing is held. Decided attempts can still be open.
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 
-    /// An open attempt.
+    /// Looks up an open attempt.
     pub fn get(&self, id: &Id) -> Option<&Open> {
         self.open.get(id)
     }
@@ -90,77 +89,77 @@ impl Holds {
         self.open.range(id(0, 0)..=id(u64::MAX, u32::MAX))
     }
 
-    /// Adds one.
+    /// Adds an attempt and its holds.
     pub fn insert(&mut self, id: Id, open: Open) {
-        for (thing, exclusive) in &open.things {
-            // In the order of their ids, whoever came first: what is held follows from who is open, and from nothing else.
-            let holders = self.held.entry(thing.clone()).or_default();
+        for (resource, exclusive) in &open.resources {
+            // Sort by id, so that the index is the same after it is rebuilt from the records.
+            let holders = self.held.entry(resource.clone()).or_default();
             let place = holders.partition_point(|(holder, _)| *holder < id);
             holders.insert(place, (id.clone(), *exclusive));
         }
         self.open.insert(id, open);
     }
 
-    /// Takes one away. Returns what it held.
-    pub fn remove(&mut self, id: &Id) -> Vec<Thing> {
+    /// Removes an attempt and returns its holds.
+    pub fn remove(&mut self, id: &Id) -> Vec<Resource> {
         let Some(open) = self.open.remove(id) else { return Vec::new() };
-        for (thing, _) in &open.things {
-            if let Some(holders) = self.held.get_mut(thing) {
+        for (resource, _) in &open.resources {
+            if let Some(holders) = self.held.get_mut(resource) {
                 holders.retain(|(holder, _)| holder != id);
                 if holders.is_empty() {
-                    self.held.remove(thing);
+                    self.held.remove(resource);
                 }
             }
         }
-        open.things.into_iter().map(|(thing, _)| thing).collect()
+        open.resources.into_iter().map(|(resource, _)| resource).collect()
     }
 
-    /// What it holds is free, and it is open still: a bug.
-    pub fn free(&mut self, id: &Id) -> Vec<Thing> {
+    /// Releases the holds but leaves the attempt open. Only for a planted bug.
+    pub fn free(&mut self, id: &Id) -> Vec<Resource> {
         let Some(open) = self.open.get(id).cloned() else { return Vec::new() };
         let held = self.remove(id);
-        self.open.insert(id.clone(), Open { things: Vec::new(), ..open });
+        self.open.insert(id.clone(), Open { resources: Vec::new(), ..open });
         held
     }
 
-    /// Whoever is in the way of one that wants this: of a shared wish only those that hold it exclusively.
-    pub fn blocker(&self, thing: &Thing, exclusively: bool) -> Option<Pointer> {
+    /// Returns a transaction with a conflicting hold. A shared request conflicts only with exclusive holds.
+    pub fn blocker(&self, resource: &Resource, exclusively: bool) -> Option<Pointer> {
         if self.held.is_empty() {
             return None;
         }
-        let holders = self.held.get(thing)?;
+        let holders = self.held.get(resource)?;
         let (id, _) = holders.iter().find(|(_, exclusive)| exclusively || *exclusive)?;
         Some(self.pointer(id))
     }
 
-    /// Whoever is in the way of all this, for one with this priority.
-    pub fn blocker_of(&self, part: &Part, things: &[(Thing, bool)], priority: u64) -> Option<Blocker> {
-        let holders = things.iter().flat_map(|(thing, exclusively)| {
-            let holders = self.held.get(thing).map_or(&[][..], Vec::as_slice);
-            let in_way = holders.iter().filter(|(_, exclusive)| *exclusively || *exclusive);
-            in_way.map(move |(id, _)| (id, thing.clone()))
+    /// Returns the oldest transaction that conflicts with `resources` or with the fence of `part`.
+    pub fn blocker_of(&self, part: &Part, resources: &[(Resource, bool)], priority: u64) -> Option<Blocker> {
+        let holders = resources.iter().flat_map(|(resource, exclusively)| {
+            let holders = self.held.get(resource).map_or(&[][..], Vec::as_slice);
+            let conflicting = holders.iter().filter(|(_, exclusive)| *exclusively || *exclusive);
+            conflicting.map(move |(id, _)| (id, resource.clone()))
         });
         let older = part.fence.iter().flat_map(|fence| self.older_writers(fence));
-        let (oldest, thing) = holders.chain(older).min_by_key(|(id, _)| self.open[*id].priority)?;
-        Some(Blocker { by: self.pointer(oldest), thing, waits: priority < self.open[oldest].priority })
+        let (oldest, resource) = holders.chain(older).min_by_key(|(id, _)| self.open[*id].priority)?;
+        Some(Blocker { by: self.pointer(oldest), thing: resource, waits: priority < self.open[oldest].priority })
     }
 
-    /// Those who are about to write under an older token of the lock of this fence: nobody writes under a newer one before they have.
-    pub fn older_writers(&self, fence: &Fence) -> impl Iterator<Item = (&Id, Thing)> {
-        let thing = Thing::Fence(fence.lock.bytes().clone());
-        let (holders, token) = (self.held.get(&thing).map_or(&[][..], Vec::as_slice), fence.token);
+    /// Returns the prepared attempts with an older token of the same lock. A write with `fence` must wait for them.
+    pub fn older_writers(&self, fence: &Fence) -> impl Iterator<Item = (&Id, Resource)> {
+        let resource = Resource::Fence(fence.lock.bytes().clone());
+        let (holders, token) = (self.held.get(&resource).map_or(&[][..], Vec::as_slice), fence.token);
         let is_older = move |id: &&Id| self.open[*id].token.is_some_and(|held| held < token);
-        holders.iter().map(|(id, _)| id).filter(is_older).map(move |id| (id, thing.clone()))
+        holders.iter().map(|(id, _)| id).filter(is_older).map(move |id| (id, resource.clone()))
     }
 
-    /// A key with this prefix that somebody holds exclusively.
-    pub fn hidden(&self, prefix: &[u8]) -> Option<Thing> {
-        let is_hidden = |(thing, exclusive): &&(Thing, bool)| match thing {
-            Thing::Key(key) => *exclusive && key.starts_with(prefix),
-            Thing::Lock(_) | Thing::Fence(_) => false,
+    /// Returns an exclusively held key with this prefix.
+    pub fn hidden(&self, prefix: &[u8]) -> Option<Resource> {
+        let is_hidden = |(resource, exclusive): &&(Resource, bool)| match resource {
+            Resource::Key(key) => *exclusive && key.starts_with(prefix),
+            Resource::Lock(_) | Resource::Fence(_) => false,
         };
-        let hidden = self.open.values().find_map(|open| open.things.iter().find(is_hidden));
-        hidden.map(|(thing, _)| thing.clone())
+        let hidden = self.open.values().find_map(|open| open.resources.iter().find(is_hidden));
+        hidden.map(|(resource, _)| resource.clone())
     }
 
     fn pointer(&self, id: &Id) -> Pointer {
@@ -168,23 +167,24 @@ impl Holds {
     }
 }
 
-/// What a part holds: its keys, exclusively if one of its branches writes them, the locks that it names, and its fence.
-pub fn things(part: &Part) -> Vec<(Thing, bool)> {
-    let mut things = BTreeMap::new();
-    let mut hold = |thing: Thing, exclusively: bool| {
-        *things.entry(thing).or_insert(false) |= exclusively;
+/// Returns the holds that a part needs: its keys, locks and fence. A key is held exclusively if either branch writes
+/// it.
+pub fn resources(part: &Part) -> Vec<(Resource, bool)> {
+    let mut resources = BTreeMap::new();
+    let mut hold = |resource: Resource, exclusively: bool| {
+        *resources.entry(resource).or_insert(false) |= exclusively;
     };
     for condition in &part.conditions {
-        hold(Thing::Key(condition.key.bytes().clone()), false);
+        hold(Resource::Key(condition.key.bytes().clone()), false);
     }
     for lock in &part.locks {
-        hold(Thing::Lock(lock.lock.bytes().clone()), false);
+        hold(Resource::Lock(lock.lock.bytes().clone()), false);
     }
     for action in part.then.iter().chain(&part.otherwise) {
-        hold(Thing::Key(action.key().bytes().clone()), action.is_write());
+        hold(Resource::Key(action.key().bytes().clone()), action.is_write());
     }
     if let Some(fence) = &part.fence {
-        hold(Thing::Fence(fence.lock.bytes().clone()), false);
+        hold(Resource::Fence(fence.lock.bytes().clone()), false);
     }
-    things.into_iter().collect()
+    resources.into_iter().collect()
 }

@@ -1,4 +1,4 @@
-//! Transactions, as one partition sees them: it prepares its part, and later hears what became of the whole.
+//! The participant side of transactions. A partition prepares its part and later applies the decision.
 //!
 //! ```text
 //!              conflict, stale fence, …: nothing is kept
@@ -8,19 +8,24 @@
 //!                   │  its keys are held                                ▲
 //!                   └── Decide: commit ─▶ open: decided ── Close, Resolve
 //!                                         (until every participant is)
-//!  Alone ─────────────────────────────────────────────────────────▶ finished: all of it is in this partition
-//!  Probe, or an abort, of one that is not known ──────────────────▶ finished: aborted. A Prepare that comes later is refused.
+//!  Alone ─────────────────────────────────────────────────────────▶ finished: single-partition transaction
+//!  Probe, or an abort, of an unknown attempt ─────────────────────▶ finished: aborted. A later Prepare is rejected.
 //! ```
 //!
-//! A prepared transaction holds its keys: those that one of its branches writes exclusively, those that it only reads
-//! shared, and with them the locks that its conditions name. What is held can't be changed by anybody else, nor expire; what is
-//! held exclusively can't be read, for whoever coordinates may have told its client already.
+//! A prepared transaction has exclusive holds on the keys that either branch writes. It has shared holds on the keys
+//! that it only reads, and on the locks in its conditions. A hold covers one key or lock. It can cover a missing key,
+//! but not a prefix.
 //!
-//! Who holds what follows from the open transactions and is kept in memory; `holds` is that table. `apply` is what the
-//! entries do, `finish` how transactions end, `finished` what is known afterwards, `record` what is stored, and `codec` the byte
-//! forms of commands. A condition is about one key or one lock: what is held is named, so a key that is not there yet can be, but not all
-//! that begin alike. How a transaction gets from here to there over all
-//! of its partitions is in [`crate::txn`].
+//! `holds` is the in-memory index of holds, `apply` prepares attempts, `finish` applies decisions, and `finished` keeps
+//! outcomes. `record` and `codec` define the encodings. [`crate::txn`] is the coordinator side, and
+//! `docs/transactions.md#commit-protocol` explains the protocol.
+//!
+//! # Invariants
+//!
+//! - A held key or lock is not changed by other requests, and does not expire.
+//! - No other request reads an exclusively held key, because the coordinator may already have reported the commit.
+//!   Stale reads return the old value.
+//! - A transaction that holds keys or locks never waits for an older one.
 
 mod apply;
 pub mod codec;
@@ -35,4 +40,6 @@ pub use annulus_types::txn::*;
 pub use command::*;
 pub(super) use deadlines::Deadlines;
 pub(super) use holds::Holds;
-pub use holds::{Blocker, things};
+pub use holds::{Blocker, resources};
+#[doc(hidden)]
+pub use {command::Resource as Thing, holds::resources as things};

@@ -1,4 +1,4 @@
-//! What is stored of transactions: the open ones, and what became of the finished ones.
+//! Stored records of open and finished transactions.
 
 use annulus_types::id::PartitionId;
 use bytes::Bytes;
@@ -19,28 +19,25 @@ pub struct OpenRecord {
     pub(super) digest: [u8; 32],
     pub(super) anchor: PartitionId,
     pub(super) participants: Vec<PartitionId>,
-    /// When it was prepared, or decided.
+    /// Time of the prepare or the decision, on the partition clock.
     pub(super) since_ms: u64,
     pub(super) state: State,
 }
 
-/// How far it has come.
+/// The stage of an open attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// It is prepared.
     Prepared {
-        /// The index of its entry: the version of what it writes.
+        /// Index of the prepare entry. It becomes the version of the written keys.
         index: u64,
-        /// Whether its conditions here hold.
+        /// Whether the conditions in this partition hold.
         holds: bool,
-        /// What it does.
         part: Part,
     },
-    /// It is decided, and the others are still to hear of it.
+    /// Decided, but other participants may not have the decision yet.
     Decided {
-        /// What.
         decision: Decision,
-        /// What its operations have come to.
+        /// The encoded results, if they are small enough to store.
         results: Option<Bytes>,
     },
 }
@@ -51,7 +48,7 @@ pub struct FinishedRecord {
     pub(super) decision: Decision,
     pub(super) digest: [u8; 32],
     pub(super) results: Option<Bytes>,
-    /// When it is forgotten.
+    /// Expiry time on the partition clock.
     pub(super) deadline_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Fills the holes by augmenting paths, moving as few replicas as can be.
+//! Fills holes with augmenting paths, moving as few replicas as possible.
 //!
 //! A hole is a replica that a partition lacks. Either the partition takes a member with room, or it takes a full one
 //! that gives up another partition, which then has the hole:
@@ -10,15 +10,17 @@
 //!              └── its zone has room again ────┘ and leaves room in its own zone there
 //! ```
 //!
-//! A partition that takes a member which did not hold it before moves one replica; giving such a one up again takes
-//! that move back. Everything else moves nothing. So the fewest moves are a min-cost flow, found by the primal-dual
-//! method (Ford and Fulkerson): every node has a *price*, never more than the moves it takes to get from there to a
-//! member with room. A step is *tight* when it costs what the price falls by. A breadth-first search along tight steps
-//! finds paths that are cheapest, of these the one with the fewest displacements, of these the one that the ring
-//! prefers. What the failed searches of a round have seen is dead for the rest of it; then its price rises by one.
+//! Assigning a partition to a member that did not hold it costs one move, and undoing that refunds the move. All other
+//! steps are free. Minimizing moves is therefore a min-cost flow problem, solved with the primal-dual method (Ford and
+//! Fulkerson).
 //!
-//! At the start only previous replicas are held, so no step takes a move back, and price 0 is right everywhere. The
-//! first round (price 0) goes through previous replicas alone and ends with as many kept as possible.
+//! Each node has a *price*, a lower bound on the moves from it to a member with room. A step is *tight* if its cost
+//! equals the drop in price. A breadth-first search over tight steps finds a cheapest path. Ties go to the fewest
+//! displacements, then to ring preference. Nodes that a failed search visits are *dead* until the round ends, and then
+//! their price rises by one.
+//!
+//! Initially only previous replicas are assigned, so no step has a refund and a price of 0 is valid everywhere. The
+//! first round uses only previous replicas, and keeps as many as possible.
 
 use std::collections::VecDeque;
 
@@ -36,7 +38,8 @@ pub(super) fn fill(problem: &Problem, holdings: &mut Holdings) {
     let mut search = Search::new(problem, holdings);
     let mut rounds = 0;
     while !holes.is_empty() {
-        // Each round raises the price of every remaining hole, and no path moves more than there is.
+        // Each round raises the price of every remaining hole, and no path costs more than the total number of
+        // replicas.
         assert!(rounds <= problem.partitions * problem.replication_factor, "quotas can be met");
         rounds += 1;
         holes.retain(|hole| !search.fill_one(*hole));
@@ -44,19 +47,19 @@ pub(super) fn fill(problem: &Problem, holdings: &mut Holdings) {
     }
 }
 
-/// No node: where a path began.
+/// Predecessor of the first node of a path.
 const NONE: usize = usize::MAX;
-/// Seen in a failed search of this round.
+/// Marks a node that a failed search visited in this round.
 const DEAD: u32 = u32::MAX;
 
-/// The nodes of the graph in one row: partitions, then the zones in each partition, then members.
+/// The nodes of the graph, in flat arrays: partitions, then the zones of each partition, then members.
 struct Nodes {
     partitions: usize,
     zones: usize,
     price: Vec<u16>,
-    /// The search that saw it last.
+    /// The last search that visited each node.
     seen: Vec<u32>,
-    /// The node that this search reached it from.
+    /// The predecessor of each node in that search.
     from: Vec<usize>,
 }
 
@@ -82,12 +85,12 @@ impl Nodes {
     }
 }
 
-/// A partition that a search came to.
+/// A partition that the search has reached.
 struct Arrival {
     partition: usize,
-    /// The zone of the member that it gives up, in which it may take another. None for the hole itself.
+    /// Zone of the member that the partition gives up, which frees a place in that zone. `None` for the hole itself.
     zone: Option<usize>,
-    /// Whether it may also take members of its zones that have room, and no path came here before for that.
+    /// Whether the partition may also use its other zones with room. True only for the first path that allows it.
     whole: bool,
     price: u16,
 }
@@ -97,18 +100,18 @@ struct Search<'a> {
     holdings: &'a mut Holdings,
     /// The members with room.
     open: OpenRing<'a>,
-    /// How many of them are in each zone.
+    /// Number of members with room in each zone.
     open_in_zone: Vec<usize>,
     nodes: Nodes,
     /// The number of this search.
     run: u32,
-    /// The nodes that it has seen.
+    /// The nodes that this search has visited.
     trail: Vec<usize>,
     /// The nodes that failed searches of this round have seen.
     dead: Vec<usize>,
     /// The members to look at next.
     queue: VecDeque<usize>,
-    /// The full members that it has not reached, those first that the hole prefers. None until they are needed.
+    /// The full members that this search has not reached, in the hole's order of preference. Computed lazily.
     unreached: Option<Vec<usize>>,
 }
 
@@ -137,7 +140,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Fills one hole of the partition, if there is a path at today's price.
+    /// Fills one hole of the partition, if there is a path at the current price.
     fn fill_one(&mut self, hole: usize) -> bool {
         self.run += 1;
         self.queue.clear();
@@ -164,7 +167,7 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Ends a round. From the dead no member with room can be reached at today's price.
+    /// Ends a round. Raises the prices of the dead nodes, which cannot reach a member with room at their current price.
     fn raise_prices(&mut self) {
         for node in self.dead.drain(..) {
             self.nodes.price[node] += 1;
@@ -172,7 +175,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Notes that the search reached a node; false if it had before, or if the node is dead.
+    /// Marks a node as visited. Returns `false` if it was already visited or is dead.
     fn see(&mut self, node: usize, from: usize) -> bool {
         if self.nodes.seen[node] == DEAD || self.nodes.seen[node] == self.run {
             return false;
@@ -196,7 +199,7 @@ impl<'a> Search<'a> {
         Some(Arrival { partition, zone: Some(zone), whole, price })
     }
 
-    /// Looks on from a partition. True if a path ended there, and was taken.
+    /// Expands the search from a partition. Returns `true` if it found and applied a path.
     fn arrive(&mut self, arrival: &Arrival, hole: usize) -> bool {
         if let Some(member) = self.member_with_room(arrival) {
             self.take_path(arrival, member);
@@ -229,7 +232,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Goes on to all full members that the partition may take in a tight step.
+    /// Queues all full members that the partition may take in a tight step.
     fn reach_full_members(&mut self, arrival: &Arrival, hole: usize) {
         let (problem, partition) = (self.problem, arrival.partition);
         if arrival.whole {
@@ -280,7 +283,7 @@ impl<'a> Search<'a> {
         members
     }
 
-    /// Gives the partition a member with room, and every partition on the way here the member that the path says.
+    /// Applies the augmenting path that ends at the member `last`.
     fn take_path(&mut self, arrival: &Arrival, last: usize) {
         let (problem, zone) = (self.problem, self.problem.zone_of[last]);
         let zone_node = self.nodes.zone(arrival.partition, zone);
@@ -297,7 +300,7 @@ impl<'a> Search<'a> {
             self.holdings.add(problem, partition, member);
             let mut giver = self.nodes.from[zone_node];
             if giver == partition {
-                // The zone had room; which member is given up stands with the partition's own node.
+                // The zone had room. The predecessor of the partition's node leads to the member that it gives up.
                 match self.nodes.from[partition] {
                     NONE => break,
                     given_up_zone => giver = self.nodes.from[given_up_zone],

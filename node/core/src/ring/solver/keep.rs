@@ -1,24 +1,22 @@
-//! Who holds what, and what of the previous assignments may stay.
+//! The solver's working assignment, initialized with the previous replicas that can stay.
 
 use annulus_types::ring::first_eight;
 use sha2::{Digest, Sha256};
 
 use crate::ring::solver::problem::Problem;
 
-/// Who holds what, seen from both sides.
+/// An assignment, indexed both by partition and by member.
 pub(super) struct Holdings {
-    /// For each partition its members.
     members_of: Vec<Vec<usize>>,
-    /// For each member its partitions.
     partitions_of: Vec<Vec<usize>>,
-    /// For each partition and zone how many members of the zone hold it.
+    /// Number of replicas for each partition and zone.
     in_zone: Vec<u16>,
     zones: usize,
 }
 
 impl Holdings {
-    /// Keeps every replica that fits its quota and the zone rule. Fewer than could be kept may remain where the two
-    /// meet; filling the holes begins by putting that right.
+    /// Keeps every replica that fits its quota and the zone rule. This can drop too many where both limits apply. The
+    /// first round of `fill` restores those.
     pub(super) fn keep(problem: &Problem) -> Self {
         let mut holdings = Self {
             members_of: vec![Vec::new(); problem.partitions],
@@ -35,7 +33,7 @@ impl Holdings {
         holdings
     }
 
-    /// Sheds what is too many of one partition in a zone, or in all.
+    /// Drops replicas that exceed the zone limit or the replication factor.
     fn shed_crowded(&mut self, problem: &Problem, lost: &mut [usize]) {
         for (partition, lost) in lost.iter_mut().enumerate() {
             while let Some(member) = self.most_crowded(problem, partition) {
@@ -45,8 +43,8 @@ impl Holdings {
         }
     }
 
-    /// The member that a partition should lose because it has too many: the one furthest above its quota, then the one
-    /// that the ring prefers least.
+    /// Picks the surplus replica to drop: the member furthest above its quota, then the one that the ring prefers
+    /// least.
     fn most_crowded(&self, problem: &Problem, partition: usize) -> Option<usize> {
         let members = &self.members_of[partition];
         let too_many = members.len() > problem.replication_factor;
@@ -57,7 +55,7 @@ impl Holdings {
         may_go.max_by_key(|member| (over(*member), problem.ring.rank(partition, *member)))
     }
 
-    /// Sheds what is above quota: first of partitions that have lost nothing in this change, then by SHA-256.
+    /// Drops replicas above each quota, starting with the partitions that have lost the fewest. A hash breaks ties.
     fn shed_over_quota(&mut self, problem: &Problem, lost: &mut [usize]) {
         for member in 0..problem.members.len() {
             let excess = self.partitions_of[member].len().saturating_sub(problem.quotas[member]);
@@ -85,7 +83,7 @@ impl Holdings {
         &self.partitions_of[member]
     }
 
-    /// How many members of the zone hold the partition.
+    /// Returns the number of replicas of `partition` in `zone`.
     pub(super) fn in_zone(&self, partition: usize, zone: usize) -> usize {
         usize::from(self.in_zone[partition * self.zones + zone])
     }
@@ -108,7 +106,7 @@ impl Holdings {
         self.in_zone[partition * self.zones + problem.zone_of[member]] -= 1;
     }
 
-    /// Panics when a rule is broken: RF distinct members, no zone with more than it may, every quota met exactly.
+    /// Panics unless each partition has RF distinct members, no zone exceeds its limit, and all quotas are met exactly.
     pub(super) fn check(&self, problem: &Problem) {
         for (partition, members) in self.members_of.iter().enumerate() {
             assert_eq!(members.len(), problem.replication_factor, "partition {partition} has RF replicas");
@@ -123,7 +121,7 @@ impl Holdings {
         }
     }
 
-    /// For each partition its members in ring order.
+    /// Returns the members of each partition, in ring order.
     pub(super) fn into_replicas(mut self, problem: &Problem) -> Vec<Vec<usize>> {
         for (partition, members) in self.members_of.iter_mut().enumerate() {
             members.sort_by_cached_key(|member| problem.ring.rank(partition, *member));

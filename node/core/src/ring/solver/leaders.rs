@@ -1,14 +1,14 @@
 //! Preferred leaders: each member leads its share of the partitions that it holds.
 //!
-//! A member that holds `n` replicas should lead `n / RF` partitions, rounded down or up. That can always be had: if
-//! leadership could be cut in pieces each replica would have one RF-th of it. First everyone gets its share rounded
-//! down, then the partitions left over are given to members that may have one more; an augmenting path never takes from
-//! anyone, so both bounds hold. A partition takes the first in its ring order that has room, or the path that changes
-//! the fewest others.
+//! A member with `n` replicas should lead `n / RF` partitions, rounded down or up. A solution always exists, because
+//! giving each replica `1 / RF` of a leadership is a fractional one. The first pass gives each member its share rounded
+//! down. The second assigns the remaining partitions, up to the shares rounded up. An augmenting path never lowers a
+//! member's count, so both bounds hold. Each partition takes the first member in ring order that has room, or else the
+//! shortest augmenting path.
 
 use std::collections::VecDeque;
 
-/// For each partition which of its replicas should lead it.
+/// Returns the preferred leader of each partition.
 pub(super) fn choose(replicas: &[Vec<usize>], members: usize, replication_factor: usize) -> Vec<usize> {
     let mut held = vec![0; members];
     replicas.iter().flatten().for_each(|member| held[*member] += 1);
@@ -26,7 +26,7 @@ pub(super) fn choose(replicas: &[Vec<usize>], members: usize, replication_factor
 
 struct Election<'a> {
     replicas: &'a [Vec<usize>],
-    /// Most partitions that each member may lead.
+    /// Maximum number of partitions that each member may lead.
     room: Vec<usize>,
     /// The partitions that each member leads.
     led: Vec<Vec<usize>>,
@@ -34,9 +34,9 @@ struct Election<'a> {
 }
 
 impl Election<'_> {
-    /// Gives a leader to every partition that can have one within the room.
+    /// Assigns as many leaders as `room` allows.
     fn round(&mut self, members: usize) {
-        // From a member that a failed search has seen, no room can be reached in this round any more: it stays seen.
+        // Members that a failed search visited cannot reach free room in this round, so they stay marked.
         let mut seen = vec![false; members];
         for partition in 0..self.replicas.len() {
             if self.leader[partition].is_some() {
@@ -68,7 +68,7 @@ impl Election<'_> {
         false
     }
 
-    /// Makes the member lead the partition that it was reached from, its leader so far the one before that, and so on.
+    /// Applies the augmenting path that ends at `member`.
     fn give(&mut self, mut member: usize, reached_from: &[usize]) {
         loop {
             let partition = reached_from[member];

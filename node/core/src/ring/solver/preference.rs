@@ -1,14 +1,14 @@
 //! The ring of tokens: which members a partition prefers.
 //!
-//! Each member has [`TOKENS`] tokens on the ring. Walking clockwise from a partition's first position, the members in
-//! the order in which their first token comes are the partition's preference. It decides between placements that are
-//! equally good otherwise, so that what one partition gets does not depend on how members happen to be numbered.
+//! Each member has [`TOKENS`] tokens on the ring. A partition prefers members in the order of their first token,
+//! clockwise from the start of the partition. This breaks ties between equally good placements, independently of how
+//! members are numbered.
 
 use annulus_types::id::MemberId;
 use annulus_types::ring::first_eight;
 use sha2::{Digest, Sha256};
 
-/// Tokens of each member. Quotas make the balance, so this only has to mix the order.
+/// Tokens per member. They only shuffle the order, because quotas provide the balance.
 const TOKENS: usize = 64;
 
 /// A member's token: the first 8 bytes, big-endian, of SHA-256(member id as 8 bytes big-endian ‖ number as 4 bytes
@@ -24,9 +24,9 @@ pub(super) fn token(member: MemberId, number: u32) -> u64 {
 pub(super) struct Ring {
     /// The member that each token belongs to.
     owners: Vec<usize>,
-    /// For each member the places of its tokens in `owners`, rising: `TOKENS` of them.
+    /// The sorted indexes in `owners` of each member's `TOKENS` tokens.
     places: Vec<usize>,
-    /// For each partition the place of the first token at or after its first position.
+    /// For each partition, the index of the first token at or after its start.
     starts: Vec<usize>,
 }
 
@@ -54,8 +54,8 @@ impl Ring {
         Self { owners: tokens.into_iter().map(|(_, member)| member).collect(), places, starts }
     }
 
-    /// How far from the partition's start the member's first token is: the lower, the more it is preferred. No two
-    /// members have the same rank.
+    /// Returns the distance from the partition's start to the member's first token. Lower is preferred, and ranks are
+    /// unique.
     pub(super) fn rank(&self, partition: usize, member: usize) -> usize {
         let places = &self.places[member * TOKENS..(member + 1) * TOKENS];
         let start = self.starts[partition];
@@ -64,11 +64,10 @@ impl Ring {
     }
 }
 
-/// A walk around the ring that passes over members once they are closed. A closed member stays closed, so its tokens
-/// can be skipped for good and a walk is short even when few members are left.
+/// Walks the ring, skipping closed members. A member never reopens, so walks stay short even when few members are left.
 pub(super) struct OpenRing<'a> {
     ring: &'a Ring,
-    /// For each token itself while its member is open, else a later one; shortened as it is followed.
+    /// An open token points to itself, and a closed one to a later token. Lookups compress the paths.
     next: Vec<usize>,
     open: usize,
 }
@@ -79,7 +78,7 @@ impl<'a> OpenRing<'a> {
         Self { ring, next: (0..ring.owners.len()).collect(), open: ring.owners.len() / TOKENS }
     }
 
-    /// Passes over this member, which was open, from now on.
+    /// Excludes an open member from all later walks.
     pub(super) fn close(&mut self, member: usize) {
         for place in &self.ring.places[member * TOKENS..(member + 1) * TOKENS] {
             self.next[*place] = (place + 1) % self.next.len();
@@ -151,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_that_nobody_fits_ends() {
+    fn walk_ends_when_no_member_fits() {
         let ring = Ring::new(&members(3), 1);
         let mut open = OpenRing::new(&ring);
         assert_eq!(open.first(0, |_| false), None);

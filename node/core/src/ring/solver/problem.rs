@@ -10,31 +10,29 @@ use crate::ring::solver::preference::Ring;
 /// A member that may hold replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its identity; its tokens on the ring follow from it.
+    /// Determines the member's tokens on the ring.
     pub id: MemberId,
-    /// Its zone; members with the same zone (also the empty one) share a fate.
+    /// The failure domain. The empty string is a zone like any other.
     pub zone: String,
     /// Its share relative to others, at least 1.
     pub weight: u32,
 }
 
-/// What is asked, in dense numbers: members by rising id, zones by name, partitions from 0.
+/// The solver's input, with dense indexes for members (sorted by id), zones (sorted by name) and partitions.
 pub(super) struct Problem {
     pub(super) replication_factor: usize,
-    /// How many partitions there are.
     pub(super) partitions: usize,
-    /// How many zones there are.
     pub(super) zones: usize,
-    /// Most replicas of one partition in one zone.
+    /// Maximum number of replicas of one partition in one zone.
     pub(super) per_zone: usize,
     pub(super) members: Vec<MemberId>,
     /// The zone of each member.
     pub(super) zone_of: Vec<usize>,
-    /// How many replicas each member holds in the end.
+    /// Target number of replicas of each member.
     pub(super) quotas: Vec<usize>,
-    /// For each partition the members that held it before and may go on, in ring order.
+    /// For each partition, its previous members that are still candidates, in ring order.
     pub(super) before: Vec<Vec<usize>>,
-    /// For each partition how many replicas it has lost because their members are no longer there.
+    /// For each partition, the number of previous members that are no longer candidates.
     pub(super) gone: Vec<usize>,
     pub(super) ring: Ring,
 }
@@ -50,7 +48,7 @@ impl Problem {
             candidates.iter().map(|candidate| candidate.zone.as_str()).collect::<BTreeSet<_>>().into_iter().collect();
         let zone_of: Vec<usize> = sorted
             .iter()
-            .map(|candidate| names.binary_search(&candidate.zone.as_str()).expect("the zone is its own member's"))
+            .map(|candidate| names.binary_search(&candidate.zone.as_str()).expect("the zone was collected above"))
             .collect();
 
         let ring = Ring::new(&members, previous.len());

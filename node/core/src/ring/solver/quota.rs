@@ -1,10 +1,10 @@
-//! Quotas: how many replicas each member holds, in whole numbers, by weight.
+//! Computes quotas: the number of replicas of each member, in proportion to its weight.
 //!
-//! Zones first, then the members in each: a zone's share is its members' weight, at most what the zone rule lets it
-//! hold; what it can't take is shared by the others. A share that is not whole is rounded down or up, up for those that
-//! hold most now. So the quotas of a settled placement are exactly what everyone holds.
+//! Replicas are divided among the zones first, and then among the members of each zone. A zone's share is capped by the
+//! zone rule, and the excess goes to the other zones. Fractions round up for those that currently hold the most, so a
+//! settled placement matches its quotas exactly.
 
-/// What a member brings.
+/// A member's input to the quota computation.
 #[derive(Clone, Copy)]
 pub(super) struct Share {
     pub(super) zone: usize,
@@ -13,8 +13,8 @@ pub(super) struct Share {
     pub(super) held: usize,
 }
 
-/// The most replicas of a partition in one zone, and each member's quota: together `partitions × replication_factor`,
-/// none above `partitions`, no zone above `partitions` × that most.
+/// Returns `per_zone` and the quota of each member. The quotas add up to `partitions × replication_factor`. No member
+/// exceeds `partitions`, and no zone exceeds `partitions × per_zone`.
 pub(super) fn quotas(
     members: &[Share],
     zones: usize,
@@ -49,20 +49,20 @@ pub(super) fn quotas(
     (per_zone, quotas)
 }
 
-/// The least number of replicas of one partition in one zone with which there is room for all.
+/// Returns the smallest zone limit that leaves room for all replicas of a partition.
 fn least_per_zone(in_zone: &[Vec<usize>], replication_factor: usize) -> usize {
     let room = |per_zone: usize| in_zone.iter().map(|inside| inside.len().min(per_zone)).sum::<usize>();
     (1..=replication_factor).find(|per_zone| room(*per_zone) >= replication_factor).expect("RF <= candidates")
 }
 
-/// What a zone, or a member in its zone, asks for.
+/// The weight, cap and current replica count of a zone or a member.
 struct Claim {
     weight: u64,
     most: usize,
     held: usize,
 }
 
-/// Cuts `total` by weight in whole numbers, none above its most. The mosts together must be at least the total.
+/// Divides `total` into whole shares by weight, each capped at its `most`. The caps must add up to at least `total`.
 fn apportion(total: usize, claims: &[Claim]) -> Vec<usize> {
     let mut shares = vec![0; claims.len()];
     let mut left = total as u64;
@@ -83,7 +83,7 @@ fn apportion(total: usize, claims: &[Claim]) -> Vec<usize> {
     }
 }
 
-/// Shares `left` among those who are not at their most (each of their shares is below it, so rounding up keeps to it).
+/// Divides `left` among the uncapped claims. Each exact share is below its cap, so rounding up is safe.
 fn round(left: u64, weight: u64, sharing: &[usize], claims: &[Claim], shares: &mut [usize]) {
     let mut spare = left as usize;
     for at in sharing {
@@ -96,7 +96,7 @@ fn round(left: u64, weight: u64, sharing: &[usize], claims: &[Claim], shares: &m
         let surplus = claims[*at].held.saturating_sub(shares[*at]);
         (std::cmp::Reverse((surplus, remainder(*at))), *at)
     });
-    assert!(spare <= order.len(), "the spare units are the sum of what was rounded off");
+    assert!(spare <= order.len(), "the spare units equal the sum of the fractions");
     order.into_iter().take(spare).for_each(|at| shares[at] += 1);
 }
 
@@ -118,20 +118,20 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_too_heavy_for_its_share_holds_one_of_each_and_the_rest_share_what_is_left() {
+    fn heavy_zone_is_capped_and_the_rest_is_shared() {
         let (per_zone, quotas) = quotas_of(&[(0, 900), (0, 300), (1, 100), (2, 100), (3, 200)], 16, 3);
         assert_eq!((per_zone, quotas), (1, vec![12, 4, 8, 8, 16]));
     }
 
     #[test]
-    fn with_fewer_zones_than_copies_a_zone_holds_as_few_of_each_as_the_others_allow() {
+    fn zone_limit_is_minimal_with_fewer_zones_than_replicas() {
         assert_eq!(quotas_of(&[(0, 1), (0, 1), (1, 1), (1, 1)], 8, 3).0, 2);
         // Zone 0 has one member, so zone 1 must take three of four copies.
         assert_eq!(quotas_of(&[(0, 1), (1, 1), (1, 1), (1, 1), (1, 1)], 8, 4), (3, vec![8, 6, 6, 6, 6]));
     }
 
     #[test]
-    fn spare_units_go_to_whoever_holds_most_now() {
+    fn rounding_favors_members_that_hold_the_most() {
         let held = [3, 2, 3, 2, 2];
         let shares: Vec<Share> = held.iter().map(|held| Share { zone: 0, weight: 10, held: *held }).collect();
         assert_eq!(quotas(&shares, 1, 4, 3).1, held);
