@@ -173,7 +173,7 @@ impl Call<'_> {
             let age = retry.unknown_attempt.as_ref().map(|_| retry.began.elapsed());
             let sent = self.attempt(transport, &table, &address, until, age).await;
             if sent.is_ok() {
-                // Its bodies made progress, or it would have failed.
+                // The attempt can overrun its deadline only while a body makes progress.
                 retry.extend(Instant::now().saturating_duration_since(until));
             }
             let next = match self.classify(sent) {

@@ -74,7 +74,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Its security settings and certificates; `None` if its release does not report them.
+    /// Returns the security settings and certificates of the node, or `None` if its release does not report them.
     pub fn security(&self) -> Option<MemberSecurity> {
         MemberSecurity::deserialize(self.other.get("security")?).ok()
     }

@@ -37,7 +37,7 @@ pub(crate) struct Upload {
 #[derive(Debug, Clone)]
 pub(crate) struct Progress {
     length: usize,
-    /// When the first and the last part were taken.
+    /// The times at which hyper took the first and the last part.
     taken: Arc<Mutex<Option<(Instant, Instant)>>>,
 }
 

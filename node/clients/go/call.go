@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// attemptShare is the part of an operation's time that one request gets, so that a member that does not respond does not use up all.
+	// attemptShare divides an operation's timeout to get the timeout of one request, so that a hanging member cannot use all the time.
 	attemptShare = 4
-	// longestAttempt limits a request of an operation with much time.
+	// longestAttempt caps the timeout of one request.
 	longestAttempt = 15 * time.Second
-	// leastShare is the part of an operation's time that must be left for another request. Its response would probably come too late.
+	// leastShare divides an operation's timeout to get the minimum time for another request. With less, the response would be too late.
 	leastShare = 20
 	// connectTimeout limits how long a connection takes.
 	connectTimeout = 2 * time.Second
 	// idleTimeout is how long an unused connection is kept. Members close theirs after 10 s.
 	idleTimeout = 4 * time.Second
-	// firstPause and longestPause limit the pause before endpoints are asked again. It doubles each time.
+	// firstPause and longestPause bound the backoff between rounds, which doubles each time.
 	firstPause   = 10 * time.Millisecond
 	longestPause = 500 * time.Millisecond
 	// maxResponse limits the bytes of a response. Members send at most a few MiB.
@@ -36,22 +36,22 @@ const (
 	transactionMemory = 8 * time.Minute
 )
 
-// Names of headers. http.Transport repeats requests with an `Idempotency-Key` by itself when a connection is lost. In this spelling it does
-// not recognize the header, so that each repetition comes from this package and has the right age and timeout. Servers ignore the case.
+// Names of headers. http.Transport retries requests with an `Idempotency-Key` itself when a connection is lost. In this spelling it does
+// not recognize the header, so that each retry comes from this package and has the right age and timeout. Servers ignore the case.
 const (
 	idempotencyKey = "idempotency-key"
 	idempotencyAge = "idempotency-age"
 )
 
-// effect says what it means to send a request again.
+// effect describes the consequence of retrying a request.
 type effect int
 
 const (
 	// reading changes nothing.
 	reading effect = iota
-	// repeatable is done once, or has the same result each time. The response to a repetition is the outcome.
+	// repeatable is applied once, or has the same result each time. The response to a retry is the outcome.
 	repeatable
-	// transactional is done once. But the first request may still be in progress while the store rejects a repetition.
+	// transactional is applied once. But the first request may still be in progress while the store rejects a retry.
 	transactional
 )
 
@@ -64,14 +64,14 @@ type operation struct {
 	// path is percent-encoded.
 	path  string
 	query string
-	// header has names that are written as they are.
+	// header is sent without canonicalizing its names.
 	header map[string]string
 	body   []byte
-	// read reads a successful response. It fails if no store sends such a response.
+	// read parses a successful response, and fails if it is invalid.
 	read func(*response) error
 }
 
-// response is what an endpoint returned.
+// response is a complete response from an endpoint.
 type response struct {
 	status int
 	header http.Header
@@ -179,7 +179,7 @@ func explained(ctx context.Context, err error) error {
 	return err
 }
 
-// verdict is what the end of a request means for its operation.
+// verdict classifies the result of an attempt.
 type verdict int
 
 const (
@@ -189,13 +189,13 @@ const (
 	refused
 	// unsent: nothing was sent.
 	unsent
-	// later: nothing was changed, and the store asks for a pause.
+	// later: nothing was changed, and the client should back off.
 	later
-	// unknown: it may have been done.
+	// unknown: it may have been applied.
 	unknown
 )
 
-// judge returns what the end of a request means, and the reason if it is not done.
+// judge classifies an attempt, and returns the reason if it failed.
 func (op *operation) judge(answer *response, err error) (verdict, error) {
 	if err != nil {
 		if lost := (*lostRequest)(nil); errors.As(err, &lost) && !lost.sent {
@@ -243,10 +243,10 @@ func (u *unsentAttempts) denial(op *operation) error {
 	return &Error{Operation: op.title, Kind: ErrAccessDenied, Detail: u.rejection.Error()}
 }
 
-// pause is the time before endpoints are asked again.
+// pause is the backoff between rounds of attempts.
 type pause struct{ longest time.Duration }
 
-// next returns a random time that grows, or the one that the store has asked for if that is longer.
+// next returns the next backoff with jitter, or the store's Retry-After if that is longer.
 func (p *pause) next(answer *response) time.Duration {
 	p.longest = min(max(2*p.longest, firstPause), longestPause)
 	jittered := p.longest/2 + rand.N(p.longest/2)
@@ -279,11 +279,11 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 	}
 	timed, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	// The store forgets repetitions also while this machine is suspended.
+	// Idempotency keys expire in the store even while this machine is suspended.
 	began := now()
 	deadline, _ := timed.Deadline()
 	total := time.Until(deadline)
-	number, asked := s.servers.current.Load(), 0
+	number, tried := s.servers.current.Load(), 0
 	var pause pause
 	var doubt error
 	var unreached unsentAttempts
@@ -320,10 +320,10 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 		}
 		s.servers.leave(number)
 		number++
-		asked++
+		tried++
 		var wait time.Duration
-		if verdict == later || asked == len(s.servers.hosts) {
-			wait, asked = pause.next(answer), 0
+		if verdict == later || tried == len(s.servers.hosts) {
+			wait, tried = pause.next(answer), 0
 		}
 		if time.Until(deadline)-wait < total/leastShare || sleep(timed, wait) != nil {
 			return op.gaveUp(ctx, doubt, reason)
@@ -331,22 +331,22 @@ func (s *sender) do(ctx context.Context, op *operation) error {
 	}
 }
 
-// settles reports whether a rejected repetition means that the first request was not done either.
+// settles reports whether a rejected retry means that the first request was not done either.
 func (op *operation) settles(answer *response) bool {
 	return op.effect != transactional || answer.status == http.StatusBadRequest || answer.status == http.StatusRequestEntityTooLarge
 }
 
-// withDoubt turns denied access into an unknown outcome if an earlier request may have been done. It leaves other errors unchanged.
+// withDoubt turns denied access into an unknown outcome if an earlier request may have been applied. It leaves other errors unchanged.
 func withDoubt(err, doubt error) error {
 	var denied *Error
 	if doubt == nil || !errors.As(err, &denied) || denied.Kind != ErrAccessDenied {
 		return err
 	}
-	detail := fmt.Sprintf("%v; a repetition was rejected: %s", doubt, denied.Detail)
+	detail := fmt.Sprintf("%v; a retry was rejected: %s", doubt, denied.Detail)
 	return &Error{Operation: denied.Operation, Kind: ErrOutcomeUnknown, Problem: denied.Problem, Detail: detail}
 }
 
-// gaveUp is the error of an operation that ended without an outcome. The doubt is the reason why an earlier request may have been done.
+// gaveUp returns the error of an operation without an outcome. doubt is set if an earlier request may have been applied.
 func (op *operation) gaveUp(ctx context.Context, doubt, last error) error {
 	failed := &Error{Operation: op.title, Kind: ErrUnavailable}
 	reason := last

@@ -32,7 +32,7 @@ func TestTheNextEndpointIsUsedAfterOneHasFailed(t *testing.T) {
 	}
 }
 
-func TestAnEndpointWithoutAServerIsLeft(t *testing.T) {
+func TestUnreachableEndpointIsSkipped(t *testing.T) {
 	closed := httptest.NewServer(nil)
 	closed.Close()
 	healthy := newEndpoint(t, stored())
@@ -45,7 +45,7 @@ func TestAnEndpointWithoutAServerIsLeft(t *testing.T) {
 	}
 }
 
-func TestARepeatedWriteHasTheSameNameAndItsAge(t *testing.T) {
+func TestRetriedWriteSendsItsIdempotencyKeyAndAge(t *testing.T) {
 	fake := newEndpoint(t, disconnects, reports(http.StatusGatewayTimeout, "outcome-unknown"), stored())
 	client := clientOf(t, 10*time.Second, fake)
 	if _, err := client.Put(context.Background(), "key", []byte("value"), IfVersion(6)); err != nil {
@@ -66,7 +66,7 @@ func TestARepeatedWriteHasTheSameNameAndItsAge(t *testing.T) {
 	}
 }
 
-func TestTheKindOfAnErrorSaysWhetherSomethingMayHaveChanged(t *testing.T) {
+func TestErrorKindShowsWhetherDataMayHaveChanged(t *testing.T) {
 	put := func(client *Client) error { _, err := client.Put(context.Background(), "key", nil); return err }
 	get := func(client *Client) error { _, err := client.Get(context.Background(), "key"); return err }
 	increment := func(client *Client) error { _, err := client.Increment(context.Background(), "key", 1); return err }
@@ -80,8 +80,8 @@ func TestTheKindOfAnErrorSaysWhetherSomethingMayHaveChanged(t *testing.T) {
 		"a write without a response":                   {put, []http.HandlerFunc{disconnects}, ErrOutcomeUnknown},
 		"a write without a response, then unavailable": {put, []http.HandlerFunc{disconnects, unavailable}, ErrOutcomeUnknown},
 		"a response that is not from a store":          {put, []http.HandlerFunc{answers(http.StatusOK, "hello")}, ErrOutcomeUnknown},
-		"a name that the store may have forgotten":     {put, []http.HandlerFunc{disconnects, reports(409, "idempotency-forgotten")}, ErrOutcomeUnknown},
-		"a repetition whose condition fails":           {put, []http.HandlerFunc{disconnects, reports(412, "condition-failed")}, ErrConditionFailed},
+		"an idempotency key that may have expired":     {put, []http.HandlerFunc{disconnects, reports(409, "idempotency-forgotten")}, ErrOutcomeUnknown},
+		"a retry whose condition fails":                {put, []http.HandlerFunc{disconnects, reports(412, "condition-failed")}, ErrConditionFailed},
 		"a read without a response":                    {get, []http.HandlerFunc{disconnects}, ErrUnavailable},
 		"a transaction in conflict":                    {increment, []http.HandlerFunc{conflict}, ErrUnavailable},
 		"a transaction without a response":             {increment, []http.HandlerFunc{disconnects, conflict}, ErrOutcomeUnknown},

@@ -1,7 +1,7 @@
 // Package annulus is a client of Annulus, a distributed key-value store with leases, locks and transactions.
 //
-// The client finds a member that responds, and repeats requests when that is safe. So a call that fails needs a decision of the program, and
-// the kind of its [Error] says which.
+// The client fails over between members, and retries requests when that is safe. The caller must handle the remaining errors, according to
+// the kind of the [Error].
 package annulus
 
 import (

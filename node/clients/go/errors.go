@@ -12,18 +12,18 @@ import (
 var (
 	// ErrKeyNotFound means that the key does not exist.
 	ErrKeyNotFound = errors.New("the key does not exist")
-	// ErrConditionFailed means that the key has another version than the write requires. Nothing was changed.
+	// ErrConditionFailed means that the key has a different version than the write requires. Nothing was changed.
 	ErrConditionFailed = errors.New("the condition does not hold")
 	// ErrLockHeld means that another client still held the lock when the wait was over.
 	ErrLockHeld = errors.New("another client holds the lock")
 	// ErrLockLost means that the lock is no longer held. Another client may hold it.
 	ErrLockLost = errors.New("the lock is lost")
-	// ErrInvalidRequest means that the store rejects the request. Repeating it does not help.
+	// ErrInvalidRequest means that the store rejects the request. Retrying does not help.
 	ErrInvalidRequest = errors.New("the request is invalid")
 	// ErrAccessDenied means that the credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected.
 	// Nothing was changed.
 	ErrAccessDenied = errors.New("access is denied")
-	// ErrOutcomeUnknown means that the write may have been done or not.
+	// ErrOutcomeUnknown means that the write may or may not have been applied.
 	ErrOutcomeUnknown = errors.New("the outcome is unknown")
 	// ErrUnavailable means that the store could not handle the request in time, or not before its update is finished. Nothing was changed.
 	ErrUnavailable = errors.New("the store is unavailable")
@@ -31,13 +31,13 @@ var (
 
 // Error is an operation that failed.
 type Error struct {
-	// Operation names what was called, such as `put "greeting"`.
+	// Operation identifies the call, such as `put "greeting"`.
 	Operation string
 	// Kind is one of the Err… values of this package, or [context.Canceled] if that ended the operation and nothing was changed.
 	Kind error
 	// Problem is the name of the problem that the store reported, such as "lock-held", or empty.
 	Problem string
-	// Detail is the reason, for people.
+	// Detail is a human-readable reason.
 	Detail string
 	// CurrentVersion is the version that the key has, if the kind is [ErrConditionFailed]. It is 0 if the key does not exist.
 	CurrentVersion uint64
@@ -87,7 +87,7 @@ func (p *problem) name() string {
 	return p.Type[strings.LastIndexByte(p.Type, '/')+1:]
 }
 
-// kinds are the problems that a program must decide about. All others are invalid requests.
+// kinds maps the problems that callers need to distinguish. All others are invalid requests.
 var kinds = map[string]error{
 	"key-not-found":         ErrKeyNotFound,
 	"condition-failed":      ErrConditionFailed,

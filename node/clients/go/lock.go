@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// leaseMargin is the part of a lease that is left out, because clocks can run at different rates.
+	// leaseMargin is the safety margin of a lease, for clock drift.
 	leaseMargin = 100
-	// clockStep is how often a lease is checked at least. Timers stop while the machine is suspended.
+	// clockStep is the maximum interval between lease checks. Timers stop while the machine is suspended.
 	clockStep = 500 * time.Millisecond
-	// longestWait is the longest wait that one request asks for. After askAgain, the client repeats the request, because a member that is
+	// longestWait is the longest wait that one request asks for. After askAgain, the client retries the request, because a member that is
 	// frozen never responds. The store keeps its place in the queue.
 	longestWait = time.Minute
 	askAgain    = 20 * time.Second
@@ -34,7 +34,7 @@ const (
 //	              └──the lease is over, or the store reports that the lock is not held──▶ lost, permanently
 //
 // The lease counts from the moment when the request was sent, which is before the store starts to count. So the lock counts as lost here
-// before another client can get it, also if the program was frozen or the machine was suspended.
+// before another client can get it, even if the program was frozen or the machine was suspended.
 //
 // The methods [Lock.Put], [Lock.Delete], [Lock.DeletePrefix], [Lock.Increment] and [Lock.Transaction] write only while the lock is held, and
 // fail with [ErrLockLost] after that.
@@ -54,8 +54,8 @@ type Lock struct {
 	mutex sync.Mutex
 	// ends is the end of the lease, by the clock of now.
 	ends time.Duration
-	// trouble is why the last renewal failed, or empty.
-	trouble string
+	// lastError is the error of the last renewal, or empty.
+	lastError string
 }
 
 // Lock acquires a lock. It fails with [ErrLockHeld] if another client holds the lock until the end of the wait (see [Wait]). Clients get the
@@ -67,8 +67,8 @@ func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (
 	for _, option := range options {
 		option.setLock(&chosen)
 	}
-	wish := newWish(c.sender, name, chosen)
-	return wish.acquire(ctx)
+	request := newLockRequest(c.sender, name, chosen)
+	return request.acquire(ctx)
 }
 
 // Context returns a context for the work under the lock. It is cancelled when the lock is lost, with the reason as its cause (see
@@ -124,9 +124,9 @@ func (l *Lock) check() time.Duration {
 	defer l.mutex.Unlock()
 	left := l.ends - now()
 	if left <= 0 {
-		reason := "its lease is over"
-		if l.trouble != "" {
-			reason += ", because it could not be renewed: " + l.trouble
+		reason := "its lease has expired"
+		if l.lastError != "" {
+			reason += ", because it could not be renewed: " + l.lastError
 		}
 		l.lose(reason)
 	}
@@ -138,7 +138,7 @@ func (l *Lock) extend(ends time.Duration) {
 	if l.check() > 0 {
 		l.mutex.Lock()
 		defer l.mutex.Unlock()
-		l.ends, l.trouble = max(l.ends, ends), ""
+		l.ends, l.lastError = max(l.ends, ends), ""
 	}
 }
 
@@ -156,7 +156,7 @@ func (l *Lock) guard(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// watch ends the lock when its lease is over.
+// watch ends the lock when its lease has expired.
 func (l *Lock) watch() {
 	for l.held.Err() == nil {
 		// An error means that the lock was lost or released.
@@ -181,7 +181,7 @@ func (l *Lock) renew() {
 			return
 		}
 		l.mutex.Lock()
-		l.trouble = failed.reason()
+		l.lastError = failed.reason()
 		l.mutex.Unlock()
 		_ = sleep(l.work, min(l.ttl/20, clockStep))
 	}
@@ -218,12 +218,12 @@ func leaseOf(answer *response) (ends time.Duration, token uint64, err error) {
 	return answer.sent + valid - valid/leaseMargin, granted.Token, nil
 }
 
-// lockOperation is a request for a lock that can be repeated without harm.
+// lockOperation is a request for a lock that is safe to retry.
 func lockOperation(name, suffix string, body object) *operation {
 	return jsonOperation(fmt.Sprintf("lock %q", name), "/v1/locks/"+escape(name, "")+suffix, body)
 }
 
-// processName is the name of the machine and the number of the process.
+// processName is the host name and the process id.
 func processName() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -232,47 +232,47 @@ func processName() string {
 	return fmt.Sprintf("%s-%d", host, os.Getpid())
 }
 
-// wish is a request for a lock. The store finds its place in the queue, or its lock, under the same name again.
-type wish struct {
+// lockRequest is a request for a lock. A retry with the same idempotency key gets the same queue position or grant.
+type lockRequest struct {
 	sender *sender
 	name   string
 	id     string
 	lockOptions
 }
 
-func newWish(sender *sender, name string, options lockOptions) *wish {
+func newLockRequest(sender *sender, name string, options lockOptions) *lockRequest {
 	options.wait = min(max(options.wait, 0), endlessWait)
-	return &wish{sender: sender, name: name, id: randomName(), lockOptions: options}
+	return &lockRequest{sender: sender, name: name, id: randomName(), lockOptions: options}
 }
 
 // operation is a request that waits for this long.
-func (w *wish) operation(wait time.Duration) *operation {
-	body := object{"owner": w.owner, "ttl_ms": milliseconds(w.ttl), "wait_ms": milliseconds(wait), "description": w.description}
-	if w.isShared {
+func (lr *lockRequest) operation(wait time.Duration) *operation {
+	body := object{"owner": lr.owner, "ttl_ms": milliseconds(lr.ttl), "wait_ms": milliseconds(wait), "description": lr.description}
+	if lr.isShared {
 		body["mode"] = "shared"
 	}
-	op := lockOperation(w.name, "", body)
-	op.header[idempotencyKey] = w.id
+	op := lockOperation(lr.name, "", body)
+	op.header[idempotencyKey] = lr.id
 	return op
 }
 
-// acquire repeats the request until the lock is held or the wait is over.
-func (w *wish) acquire(ctx context.Context) (*Lock, error) {
+// acquire retries the request until the lock is held or the wait is over.
+func (lr *lockRequest) acquire(ctx context.Context) (*Lock, error) {
 	var (
 		began     = now()
-		timeout   = w.sender.timeout
+		timeout   = lr.sender.timeout
 		limit     = min(timeout/attemptShare, longestAttempt)
-		servers   = w.sender.servers
+		servers   = lr.sender.servers
 		number    = servers.current.Load()
-		asked     int
+		tried     int
 		isThere   bool
 		doubt     error
 		pause     pause
 		unreached unsentAttempts
 	)
 	for {
-		left := max(w.wait-(now()-began), 0)
-		op := w.operation(min(left, longestWait))
+		left := max(lr.wait-(now()-began), 0)
+		op := lr.operation(min(left, longestWait))
 		var ends time.Duration
 		var token uint64
 		op.read = func(answer *response) (err error) {
@@ -280,19 +280,19 @@ func (w *wish) acquire(ctx context.Context) (*Lock, error) {
 			return err
 		}
 		host := servers.host(number)
-		answer, err := w.sender.send(ctx, op, host, min(left, askAgain)+limit, limit)
+		answer, err := lr.sender.send(ctx, op, host, min(left, askAgain)+limit, limit)
 		verdict, reason := op.judge(answer, err)
 		isThere = isThere || verdict != unsent
-		left = max(w.wait-(now()-began), 0)
+		left = max(lr.wait-(now()-began), 0)
 		switch {
 		case verdict == done && ends > now():
-			return w.hold(ctx, token, ends), nil
+			return lr.hold(ctx, token, ends), nil
 		case verdict == done:
 			reason = errors.New("the lease was over before the response arrived")
 		case verdict == refused && (left == 0 || !errors.Is(reason, ErrLockHeld)):
 			return nil, withDoubt(reason, doubt)
 		}
-		reason = fmt.Errorf("%s: %w", host, reason)
+		reason = fmt.Errorf("%s: %lr", host, reason)
 		if verdict == unknown {
 			doubt = reason
 		}
@@ -300,18 +300,18 @@ func (w *wish) acquire(ctx context.Context) (*Lock, error) {
 			return nil, withDoubt(unreached.denial(op), doubt)
 		}
 		number++
-		asked++
+		tried++
 		var rest time.Duration
-		if verdict != unknown || asked == len(servers.hosts) {
-			rest, asked = pause.next(answer), 0
+		if verdict != unknown || tried == len(servers.hosts) {
+			rest, tried = pause.next(answer), 0
 		}
 		// If there was never a connection, the endpoints are probably wrong.
 		end := began + timeout
 		if isThere {
-			end += w.wait
+			end += lr.wait
 		}
 		if end-now()-rest < timeout/leastShare || sleep(ctx, rest) != nil {
-			if doubt != nil && w.leave() {
+			if doubt != nil && lr.leave() {
 				doubt = nil
 			}
 			return nil, op.gaveUp(ctx, doubt, reason)
@@ -320,10 +320,10 @@ func (w *wish) acquire(ctx context.Context) (*Lock, error) {
 }
 
 // hold starts to renew a lock that was granted.
-func (w *wish) hold(ctx context.Context, token uint64, ends time.Duration) *Lock {
-	lock := &Lock{name: w.name, token: token, ttl: w.ttl, ends: ends}
-	fence := escape(w.name, "") + "=" + strconv.FormatUint(token, 10)
-	lock.writes = writes{sender: w.sender, fence: &fence, lock: lock}
+func (lr *lockRequest) hold(ctx context.Context, token uint64, ends time.Duration) *Lock {
+	lock := &Lock{name: lr.name, token: token, ttl: lr.ttl, ends: ends}
+	fence := escape(lr.name, "") + "=" + strconv.FormatUint(token, 10)
+	lock.writes = writes{sender: lr.sender, fence: &fence, lock: lock}
 	lock.work, lock.endWork = context.WithCancelCause(ctx)
 	lock.held, lock.endHeld = context.WithCancelCause(context.Background())
 	go lock.watch()
@@ -331,19 +331,19 @@ func (w *wish) hold(ctx context.Context, token uint64, ends time.Duration) *Lock
 	return lock
 }
 
-// leave gives up the place in the queue, or the lock if it was granted meanwhile. It reports whether the store has confirmed that.
-func (w *wish) leave() bool {
+// leave gives up the place in the queue, or the lock if it was already granted. It reports whether the store has confirmed that.
+func (lr *lockRequest) leave() bool {
 	left := make(chan bool, 1)
 	go func() {
-		op := w.operation(0)
+		op := lr.operation(0)
 		var token uint64
 		op.read = func(answer *response) (err error) {
 			_, token, err = leaseOf(answer)
 			return err
 		}
-		err := w.sender.do(context.Background(), op)
+		err := lr.sender.do(context.Background(), op)
 		if err == nil {
-			err = release(w.sender, w.name, token)
+			err = release(lr.sender, lr.name, token)
 		}
 		left <- err == nil || errors.Is(err, ErrLockHeld)
 	}()

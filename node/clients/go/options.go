@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Forever is a ttl without an end, and a wait without an end.
+// Forever is an unlimited ttl or wait.
 const Forever time.Duration = math.MaxInt64
 
 // PutOption is an option of [Client.Put] and [Lock.Put].
@@ -33,7 +33,7 @@ type expiry struct {
 	keep   bool
 }
 
-// check rejects a ttl that is not positive. It would otherwise depend on the operation what it means.
+// check rejects a ttl that is not positive, because its meaning would differ between operations.
 func (e *expiry) check(title string) error {
 	if e.hasTTL && e.ttl <= 0 {
 		return invalid(title, "the ttl %v is not positive", e.ttl)
@@ -109,17 +109,17 @@ func IfVersion(version uint64) interface {
 // IfAbsent writes only if the key does not exist.
 func IfAbsent() PutOption { return versionOption(0) }
 
-// Wait is how long to wait for a lock that another client holds (0). With [Forever], only the context ends the wait.
+// Wait sets how long to wait for a lock that another client holds. The default is 0. With [Forever], only the context ends the wait.
 func Wait(wait time.Duration) LockOption {
 	return lockOption(func(o *lockOptions) { o.wait = wait })
 }
 
-// Owner names the holder of a lock for people, in 1 to 255 bytes (the name of the machine and the number of the process).
+// Owner sets the human-readable name of the holder, 1 to 255 bytes. The default is the host name and the process id.
 func Owner(owner string) LockOption {
 	return lockOption(func(o *lockOptions) { o.owner = owner })
 }
 
-// Description says for people what a lock is used for, in up to 255 bytes.
+// Description sets a human-readable purpose of the lock, up to 255 bytes.
 func Description(description string) LockOption {
 	return lockOption(func(o *lockOptions) { o.description = description })
 }

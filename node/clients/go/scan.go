@@ -23,7 +23,7 @@ type page struct {
 }
 
 // Scan returns the keys that begin with the prefix, in the order of their bytes, with their values. It requests more keys as needed, and the
-// timeout applies to each request. Keys that change meanwhile can have their old or their new value. An error ends the scan.
+// timeout applies to each request. Keys that change during the scan can have their old or new value. An error ends the scan.
 //
 //	for item, err := range store.Scan(ctx, "session/") {
 func (c *Client) Scan(ctx context.Context, prefix string, options ...ScanOption) iter.Seq2[Item, error] {
@@ -43,7 +43,7 @@ func (c *Client) Keys(ctx context.Context, prefix string, options ...ScanOption)
 
 // Follow returns all keys that begin with the prefix: first as they are now, then after each change.
 //
-// It asks the store after each interval, and the store sends the keys only if something was changed. If several changes happen between two
+// It polls the store after each interval, and the store sends the keys only if something was changed. If several changes happen between two
 // requests, it returns the last state. After the first state, it waits while the store is unavailable. It ends with an error, which is that of
 // the context if that has ended.
 //

@@ -31,7 +31,7 @@ type step struct {
 
 // Outcome is the outcome of a transaction.
 type Outcome struct {
-	// Committed is whether all conditions held, so that the operations were done. Otherwise those after [Transaction.OrElse] were done, if
+	// Committed is whether all conditions held, so that the operations ran. Otherwise those after [Transaction.OrElse] ran, if
 	// there are any.
 	Committed bool
 
@@ -53,7 +53,7 @@ type Result struct {
 	Deleted bool
 }
 
-// ID names the transaction, in 1 to 64 letters, digits and `._-`. The store does transactions with the same name only once, within ten
+// ID names the transaction, in 1 to 64 letters, digits and `._-`. The store runs transactions with the same name only once, within ten
 // minutes. Choose a name if a restarted program must be able to repeat the transaction.
 func (t *Transaction) ID(id string) *Transaction {
 	t.id, t.hasID = id, true
@@ -121,7 +121,7 @@ func (t *Transaction) Increment(key string, by int64) *Transaction {
 	return t.add("increment", key, object{"by": by})
 }
 
-// OrElse starts the operations that are done if a condition does not hold.
+// OrElse starts the operations that run if a condition does not hold.
 func (t *Transaction) OrElse() *Transaction {
 	t.isElse = true
 	return t
@@ -141,7 +141,7 @@ func (t *Transaction) add(name, key string, fields object) *Transaction {
 	return t
 }
 
-// Run sends the transaction. One that writes is done once, however often it is run, so it can be run again after [ErrOutcomeUnknown].
+// Run sends the transaction. One that writes is applied once, however often it is run, so it can be run again after [ErrOutcomeUnknown].
 func (t *Transaction) Run(ctx context.Context) (*Outcome, error) {
 	if t.err != nil {
 		return nil, t.err
@@ -177,8 +177,8 @@ func (t *Transaction) Run(ctx context.Context) (*Outcome, error) {
 
 // Results returns one result for each operation that was done, in their order.
 //
-// It fails with [ErrOutcomeUnknown] in a rare case: the response was lost, and the store did not keep the results for the repetition.
-// Committed is correct also then.
+// It fails with [ErrOutcomeUnknown] in a rare case: the response was lost, and the store did not keep the results for the retry.
+// Committed is still correct.
 func (o *Outcome) Results() ([]Result, error) {
 	if o.isLost {
 		detail := "the transaction is done, but its response was lost and the store has not kept the results"
@@ -221,7 +221,7 @@ func (t *Transaction) read(answer *response, outcome *Outcome) error {
 	outcome.results = make([]Result, len(steps))
 	for i, step := range steps {
 		item := &done.Results[i]
-		// A repetition returns the results without the keys.
+		// A retry returns the results without the keys.
 		result := Result{Key: step.key, Version: item.Version, Deleted: item.Deleted}
 		switch step.name {
 		case "get":

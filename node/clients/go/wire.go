@@ -33,7 +33,7 @@ func milliseconds(duration time.Duration) int64 {
 	return int64((duration + time.Millisecond - 1) / time.Millisecond)
 }
 
-// durationText is a duration as queries and headers have it.
+// durationText formats a duration for a query or a header.
 func durationText(duration time.Duration) string {
 	return strconv.FormatInt(milliseconds(duration), 10) + "ms"
 }
@@ -60,7 +60,7 @@ func (o object) with(name string, value string) object {
 func (o object) encode() []byte {
 	encoded, err := json.Marshal(o)
 	if err != nil {
-		panic(err) // It has only numbers, texts and lists of them.
+		panic(err) // The object contains only numbers, strings and lists.
 	}
 	return encoded
 }

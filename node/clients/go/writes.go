@@ -110,7 +110,7 @@ func (w *writes) Increment(ctx context.Context, key string, by int64) (int64, er
 	return results[0].Number, nil
 }
 
-// Transaction starts a transaction: conditions and operations that the store does as a whole or not at all.
+// Transaction starts a transaction: conditions and operations that the store applies atomically.
 func (w *writes) Transaction() *Transaction {
 	return &Transaction{store: w, id: "txn-" + randomName()}
 }
@@ -129,7 +129,7 @@ func (w *writes) do(ctx context.Context, op *operation) error {
 	return err
 }
 
-// name gives a write a random name, under which the store recognizes a repetition, its condition and its fence.
+// name adds a random idempotency key, the condition and the fence to a write.
 func (w *writes) name(op *operation, condition condition) {
 	op.effect = repeatable
 	op.header = map[string]string{idempotencyKey: randomName()}
@@ -153,7 +153,7 @@ func keyOperation(verb, key string) *operation {
 	return &operation{title: fmt.Sprintf("%s %q", verb, key), path: "/v1/kv/" + escape(key, "/")}
 }
 
-// jsonOperation is a POST that can be repeated without harm.
+// jsonOperation is a POST that is safe to retry.
 func jsonOperation(title, path string, body object) *operation {
 	header := map[string]string{"Content-Type": "application/json"}
 	return &operation{title: title, effect: repeatable, method: http.MethodPost, path: path, header: header, body: body.encode()}

@@ -259,7 +259,7 @@ fn check_host(parts: &Parts) -> Result<(), Problem> {
     let named = hosts > 0 || parts.uri.authority().is_some() || parts.version < Version::HTTP_11;
     if hosts > 1 || !named {
         let fault = if named { "it has `Host` more than once" } else { "it has no `Host`" };
-        return Err(Problem::new(Kind::MalformedRequest, format!("the request is refused: {fault}")).closing());
+        return Err(Problem::new(Kind::MalformedRequest, format!("the request is malformed: {fault}")).closing());
     }
     Ok(())
 }

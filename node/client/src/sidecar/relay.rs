@@ -294,7 +294,7 @@ pub(super) fn time(edge: &Edge, query: Option<&str>) -> Duration {
 pub(super) fn message(parts: Parts, body: Bytes) -> Result<Message, Problem> {
     let Parts { method, uri, mut headers, .. } = parts;
     let path = uri.into_parts().path_and_query.ok_or_else(|| {
-        let detail = "the request is refused: it has no path";
+        let detail = "the request is malformed: it has no path";
         Problem::new(Kind::MalformedRequest, detail)
     })?;
     strip(&mut headers);

@@ -1,15 +1,15 @@
 /**
- * Repeats requests until the store has done or rejected them, or the time is over.
+ * Retries a request until it succeeds, is rejected, or times out.
  *
  * | the attempt ended with                         | what it means     | next                                     |
  * | ---------------------------------------------- | ----------------- | ---------------------------------------- |
  * | no connection                                  | not sent          | the next endpoint                        |
  * | TLS handshake rejected                         | not sent          | the next endpoint; final after the last  |
- * | connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, under the same name   |
+ * | connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, with the same key     |
  * | 503, 429, 408, 507, 409 `txn-conflict`         | nothing changed   | a pause, then the next endpoint          |
  * | anything else                                  | final             |                                          |
  *
- * It repeats a write only if the store cannot make it twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
+ * It retries a write only if the store cannot apply it twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
  */
 
 import { randomBytes } from 'node:crypto';
@@ -36,8 +36,8 @@ const DENIALS = ['unauthenticated', 'forbidden', 'tls-disabled', 'tls-required']
 /**
  * A request that can be repeated.
  *
- * `effect` is the meaning of a lost response. A `read` changes nothing. A `write` may have been done, and a repetition returns the result
- * of the first attempt, or has the same effect. A `transaction` may also still be in progress: if a repetition is rejected, the first
+ * `effect` is the meaning of a lost response. A `read` changes nothing. A `write` may have been applied, and a retry returns the result
+ * of the first attempt, or has the same effect. A `transaction` may also still be in progress: if a retry is rejected, the first
  * attempt can have succeeded.
  *
  * A request that waits at the store has `waiting`, which returns the body and the remaining wait.
@@ -58,11 +58,11 @@ const DENIALS = ['unauthenticated', 'forbidden', 'tls-disabled', 'tls-required']
  * @property {AbortSignal} [signal] Ends the call. The outcome of a write is then unknown.
  */
 
-/** Thrown by the reader of a response if the request must be repeated. Nothing was changed. */
+/** Thrown by the reader of a response if the request must be retried. Nothing was changed. */
 export class Again extends Error {}
 
 /** An attempt without a result. */
-class Trouble extends Error {
+class FailedAttempt extends Error {
   /**
    * @param {string} reason
    * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, pauseMs?: number }} what
@@ -81,7 +81,7 @@ export function randomName() {
   return randomBytes(16).toString('hex');
 }
 
-/** Makes requests to the endpoints of one store. */
+/** Sends requests to the endpoints of one store. */
 export class Calls {
   #endpoints;
   #preferred;
@@ -100,10 +100,10 @@ export class Calls {
   }
 
   /**
-   * Makes a request and returns what `read` makes of its response.
+   * Sends a request and returns the response as parsed by `read`.
    *
    * `read` gets responses with a status below 400, and 404 if a key does not exist. It throws
-   * if no member responds like this.
+   * if the response is invalid.
    * @template T
    * @param {Request} request
    * @param {(response: Response) => T} read
@@ -112,22 +112,22 @@ export class Calls {
    */
   async call(request, read, { timeoutMs = this.timeoutMs, signal } = {}) {
     if (!(timeoutMs > 0)) throw new InvalidRequest(`the timeout is ${timeoutMs}; it must be more than 0 ms; nothing was changed`);
-    const course = new Course(request, timeoutMs);
+    const retry = new RetryState(request, timeoutMs);
     for (;;) {
       signal?.throwIfAborted();
-      const endpoint = this.#choose(course.asked);
+      const endpoint = this.#choose(retry.tried);
       try {
-        return readResponse(await this.#attempt(endpoint, course, signal), read);
+        return readResponse(await this.#attempt(endpoint, retry, signal), read);
       } catch (error) {
         signal?.throwIfAborted();
-        if (error instanceof Trouble) {
+        if (error instanceof FailedAttempt) {
           this.#avoid(endpoint);
-          course.note(endpoint, error);
-          const isRoundOver = error.pauseMs !== undefined || course.asked.size >= this.#endpoints.length;
-          if (isRoundOver) course.checkTls();
-          await course.pause(isRoundOver, error.pauseMs, signal);
-        } else if (error instanceof AnnulusError && course.doubt) {
-          throw course.settle(error);
+          retry.note(endpoint, error);
+          const isRoundOver = error.pauseMs !== undefined || retry.tried.size >= this.#endpoints.length;
+          if (isRoundOver) retry.checkTls();
+          await retry.pause(isRoundOver, error.pauseMs, signal);
+        } else if (error instanceof AnnulusError && retry.doubt) {
+          throw retry.settle(error);
         } else {
           throw error;
         }
@@ -137,7 +137,7 @@ export class Calls {
 
   /**
    * @param {Endpoint} endpoint
-   * @param {Course} course
+   * @param {RetryState} retry
    * @param {AbortSignal} [signal]
    */
   async #attempt(endpoint, { request, timeoutMs, deadline, began, doubt }, signal) {
@@ -146,26 +146,26 @@ export class Calls {
     const { body, waitMs } = request.waiting?.() ?? { body: request.body ?? '', waitMs: 0 };
     const headers = { ...request.headers };
     if (doubt && 'Idempotency-Key' in headers && !request.waiting) headers['Idempotency-Age'] = `${Math.ceil(time - began)}ms`;
-    // The store gives up first, so that its response says what is known.
+    // The store times out first, so that its response can report the cause.
     const limit = Math.min(Math.max(Math.floor(share - Math.min(share / 5, 500)), 1), 60_000);
     const path = `${request.path}?${request.query ? `${request.query}&` : ''}timeout=${limit}ms`;
     const message = { method: request.method, path, headers, body: Buffer.from(body) };
     try {
       return await this.transport.send(endpoint, message, Math.min(waitMs, LONGEST_WAIT_MS) + share, signal);
     } catch (error) {
-      if (error instanceof NotSent) throw new Trouble(error.message, { isSent: false, isRejected: error instanceof TlsRejected });
-      if (error instanceof ResponseLost) throw new Trouble(error.message, { isUnknown: true });
+      if (error instanceof NotSent) throw new FailedAttempt(error.message, { isSent: false, isRejected: error instanceof TlsRejected });
+      if (error instanceof ResponseLost) throw new FailedAttempt(error.message, { isUnknown: true });
       throw error;
     }
   }
 
   /**
-   * Returns the preferred endpoint, or the next one that was not asked since the last pause.
-   * @param {Map<Endpoint, Trouble>} asked
+   * Returns the preferred endpoint, or the next one that was not tried since the last pause.
+   * @param {Map<Endpoint, FailedAttempt>} tried
    */
-  #choose(asked) {
+  #choose(tried) {
     const ordered = [...this.#endpoints.slice(this.#preferred), ...this.#endpoints.slice(0, this.#preferred)];
-    return ordered.find((endpoint) => !asked.has(endpoint)) ?? ordered[0];
+    return ordered.find((endpoint) => !tried.has(endpoint)) ?? ordered[0];
   }
 
   /** @param {Endpoint} endpoint */
@@ -174,8 +174,8 @@ export class Calls {
   }
 }
 
-/** Progress of a call. */
-class Course {
+/** The retry state of a call. */
+class RetryState {
   #last = '';
   #isSent = false;
   #pauses = 0;
@@ -190,27 +190,27 @@ class Course {
     this.began = performance.now();
     this.deadline = this.began + timeoutMs + (request.waiting?.().waitMs ?? 0);
     /**
-     * The endpoints that were asked since the last pause, with the results.
-     * @type {Map<Endpoint, Trouble>}
+     * The endpoints that were tried since the last pause, with the results.
+     * @type {Map<Endpoint, FailedAttempt>}
      */
-    this.asked = new Map();
-    /** Reason why an earlier attempt may have been done. Empty if none can have been. */
+    this.tried = new Map();
+    /** Reason why an earlier attempt may have been applied. Empty if none can have been. */
     this.doubt = '';
   }
 
   /**
    * @param {Endpoint} endpoint
-   * @param {Trouble} trouble
+   * @param {FailedAttempt} failure
    */
-  note(endpoint, trouble) {
-    this.asked.set(endpoint, trouble);
-    this.#last = `${endpoint.text}: ${trouble.message}`;
-    this.#isSent ||= trouble.isSent;
-    if (trouble.isUnknown && this.request.effect !== 'read') this.doubt ||= this.#last;
+  note(endpoint, failure) {
+    this.tried.set(endpoint, failure);
+    this.#last = `${endpoint.text}: ${failure.message}`;
+    this.#isSent ||= failure.isSent;
+    if (failure.isUnknown && this.request.effect !== 'read') this.doubt ||= this.#last;
   }
 
   /**
-   * Waits before the next round of attempts, at least for the time that the store asked for. Throws the final error if there is no time for
+   * Waits before the next round of attempts, at least for the time that the store requested. Throws the final error if there is no time for
    * another attempt.
    * @param {boolean} isRoundOver
    * @param {number} [leastMs]
@@ -219,22 +219,22 @@ class Course {
   async pause(isRoundOver, leastMs = 0, signal) {
     const longest = Math.min(FIRST_PAUSE_MS * 2 ** this.#pauses, LONGEST_PAUSE_MS);
     const wait = isRoundOver ? leastMs + longest * (0.5 + Math.random() / 2) : 0;
-    // A store that was never reached is not worth a long wait for a lock.
+    // Do not use the whole wait time on a store that has never responded.
     const deadline = this.#isSent ? this.deadline : this.began + this.timeoutMs;
     if (performance.now() + wait >= deadline - this.timeoutMs / LAST_SHARE) throw this.#end();
     if (!isRoundOver) return;
     await sleep(wait, undefined, { signal }).catch(() => signal?.throwIfAborted());
     this.#pauses += 1;
-    this.asked.clear();
+    this.tried.clear();
   }
 
   /** Throws the final error if a handshake of this round was rejected, and no other endpoint was reached. */
   checkTls() {
-    const round = [...this.asked];
+    const round = [...this.tried];
     const rejection = round.find(([, { isRejected }]) => isRejected);
     if (!rejection || round.some(([, { isSent }]) => isSent)) return;
-    const [endpoint, trouble] = rejection;
-    const error = new AccessDenied(`${endpoint.text}: ${trouble.message}`);
+    const [endpoint, failure] = rejection;
+    const error = new AccessDenied(`${endpoint.text}: ${failure.message}`);
     throw this.doubt ? this.settle(error) : error;
   }
 
@@ -246,7 +246,7 @@ class Course {
     const isUnrelated = error instanceof AccessDenied || error.problem === 'idempotency-forgotten';
     if (this.request.effect !== 'transaction' && !isUnrelated) return error;
     const { problem, details, message } = error;
-    const text = `the outcome is unknown: ${this.doubt}; a repetition was rejected: ${message}`;
+    const text = `the outcome is unknown: ${this.doubt}; a retry was rejected: ${message}`;
     return new OutcomeUnknown(text, { problem, details, cause: error });
   }
 
@@ -256,12 +256,12 @@ class Course {
       return new OutcomeUnknown(`the outcome is unknown: ${this.doubt}${more}`);
     }
     const changed = this.request.effect === 'read' ? '' : '; nothing was changed';
-    return new Unavailable(`the store did not do it within ${this.timeoutMs} ms${changed}; last attempt: ${this.#last}`);
+    return new Unavailable(`the request did not succeed within ${this.timeoutMs} ms${changed}; last attempt: ${this.#last}`);
   }
 }
 
 /**
- * Returns the result of a response. Throws `Trouble` if the request must be repeated, otherwise the error that it describes.
+ * Returns the result of a response. Throws `FailedAttempt` if the request must be retried, otherwise the error that it describes.
  * @template T
  * @param {Response} response
  * @param {(response: Response) => T} read
@@ -271,17 +271,17 @@ function readResponse(response, read) {
   const error = status >= 400 ? refusal(response) : null;
   if (error) {
     if ([408, 429, 503, 507].includes(status) || error.problem === 'txn-conflict') {
-      throw new Trouble(error.message, { pauseMs: 1000 * Number(/^[0-9]+$/.exec(response.headers['retry-after'] ?? '')?.[0] ?? 0) });
+      throw new FailedAttempt(error.message, { pauseMs: 1000 * Number(/^[0-9]+$/.exec(response.headers['retry-after'] ?? '')?.[0] ?? 0) });
     }
-    if (status >= 500) throw new Trouble(error.message, { isUnknown: true });
+    if (status >= 500) throw new FailedAttempt(error.message, { isUnknown: true });
     if (error.problem !== 'key-not-found') throw error;
   }
   try {
     return read(response);
   } catch (error) {
     if (error instanceof AnnulusError) throw error;
-    if (error instanceof Again) throw new Trouble(error.message, { pauseMs: 0 });
-    throw new Trouble(`the response is not one of an Annulus member (HTTP status ${status})`, { isUnknown: true });
+    if (error instanceof Again) throw new FailedAttempt(error.message, { pauseMs: 0 });
+    throw new FailedAttempt(`the response is not from an Annulus member (HTTP status ${status})`, { isUnknown: true });
   }
 }
 
@@ -300,7 +300,7 @@ function refusal({ status, headers, body }) {
     // The error page of a proxy can quote the token.
     if (status === 401 || status === 403) return new AccessDenied(`access was denied (HTTP status ${status})`);
     const text = body.toString('utf8', 0, 200).trim();
-    return new InvalidRequest(`not a response of an Annulus member (HTTP status ${status}): ${text}`);
+    return new InvalidRequest(`not a response from an Annulus member (HTTP status ${status}): ${text}`);
   }
   return problemError(status, problem, headers.etag);
 }

@@ -34,17 +34,17 @@ export class LockHeld extends AnnulusError {
   holder = null;
 }
 
-/** The lock is no longer held, so a write under it was not made. Another client may hold the lock now. */
+/** The lock is no longer held, so a write under it was not applied. Another client may hold the lock now. */
 export class LockLost extends AnnulusError {}
 
-/** The store rejected the request. Repeating it gives the same result. Nothing was changed. */
+/** The store rejected the request. Retrying gives the same result. Nothing was changed. */
 export class InvalidRequest extends AnnulusError {}
 
 /** The credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected. Nothing was changed. */
 export class AccessDenied extends InvalidRequest {}
 
-/** The store did not do it within the timeout. Nothing was changed. */
+/** The request did not succeed within the timeout. Nothing was changed. */
 export class Unavailable extends AnnulusError {}
 
-/** The write may have been made or not, because the response was lost and the store did not respond again in time. */
+/** The write may or may not have been applied, because the response was lost and the store did not respond again in time. */
 export class OutcomeUnknown extends AnnulusError {}

@@ -28,10 +28,10 @@ import { Writes } from './writes.js';
 /**
  * @typedef {object} LockOptions
  * @property {number} [ttlMs] The lease, 10 seconds by default. If this process ends without a release, other clients get the lock after that time.
- * @property {number} [waitMs] The time to wait for the lock, 0 by default. `Infinity` is without a limit.
- * @property {boolean} [shared] Whether several clients can hold the lock, if all of them ask for it like this.
- * @property {string} [owner] Shown to people who look at the lock. The default is the name of the host and the process id.
- * @property {string} [description] Shown to people who look at the lock.
+ * @property {number} [waitMs] The time to wait for the lock, 0 by default. `Infinity` means no limit.
+ * @property {boolean} [shared] Whether several clients can hold the lock, if all of them set this option.
+ * @property {string} [owner] Shown in lock listings. The default is the name of the host and the process id.
+ * @property {string} [description] Shown in lock listings.
  * @property {(error: LockLost) => void} [onLost] Called if the lock is lost.
  * @property {number} [timeoutMs] The time for the response in addition to the wait. The default is that of the client.
  * @property {AbortSignal} [signal] Ends the wait.
@@ -55,7 +55,7 @@ export class Lock extends Writes {
   #ttlMs;
   #isReleased = false;
   #lost = new AbortController();
-  #trouble = '';
+  #lastError = '';
   /** @type {NodeJS.Timeout | undefined} */
   #watch;
   /** @type {NodeJS.Timeout | undefined} */
@@ -106,7 +106,7 @@ export class Lock extends Writes {
   /**
    * Releases the lock, so that the next client can get it at once.
    *
-   * If the store does not respond, the lock is free when its lease is over. Throws `LockLost` if the lock was lost before.
+   * If the store does not respond, the lock is free when its lease has expired. Throws `LockLost` if the lock was lost before.
    */
   async release() {
     if (this.#isReleased) return;
@@ -139,9 +139,9 @@ export class Lock extends Writes {
     }
   }
 
-  /** Notices the end of the lease, also if the process was paused and no timer has run since. */
+  /** Notices the end of the lease, even if the process was paused and no timer has run since. */
   #check() {
-    if (left(this.#lease) <= 0) this.#lose(`its lease is over${this.#trouble}`);
+    if (left(this.#lease) <= 0) this.#lose(`its lease has expired${this.#lastError}`);
   }
 
   /** @param {string} reason */
@@ -156,7 +156,7 @@ export class Lock extends Writes {
     clearTimeout(this.#renewal);
   }
 
-  /** Reports the loss of the lock at once, also while a renewal waits for its response. */
+  /** Reports the loss of the lock at once, even while a renewal waits for its response. */
   #watchLease() {
     this.#watch = setTimeout(() => {
       this.#check();
@@ -173,7 +173,7 @@ export class Lock extends Writes {
   }
 
   /**
-   * Renews the lease. One call repeats the request until the lease is over.
+   * Renews the lease. One call retries the request until the lease is over.
    * @returns {Promise<number>} the time until the next renewal
    */
   async #renew() {
@@ -183,15 +183,15 @@ export class Lock extends Writes {
     const request = { method: 'POST', path: `${lockPath(this.name)}/renew`, effect: 'write', body };
     try {
       const lease = await this.#calls.call(request, readLease, { timeoutMs: Math.max(left(this.#lease), 10) });
-      // A lease that is over does not come back.
+      // An expired lease never becomes valid again.
       this.#check();
       if (left(lease) > left(this.#lease)) this.#lease = lease;
-      this.#trouble = '';
+      this.#lastError = '';
       return this.#ttlMs / 3;
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
       if (error instanceof LockLost) this.#lose(reason);
-      this.#trouble = `: ${reason}`;
+      this.#lastError = `: ${reason}`;
       return this.#ttlMs / 50;
     }
   }
@@ -209,7 +209,7 @@ export async function acquireLock(calls, data, options) {
   const { owner = `${hostname()}/${process.pid}` } = options;
   const name = toText(toBytes(data));
   const headers = { 'Idempotency-Key': randomName() };
-  const wish = { owner, description, mode: shared ? 'shared' : 'exclusive', ttl_ms: toMs(ttlMs) };
+  const params = { owner, description, mode: shared ? 'shared' : 'exclusive', ttl_ms: toMs(ttlMs) };
   const began = now();
   /**
    * @param {() => number} wait
@@ -218,7 +218,7 @@ export async function acquireLock(calls, data, options) {
   const request = (wait) => {
     const waiting = () => {
       const waitMs = wait();
-      return { body: JSON.stringify({ ...wish, wait_ms: Math.floor(Math.min(waitMs, LONGEST_WAIT_MS)) }), waitMs };
+      return { body: JSON.stringify({ ...params, wait_ms: Math.floor(Math.min(waitMs, LONGEST_WAIT_MS)) }), waitMs };
     };
     return { method: 'POST', path: lockPath(name), effect: 'write', headers, waiting };
   };
@@ -239,7 +239,7 @@ export async function acquireLock(calls, data, options) {
 }
 
 /**
- * Gives up the place in the queue, or the lock if it was granted meanwhile.
+ * Gives up the place in the queue, or the lock if it was already granted.
  * @param {Calls} calls
  * @param {string} name
  * @param {Request} request
@@ -254,7 +254,7 @@ async function leave(calls, name, request) {
 /**
  * Releases a lock. It is no error if the store does not respond.
  *
- * A repetition succeeds for two minutes, but members of older releases reject it. So if it is rejected, the lock was not lost.
+ * A retry succeeds for two minutes, but members of older releases reject it. So if it is rejected, the lock was not lost.
  * @param {Calls} calls
  * @param {string} name
  * @param {number} token

@@ -1,4 +1,4 @@
-/** Transactions: conditions and operations that the store does as a whole or not at all. */
+/** Transactions: conditions and operations that the store applies atomically. */
 
 import { randomName } from './calls.js';
 import { InvalidRequest, OutcomeUnknown } from './errors.js';
@@ -17,19 +17,19 @@ export class Outcome {
    * @param {any[] | null} results
    */
   constructor(committed, results) {
-    /** Result of the conditions: whether all of them held, so that the operations were done. Otherwise those after `orElse` were done. */
+    /** Result of the conditions: whether all of them held, so that the operations ran. Otherwise those after `orElse` ran. */
     this.committed = committed;
     this.#results = results;
   }
 
   /**
-   * Results of the operations that were done, in their order.
+   * Results of the operations that ran, in their order.
    *
    * Each is what the method of the same name of `Client` returns: the version for `put`, the number for `increment`, whether the key existed
    * for `delete`, and an `Item` or `null` for `get`.
    *
-   * Throws `OutcomeUnknown` in a rare case: the response was lost, and the store did not keep the results for the repetition. `committed` is
-   * correct also then.
+   * Throws `OutcomeUnknown` in a rare case: the response was lost, and the store did not keep the results for the retry. `committed` is
+   * still correct.
    * @returns {any[]}
    */
   get results() {
@@ -145,7 +145,7 @@ export class Transaction {
     return this.#do({ name: 'increment', key, fields: { by: Number(by) }, isBig: typeof by === 'bigint' });
   }
 
-  /** Starts the operations that are done if a condition does not hold. */
+  /** Starts the operations that run if a condition does not hold. */
   orElse() {
     this.#branch = this.#else;
     return this;
@@ -154,7 +154,7 @@ export class Transaction {
   /**
    * Sends the transaction.
    *
-   * A transaction that writes is done once, however often it is run. So it can be run again after `OutcomeUnknown`.
+   * A transaction that writes is applied once, however often it is run. So it can be run again after `OutcomeUnknown`.
    * @param {CallOptions} [options]
    * @returns {Promise<Outcome>}
    */
@@ -216,7 +216,7 @@ function readResult({ name, key, isBig }, result) {
   if (name === 'get' && result.version === null) return () => null;
   const version = whole(result.version);
   if (name === 'put') return () => version;
-  // A repetition returns the results without the keys.
+  // A retry returns the results without the keys.
   const item = new Item(toText(/** @type {Uint8Array} */ (key)), unpack('value', result) ?? new Uint8Array(), version, null);
   return () => item;
 }

@@ -1,4 +1,4 @@
-/** Connections to the endpoints. Sends requests, and never repeats one. */
+/** Connections to the endpoints. Sends requests, and never retries. */
 
 import http from 'node:http';
 import https from 'node:https';

@@ -22,7 +22,7 @@ export class Item {
     this.key = key;
     /** The value. */
     this.value = value;
-    /** The version, which rises with each write to the key. */
+    /** The version, which increases with each write to the key. */
     this.version = version;
     /** The remaining time in milliseconds. It is `null` if the key does not expire, and for keys that a transaction has read. */
     this.ttlMs = ttlMs;
@@ -80,7 +80,7 @@ function decodeSome(bytes) {
     try {
       return [strictly.decode(bytes.subarray(0, length)), Math.min(length, bytes.length)];
     } catch {
-      // These bytes are no complete character.
+      // These bytes are not a complete character.
     }
   }
   return [String.fromCharCode(0xdc00 + bytes[0]), 1];

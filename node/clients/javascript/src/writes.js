@@ -1,4 +1,4 @@
-/** Operations that write. A client offers them, and a lock offers the same under its token. */
+/** Write operations, shared by clients and locks. A lock adds its fence. */
 
 import { randomName } from './calls.js';
 import { AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable } from './errors.js';
@@ -20,11 +20,11 @@ import { keyPath, segment, toBytes, toMs, whole } from './wire.js';
 /**
  * Operations that write.
  *
- * Each retries over lost members and lost responses, and writes only once.
+ * Each retries after member failures and lost responses, and writes only once.
  */
 export class Writes {
   /**
-   * Makes a request.
+   * Sends a request.
    * @internal
    * @template T
    * @param {Request} _request
@@ -39,7 +39,7 @@ export class Writes {
   /**
    * Writes a key and returns its new version.
    *
-   * Throws `ConditionFailed` if the key has another version than `ifVersion`, or exists in spite of `ifAbsent`.
+   * Throws `ConditionFailed` if the key has a different version than `ifVersion`, or exists despite `ifAbsent`.
    * @param {Data} key
    * @param {Data} value
    * @param {PutOptions & CallOptions} [options]
@@ -55,7 +55,7 @@ export class Writes {
   /**
    * Deletes a key and returns whether it existed.
    *
-   * Throws `ConditionFailed` if the key has another version than `ifVersion`.
+   * Throws `ConditionFailed` if the key has a different version than `ifVersion`.
    * @param {Data} key
    * @param {{ ifVersion?: number } & CallOptions} [options]
    * @returns {Promise<boolean>}
@@ -109,9 +109,9 @@ export class Writes {
   }
 
   /**
-   * Starts a transaction: operations that are done as a whole or not at all.
+   * Starts a transaction: operations that are applied atomically.
    *
-   * The store does transactions with the same `id` only once, within ten minutes. Choose one if a restarted program must be able to repeat the
+   * The store runs transactions with the same `id` only once, within ten minutes. Choose one if a restarted program must be able to repeat the
    * transaction. It has 1 to 64 letters, digits and `._-`.
    * @param {string} [id]
    */
@@ -130,7 +130,7 @@ export function versionOf({ headers }) {
 }
 
 /**
- * Returns the condition of a write, and the random name under which the store recognises a repetition.
+ * Returns the condition of a write and a random idempotency key.
  * @param {number} [ifVersion]
  * @param {boolean} [ifAbsent]
  * @returns {Record<string, string>}

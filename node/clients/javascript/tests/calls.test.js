@@ -33,7 +33,7 @@ async function all(items) {
   return found;
 }
 
-test('a write without a response is repeated under the same name', async (t) => {
+test('a write without a response is retried with the same idempotency key', async (t) => {
   const fake = await Fake.start(t, LOST, problem(504, 'outcome-unknown'), ok(7));
   assert.equal(await new Client(fake.endpoint).put('a', '1'), 7);
   const [first, ...repeated] = fake.received;
@@ -45,7 +45,7 @@ test('a write without a response is repeated under the same name', async (t) => 
   }
 });
 
-test('each write has its own name', async (t) => {
+test('each write has its own idempotency key', async (t) => {
   const fake = await Fake.start(t, ok());
   const store = new Client(fake.endpoint);
   await store.put('a', '1');
@@ -110,7 +110,7 @@ test('a forgotten write has an unknown outcome', async (t) => {
   await assert.rejects(store.put('a', '1'), (error) => error instanceof OutcomeUnknown && error.problem === 'idempotency-forgotten');
 });
 
-test('a rejected repetition settles a write but no transaction', async (t) => {
+test('a rejected retry settles a write but no transaction', async (t) => {
   const start = async () => new Client((await Fake.start(t, LOST, problem(409, 'stale-token'))).endpoint);
   await assert.rejects((await start()).put('a', '1'), LockLost);
   await assert.rejects((await start()).increment('a'), OutcomeUnknown);
@@ -125,7 +125,7 @@ test('a failed condition reports the version', async (t) => {
   assert.equal(fake.received[0].headers['if-match'], '"8"');
 });
 
-test('a rejected request is not repeated', async (t) => {
+test('a rejected request is not retried', async (t) => {
   const fake = await Fake.start(t, problem(422, 'invalid-ttl'));
   await assert.rejects(new Client(fake.endpoint).put('a', '1', { ttlMs: 0 }), { name: 'InvalidRequest', message: 'it is invalid-ttl' });
   assert.equal(fake.received.length, 1);
@@ -133,11 +133,11 @@ test('a rejected request is not repeated', async (t) => {
 
 test('another server is not taken for a store', async (t) => {
   const missing = new Client((await Fake.start(t, { ...HTML, status: 404 })).endpoint);
-  await assert.rejects(missing.get('a'), /not a response of an Annulus member/);
-  await assert.rejects(missing.delete('a'), /not a response of an Annulus member/);
+  await assert.rejects(missing.get('a'), /not a response from an Annulus member/);
+  await assert.rejects(missing.delete('a'), /not a response from an Annulus member/);
   const strange = new Client((await Fake.start(t, HTML)).endpoint, { timeoutMs: 300 });
-  await assert.rejects(all(strange.scan('a')), (error) => error instanceof Unavailable && /not one of an Annulus/.test(error.message));
-  await assert.rejects(strange.put('a', '1'), (error) => error instanceof OutcomeUnknown && /not one of an Annulus/.test(error.message));
+  await assert.rejects(all(strange.scan('a')), (error) => error instanceof Unavailable && /not from an Annulus/.test(error.message));
+  await assert.rejects(strange.put('a', '1'), (error) => error instanceof OutcomeUnknown && /not from an Annulus/.test(error.message));
 });
 
 test('invalid arguments are rejected without a request', async (t) => {

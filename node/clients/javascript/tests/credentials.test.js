@@ -13,7 +13,7 @@ import { Fake, LOST, ok, problem } from './fake.js';
 
 const DENIALS = [problem(401, 'unauthenticated'), problem(403, 'forbidden'), problem(400, 'tls-required'), { status: 403 }];
 
-test('a denied request is not repeated, and its connection is not reused', async (t) => {
+test('a denied request is not retried, and its connection is not reused', async (t) => {
   for (const denial of DENIALS) {
     const fake = await Fake.start(t, denial, ok());
     const store = new Client(fake.endpoint);

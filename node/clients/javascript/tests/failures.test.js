@@ -5,7 +5,7 @@ import test from 'node:test';
 
 import { Client, LockLost, OutcomeUnknown } from 'annulus-client';
 
-import { PATIENCE_MS, Store, fill, live } from './processes.js';
+import { TEST_TIMEOUT_MS, Store, fill, live } from './processes.js';
 
 /** @typedef {import('annulus-client').Lock} Lock */
 /** @typedef {(client: Client) => Promise<void>} Work */
@@ -145,7 +145,7 @@ async function changeListing(client) {
 
 test('results are exact while members fail', live, async (t) => {
   const store = await Store.start(t);
-  const connect = () => new Client(...store.endpoints, { timeoutMs: PATIENCE_MS });
+  const connect = () => new Client(...store.endpoints, { timeoutMs: TEST_TIMEOUT_MS });
   const [client, sums, turns] = [connect(), new Sums(), new Turns()];
   await fill(client, KEYS);
   let isOver = false;

@@ -18,7 +18,7 @@ export const live = { skip: binary ? false : 'ANNULUS_BIN does not name the prog
 
 const MEMBERS = 3;
 /** Longest time for a start or a stop. */
-export const PATIENCE_MS = 30_000;
+export const TEST_TIMEOUT_MS = 30_000;
 /** A shell script that stops the store when its input is closed. That also happens if the test is killed. */
 const STOP_WITH_STDIN = '"$@" & read -r _; kill "$!"; wait "$!"';
 
@@ -58,7 +58,7 @@ export class Store {
       await waitFor(async () => existsSync(dev));
       const { ca = '', token_file: tokenFile = '' } = JSON.parse(await readFile(dev, 'utf8'));
       store.credentials = { ca, tokenFile };
-      await new Client(...store.endpoints, { ...store.credentials, timeoutMs: PATIENCE_MS }).get('a');
+      await new Client(...store.endpoints, { ...store.credentials, timeoutMs: TEST_TIMEOUT_MS }).get('a');
       await waitFor(async () => (await store.#pids()).length === MEMBERS);
     } catch (error) {
       const output = await readFile(join(store.#folder, 'output'), 'utf8');
@@ -131,7 +131,7 @@ export async function fill(client, keys) {
 
 /** @param {() => Promise<boolean>} condition */
 async function waitFor(condition) {
-  const until = performance.now() + PATIENCE_MS;
+  const until = performance.now() + TEST_TIMEOUT_MS;
   while (!(await condition())) {
     if (performance.now() > until) throw new Error('a member has not started in time');
     await sleep(20);

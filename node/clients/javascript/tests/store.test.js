@@ -5,7 +5,7 @@ import test from 'node:test';
 
 import { Client, ConditionFailed, InvalidRequest, LockHeld, LockLost } from 'annulus-client';
 
-import { PATIENCE_MS, Store, fill, live } from './processes.js';
+import { TEST_TIMEOUT_MS, Store, fill, live } from './processes.js';
 
 /**
  * @template T
@@ -24,14 +24,14 @@ const OPERATIONS = [
   ['the remaining time can be changed', times],
   ['a listing can start at a key and be deleted', listings],
   ['a number is incremented', numbers],
-  ['a transaction is done once and as a whole', transactions],
+  ['a transaction is applied once and as a whole', transactions],
   ['a lock excludes others and fences writes', locks],
   ['changes are followed', changes],
 ];
 
 test('operations with a real store', live, async (t) => {
   const { endpoints } = await Store.start(t);
-  const client = new Client(...endpoints, { timeoutMs: PATIENCE_MS });
+  const client = new Client(...endpoints, { timeoutMs: TEST_TIMEOUT_MS });
   for (const [name, check] of OPERATIONS) await t.test(name, () => check(client, endpoints));
 });
 

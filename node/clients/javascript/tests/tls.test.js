@@ -9,7 +9,7 @@ import test from 'node:test';
 import { AccessDenied, Client } from 'annulus-client';
 
 import { Fake, LOST } from './fake.js';
-import { PATIENCE_MS, Store, binary, live } from './processes.js';
+import { TEST_TIMEOUT_MS, Store, binary, live } from './processes.js';
 
 const RULE = 'spec: {subjects: [{user: alice}], allow: [{keys: alice/, can: [read, write]}, {locks: alice-, can: [hold]}]}';
 
@@ -60,7 +60,7 @@ const CHECKS = {
     for (const [denied, expected] of cases) {
       await assert.rejects(denied.put('alice/a', '1'), { name: 'AccessDenied', ...expected });
       await assert.rejects(denied.touch('alice/a', { ttlMs: 1000 }), AccessDenied);
-      await assert.rejects(denied.lock('alice-a', { waitMs: PATIENCE_MS }), AccessDenied);
+      await assert.rejects(denied.lock('alice-a', { waitMs: TEST_TIMEOUT_MS }), AccessDenied);
     }
   },
 
@@ -108,7 +108,7 @@ const CHECKS = {
 
 test('a store with TLS', live, async (t) => {
   store = await Store.start(t, '--tls');
-  const options = { env: { ...process.env, ...variables() }, timeout: PATIENCE_MS };
+  const options = { env: { ...process.env, ...variables() }, timeout: TEST_TIMEOUT_MS };
   execFileSync(binary, ['certs', '--dir', file('.'), '--user', 'alice', '--user', 'bob'], options);
   execFileSync(binary, ['certs', '--dir', file('foreign'), '--user', 'alice'], options);
   execFileSync(binary, ['access', 'apply', '--file', '-', '--name', 'alice'], { ...options, input: RULE });

@@ -1,15 +1,15 @@
 /**
- * Repeats requests until the store has done or rejected them, or the time is over.
+ * Retries a request until it succeeds, is rejected, or times out.
  *
  * | the attempt ended with                         | what it means     | next                                     |
  * | ---------------------------------------------- | ----------------- | ---------------------------------------- |
  * | no connection                                  | not sent          | the next endpoint                        |
  * | TLS handshake rejected                         | not sent          | the next endpoint; final after the last  |
- * | connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, under the same name   |
+ * | connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, with the same key     |
  * | 503, 429, 408, 507, 409 `txn-conflict`         | nothing changed   | a pause, then the next endpoint          |
  * | anything else                                  | final             |                                          |
  *
- * It repeats a write only if the store cannot make it twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
+ * It retries a write only if the store cannot apply it twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
  */
 import { ConditionFailed, InvalidRequest, LockHeld, LockLost } from './errors.js';
 import { Transport } from './transport.js';
@@ -40,8 +40,8 @@ export type CallOptions = {
 /**
  * A request that can be repeated.
  *
- * `effect` is the meaning of a lost response. A `read` changes nothing. A `write` may have been done, and a repetition returns the result
- * of the first attempt, or has the same effect. A `transaction` may also still be in progress: if a repetition is rejected, the first
+ * `effect` is the meaning of a lost response. A `read` changes nothing. A `write` may have been applied, and a retry returns the result
+ * of the first attempt, or has the same effect. A `transaction` may also still be in progress: if a retry is rejected, the first
  * attempt can have succeeded.
  *
  * A request that waits at the store has `waiting`, which returns the body and the remaining wait.
@@ -60,12 +60,12 @@ export type CallOptions = {
  * @property {number} [timeoutMs] The time for the call with all its retries. The default is that of the client.
  * @property {AbortSignal} [signal] Ends the call. The outcome of a write is then unknown.
  */
-/** Thrown by the reader of a response if the request must be repeated. Nothing was changed. */
+/** Thrown by the reader of a response if the request must be retried. Nothing was changed. */
 export declare class Again extends Error {
 }
 /** Returns a name that no other request has, for an `Idempotency-Key` or an `id`. */
 export declare function randomName(): string;
-/** Makes requests to the endpoints of one store. */
+/** Sends requests to the endpoints of one store. */
 export declare class Calls {
     #private;
     timeoutMs: number;
@@ -77,10 +77,10 @@ export declare class Calls {
      */
     constructor(endpoints: Endpoint[], timeoutMs: number, credentials: import('./credentials.js').Credentials);
     /**
-     * Makes a request and returns what `read` makes of its response.
+     * Sends a request and returns the response as parsed by `read`.
      *
      * `read` gets responses with a status below 400, and 404 if a key does not exist. It throws
-     * if no member responds like this.
+     * if the response is invalid.
      * @template T
      * @param {Request} request
      * @param {(response: Response) => T} read

@@ -45,7 +45,7 @@ export declare class Client extends Writes {
      * Yields the keys that begin with `prefix`, in the order of their bytes, with their values.
      *
      * `start` is the first key, or the next one if it does not exist. Further keys are requested as needed, and `timeoutMs` applies to each request.
-     * Keys that change meanwhile can have their old or their new value.
+     * Keys that change during the scan can have their old or new value.
      * @param {Data} [prefix]
      * @param {{ start?: Data } & CallOptions} [options]
      * @returns {AsyncGenerator<Item, void, void>}
@@ -65,7 +65,7 @@ export declare class Client extends Writes {
     /**
      * Yields all keys that begin with `prefix`: first as they are now, then after each change.
      *
-     * It asks the store every `intervalMs` (1 second by default), and the store sends the keys only if something was changed. If several changes
+     * It polls the store every `intervalMs` (1 second by default), and the store sends the keys only if something was changed. If several changes
      * happen between two requests, it yields the last state. While the store is unavailable, it waits. It ends when `signal` is aborted.
      * @param {Data} prefix
      * @param {{ intervalMs?: number, signal?: AbortSignal }} [options]
@@ -96,7 +96,7 @@ export declare class Client extends Writes {
     /**
      * Calls `work` while a lock is held, and releases the lock after it.
      *
-     * Throws `LockLost` if `work` succeeds, but the lock was lost meanwhile.
+     * Throws `LockLost` if `work` succeeds, but the lock was lost while it ran.
      * @template T
      * @param {Data} name
      * @param {LockOptions} options

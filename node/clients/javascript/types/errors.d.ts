@@ -35,18 +35,18 @@ export declare class LockHeld extends AnnulusError {
         token: number;
     } | null;
 }
-/** The lock is no longer held, so a write under it was not made. Another client may hold the lock now. */
+/** The lock is no longer held, so a write under it was not applied. Another client may hold the lock now. */
 export declare class LockLost extends AnnulusError {
 }
-/** The store rejected the request. Repeating it gives the same result. Nothing was changed. */
+/** The store rejected the request. Retrying gives the same result. Nothing was changed. */
 export declare class InvalidRequest extends AnnulusError {
 }
 /** The credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected. Nothing was changed. */
 export declare class AccessDenied extends InvalidRequest {
 }
-/** The store did not do it within the timeout. Nothing was changed. */
+/** The request did not succeed within the timeout. Nothing was changed. */
 export declare class Unavailable extends AnnulusError {
 }
-/** The write may have been made or not, because the response was lost and the store did not respond again in time. */
+/** The write may or may not have been applied, because the response was lost and the store did not respond again in time. */
 export declare class OutcomeUnknown extends AnnulusError {
 }

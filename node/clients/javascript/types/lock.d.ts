@@ -27,19 +27,19 @@ export type LockOptions = {
      */
     ttlMs?: number;
     /**
-     * The time to wait for the lock, 0 by default. `Infinity` is without a limit.
+     * The time to wait for the lock, 0 by default. `Infinity` means no limit.
      */
     waitMs?: number;
     /**
-     * Whether several clients can hold the lock, if all of them ask for it like this.
+     * Whether several clients can hold the lock, if all of them set this option.
      */
     shared?: boolean;
     /**
-     * Shown to people who look at the lock. The default is the name of the host and the process id.
+     * Shown in lock listings. The default is the name of the host and the process id.
      */
     owner?: string;
     /**
-     * Shown to people who look at the lock.
+     * Shown in lock listings.
      */
     description?: string;
     /**
@@ -79,7 +79,7 @@ export declare class Lock extends Writes {
     /**
      * Releases the lock, so that the next client can get it at once.
      *
-     * If the store does not respond, the lock is free when its lease is over. Throws `LockLost` if the lock was lost before.
+     * If the store does not respond, the lock is free when its lease has expired. Throws `LockLost` if the lock was lost before.
      */
     release(): Promise<void>;
 }

@@ -1,4 +1,4 @@
-/** Transactions: conditions and operations that the store does as a whole or not at all. */
+/** Transactions: conditions and operations that the store applies atomically. */
 export type Data = import('./wire.js').Data;
 export type CallOptions = import('./calls.js').CallOptions;
 export type Operation = {
@@ -13,7 +13,7 @@ export type Operation = {
 /** The outcome of a transaction. */
 export declare class Outcome {
     #private;
-    /** Result of the conditions: whether all of them held, so that the operations were done. Otherwise those after `orElse` were done. */
+    /** Result of the conditions: whether all of them held, so that the operations ran. Otherwise those after `orElse` ran. */
     committed: boolean;
     /**
      * @param {boolean} committed
@@ -21,13 +21,13 @@ export declare class Outcome {
      */
     constructor(committed: boolean, results: any[] | null);
     /**
-     * Results of the operations that were done, in their order.
+     * Results of the operations that ran, in their order.
      *
      * Each is what the method of the same name of `Client` returns: the version for `put`, the number for `increment`, whether the key existed
      * for `delete`, and an `Item` or `null` for `get`.
      *
-     * Throws `OutcomeUnknown` in a rare case: the response was lost, and the store did not keep the results for the repetition. `committed` is
-     * correct also then.
+     * Throws `OutcomeUnknown` in a rare case: the response was lost, and the store did not keep the results for the retry. `committed` is
+     * still correct.
      * @returns {any[]}
      */
     get results(): any[];
@@ -91,12 +91,12 @@ export declare class Transaction {
      * @param {number | bigint} [by]
      */
     increment(key: Data, by?: number | bigint): this;
-    /** Starts the operations that are done if a condition does not hold. */
+    /** Starts the operations that run if a condition does not hold. */
     orElse(): this;
     /**
      * Sends the transaction.
      *
-     * A transaction that writes is done once, however often it is run. So it can be run again after `OutcomeUnknown`.
+     * A transaction that writes is applied once, however often it is run. So it can be run again after `OutcomeUnknown`.
      * @param {CallOptions} [options]
      * @returns {Promise<Outcome>}
      */

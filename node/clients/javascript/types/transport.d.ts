@@ -1,4 +1,4 @@
-/** Connections to the endpoints. Sends requests, and never repeats one. */
+/** Connections to the endpoints. Sends requests, and never retries. */
 import http from 'node:http';
 /** Thrown if no connection could be made, so that no member has the request. */
 export declare class NotSent extends Error {

@@ -12,7 +12,7 @@ export declare class Item {
     key: string;
     /** The value. */
     value: Uint8Array<ArrayBufferLike>;
-    /** The version, which rises with each write to the key. */
+    /** The version, which increases with each write to the key. */
     version: number;
     /** The remaining time in milliseconds. It is `null` if the key does not expire, and for keys that a transaction has read. */
     ttlMs: number | null;

@@ -1,4 +1,4 @@
-/** Operations that write. A client offers them, and a lock offers the same under its token. */
+/** Write operations, shared by clients and locks. A lock adds its fence. */
 import { Transaction } from './transaction.js';
 export type Data = import('./wire.js').Data;
 export type CallOptions = import('./calls.js').CallOptions;
@@ -31,13 +31,13 @@ export type PutOptions = {
 /**
  * Operations that write.
  *
- * Each retries over lost members and lost responses, and writes only once.
+ * Each retries after member failures and lost responses, and writes only once.
  */
 export declare class Writes {
     /**
      * Writes a key and returns its new version.
      *
-     * Throws `ConditionFailed` if the key has another version than `ifVersion`, or exists in spite of `ifAbsent`.
+     * Throws `ConditionFailed` if the key has a different version than `ifVersion`, or exists despite `ifAbsent`.
      * @param {Data} key
      * @param {Data} value
      * @param {PutOptions & CallOptions} [options]
@@ -47,7 +47,7 @@ export declare class Writes {
     /**
      * Deletes a key and returns whether it existed.
      *
-     * Throws `ConditionFailed` if the key has another version than `ifVersion`.
+     * Throws `ConditionFailed` if the key has a different version than `ifVersion`.
      * @param {Data} key
      * @param {{ ifVersion?: number } & CallOptions} [options]
      * @returns {Promise<boolean>}
@@ -78,9 +78,9 @@ export declare class Writes {
      */
     increment<T extends number | bigint = number>(key: Data, by?: T, options?: CallOptions): Promise<T extends bigint ? bigint : number>;
     /**
-     * Starts a transaction: operations that are done as a whole or not at all.
+     * Starts a transaction: operations that are applied atomically.
      *
-     * The store does transactions with the same `id` only once, within ten minutes. Choose one if a restarted program must be able to repeat the
+     * The store runs transactions with the same `id` only once, within ten minutes. Choose one if a restarted program must be able to repeat the
      * transaction. It has 1 to 64 letters, digits and `._-`.
      * @param {string} [id]
      */

@@ -1,14 +1,14 @@
-"""Repeats requests until the store has done or rejected them, or the time is over.
+"""Retries a request until it succeeds, is rejected, or times out.
 
 | the attempt ended with                         | what it means     | next                                     |
 | ---------------------------------------------- | ----------------- | ---------------------------------------- |
 | no connection                                  | not sent          | the next endpoint                        |
 | TLS handshake rejected                         | not sent          | the next endpoint; final after the last  |
-| connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, under the same name   |
+| connection lost, timeout, 504 and other 5xx    | a write: unknown  | the next endpoint, with the same key     |
 | 503, 429, 408, 507, 409 `txn-conflict`         | nothing changed   | a pause, then the next endpoint          |
 | anything else                                  | final             |                                          |
 
-It never sends a write again that the store could make twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
+It never sends a write again that the store could apply twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
 """
 
 from __future__ import annotations
@@ -54,9 +54,9 @@ class Effect(enum.Enum):
     READ = enum.auto()
     """Changes nothing, so a lost response has no effect."""
     WRITE = enum.auto()
-    """May have been done. A repetition returns the result of the first attempt, or has the same effect."""
+    """May have been applied. A retry returns the result of the first attempt, or has the same effect."""
     TRANSACTION = enum.auto()
-    """May have been done or may still be in progress. If a repetition is rejected, the first attempt can have succeeded."""
+    """May have been applied or may still be in progress. If a retry is rejected, the first attempt can have succeeded."""
 
 
 @dataclass
@@ -79,10 +79,10 @@ def random_name() -> str:
 
 
 class Again(Exception):
-    """Raised by the reader of a response if the request must be repeated. Nothing was changed."""
+    """Raised by the reader of a response if the request must be retried. Nothing was changed."""
 
 
-class _Trouble(Exception):
+class _FailedAttempt(Exception):
     """An attempt without a result."""
 
     def __init__(
@@ -96,7 +96,7 @@ class _Trouble(Exception):
 
 
 class Calls:
-    """Makes requests to the endpoints of one store."""
+    """Sends requests to the endpoints of one store."""
 
     def __init__(self, endpoints: Sequence[Endpoint], timeout: float, credentials: Credentials) -> None:
         self.timeout = timeout
@@ -106,111 +106,111 @@ class Calls:
         self._preferred = random.randrange(len(self._endpoints))
 
     def call(self, request: Request, read: Callable[[Response], T], timeout: float | None = None) -> T:
-        """Makes a request and returns what `read` makes of its response.
+        """Sends a request and returns the response as parsed by `read`.
 
         `read` gets responses with a status below 400, and 404 if a key does not exist. It
-        raises `ValueError` or `KeyError` if no member responds like this.
+        raises `ValueError` or `KeyError` if the response is invalid.
         """
         timeout = self.timeout if timeout is None else timeout
         if not timeout > 0:
             raise InvalidRequest(f"the timeout is {timeout}; it must be more than 0 seconds; nothing was changed")
-        course = _Course(request, timeout)
+        retry = _RetryState(request, timeout)
         while True:
-            endpoint = self._choose(course.asked)
+            endpoint = self._choose(retry.tried)
             try:
-                response = self._attempt(endpoint, course)
+                response = self._attempt(endpoint, retry)
                 return _read(response, read)
-            except _Trouble as trouble:
+            except _FailedAttempt as failure:
                 self._avoid(endpoint)
-                course.note(endpoint, trouble)
-                if trouble.pause is None and len(course.asked) < len(self._endpoints):
-                    course.check_time(0)
+                retry.note(endpoint, failure)
+                if failure.pause is None and len(retry.tried) < len(self._endpoints):
+                    retry.check_time(0)
                 else:
-                    course.check_tls()
-                    course.pause(trouble.pause or 0)
+                    retry.check_tls()
+                    retry.pause(failure.pause or 0)
             except AnnulusError as error:
-                course.check_doubt(error)
+                retry.check_doubt(error)
                 raise
 
-    def _attempt(self, endpoint: Endpoint, course: _Course) -> Response:
-        request, now = course.request, time.monotonic()
-        share = min(course.timeout / ATTEMPT_SHARE, max(course.deadline - now, 0.001))
+    def _attempt(self, endpoint: Endpoint, retry: _RetryState) -> Response:
+        request, now = retry.request, time.monotonic()
+        share = min(retry.timeout / ATTEMPT_SHARE, max(retry.deadline - now, 0.001))
         body, wait = request.waiting() if request.waiting else (request.body, 0.0)
         headers = dict(request.headers)
-        if course.doubt and "Idempotency-Key" in headers and not request.waiting:
-            headers["Idempotency-Age"] = f"{int((now - course.began) * 1000) + 1}ms"
-        # The store gives up first, so that its response says what is known.
+        if retry.doubt and "Idempotency-Key" in headers and not request.waiting:
+            headers["Idempotency-Age"] = f"{int((now - retry.began) * 1000) + 1}ms"
+        # The store times out first, so that its response can report the cause.
         limit = min(max(int((share - min(share / 5, 0.5)) * 1000), 1), 60_000)
         path = f"{request.path}?{request.query}{'&' if request.query else ''}timeout={limit}ms"
         until = now + min(wait, LONGEST_WAIT) + share
         try:
-            return self.transport.send(endpoint, request.method, path, headers, body, until, max(until, course.deadline))
+            return self.transport.send(endpoint, request.method, path, headers, body, until, max(until, retry.deadline))
         except NotSent as error:
-            raise _Trouble(str(error), sent=False, rejected=isinstance(error, TlsRejected)) from error
+            raise _FailedAttempt(str(error), sent=False, rejected=isinstance(error, TlsRejected)) from error
         except ResponseLost as error:
-            raise _Trouble(str(error), unknown=True) from error
+            raise _FailedAttempt(str(error), unknown=True) from error
 
-    def _choose(self, asked: Container[Endpoint]) -> Endpoint:
-        """Returns the preferred endpoint, or the next one that was not asked since the last pause."""
+    def _choose(self, tried: Container[Endpoint]) -> Endpoint:
+        """Returns the preferred endpoint, or the next one that was not tried since the last pause."""
         first = self._preferred
         ordered = self._endpoints[first:] + self._endpoints[:first]
-        return next((endpoint for endpoint in ordered if endpoint not in asked), ordered[0])
+        return next((endpoint for endpoint in ordered if endpoint not in tried), ordered[0])
 
     def _avoid(self, endpoint: Endpoint) -> None:
         if self._endpoints[self._preferred] == endpoint:
             self._preferred = (self._preferred + 1) % len(self._endpoints)
 
 
-class _Course:
-    """Progress of a call."""
+class _RetryState:
+    """The retry state of a call."""
 
     def __init__(self, request: Request, timeout: float) -> None:
         self.request = request
         self.timeout = timeout
         self.began = time.monotonic()
         self.deadline = self.began + timeout + (request.waiting()[1] if request.waiting else 0)
-        self.asked: dict[Endpoint, _Trouble] = {}
-        """The endpoints that were asked since the last pause, with the results."""
+        self.tried: dict[Endpoint, _FailedAttempt] = {}
+        """The endpoints that were tried since the last pause, with the results."""
         self.doubt = ""
-        """Reason why an earlier attempt may have been done. Empty if none can have been."""
+        """Reason why an earlier attempt may have been applied. Empty if none can have been."""
         self._last = ""
         self._was_sent = False
         self._pauses = 0
 
-    def note(self, endpoint: Endpoint, trouble: _Trouble) -> None:
-        self.asked[endpoint] = trouble
-        self._last = f"{endpoint}: {trouble}"
-        self._was_sent = self._was_sent or trouble.sent
-        if trouble.unknown and self.request.effect is not Effect.READ:
+    def note(self, endpoint: Endpoint, failure: _FailedAttempt) -> None:
+        self.tried[endpoint] = failure
+        self._last = f"{endpoint}: {failure}"
+        self._was_sent = self._was_sent or failure.sent
+        if failure.unknown and self.request.effect is not Effect.READ:
             self.doubt = self.doubt or self._last
 
     def pause(self, least: float) -> None:
-        """Waits before the next round of attempts, at least for the time that the store asked for."""
+        """Waits before the next round of attempts, at least for the time that the store requested."""
         longest = min(FIRST_PAUSE * 2**self._pauses, LONGEST_PAUSE)
         wait = least + longest * random.uniform(0.5, 1)
         self.check_time(wait)
         time.sleep(wait)
         self._pauses = min(self._pauses + 1, 10)
-        self.asked.clear()
+        self.tried.clear()
 
     def check_tls(self) -> None:
         """Raises the final error if a handshake of this round was rejected, and no other endpoint was reached."""
-        rejections = [f"{endpoint}: {trouble}" for endpoint, trouble in self.asked.items() if trouble.rejected]
-        if rejections and not any(trouble.sent for trouble in self.asked.values()):
+        rejections = [f"{endpoint}: {failure}" for endpoint, failure in self.tried.items() if failure.rejected]
+        if rejections and not any(failure.sent for failure in self.tried.values()):
             error = AccessDenied(rejections[0])
             self.check_doubt(error)
             raise error
 
     def check_doubt(self, error: AnnulusError) -> None:
-        """Raises `OutcomeUnknown` if an earlier attempt may have succeeded in spite of this rejection."""
+        """Raises `OutcomeUnknown` if an earlier attempt may have succeeded despite this rejection."""
         is_unrelated = isinstance(error, AccessDenied) or error.problem == "idempotency-forgotten"
         if self.doubt and (is_unrelated or self.request.effect is Effect.TRANSACTION):
-            text = f"the outcome is unknown: {self.doubt}; a repetition was rejected: {error}"
+            text = f"the outcome is unknown: {self.doubt}; a retry was rejected: {error}"
             raise OutcomeUnknown(text, error.problem, error.details) from error
 
     def check_time(self, wait: float) -> None:
         """Raises the final error if there is no time for another attempt after `wait`."""
-        # A store that was never reached is not worth a long wait for a lock.
+        # Do not use the whole wait time on a store that has never responded.
         deadline = self.deadline if self._was_sent else self.began + self.timeout
         if time.monotonic() + wait < deadline - self.timeout / LAST_SHARE:
             return
@@ -218,27 +218,27 @@ class _Course:
             more = "" if self._last == self.doubt else f"; last attempt: {self._last}"
             raise OutcomeUnknown(f"the outcome is unknown: {self.doubt}{more}")
         changed = "" if self.request.effect is Effect.READ else "; nothing was changed"
-        raise Unavailable(f"the store did not do it within {self.timeout:g} s{changed}; last attempt: {self._last}")
+        raise Unavailable(f"the request did not succeed within {self.timeout:g} s{changed}; last attempt: {self._last}")
 
 
 def _read(response: Response, read: Callable[[Response], T]) -> T:
-    """Returns the result of a response. Raises `_Trouble` if the request must be repeated, otherwise the error that it describes."""
+    """Returns the result of a response. Raises `_FailedAttempt` if the request must be retried, otherwise the error that it describes."""
     status = response.status
     error = refusal(response) if status >= 400 else None
     if error is not None:
         if status in (408, 429, 503, 507) or error.problem == "txn-conflict":
-            raise _Trouble(str(error), pause=_retry_after(response))
+            raise _FailedAttempt(str(error), pause=_retry_after(response))
         if status >= 500:
-            raise _Trouble(str(error), unknown=True)
+            raise _FailedAttempt(str(error), unknown=True)
         if error.problem != "key-not-found":
             raise error
     try:
         return read(response)
     except Again as again:
-        raise _Trouble(str(again), pause=0) from again
+        raise _FailedAttempt(str(again), pause=0) from again
     except (ValueError, KeyError, TypeError, AttributeError) as invalid:
-        reason = f"the response is not one of an Annulus member (HTTP status {status})"
-        raise _Trouble(reason, unknown=True) from invalid
+        reason = f"the response is not from an Annulus member (HTTP status {status})"
+        raise _FailedAttempt(reason, unknown=True) from invalid
 
 
 def _retry_after(response: Response) -> float:
@@ -257,7 +257,7 @@ def refusal(response: Response) -> AnnulusError:
             # The error page of a proxy can quote the token.
             return AccessDenied(f"access was denied (HTTP status {response.status})")
         text = response.body[:200].decode("utf-8", "replace").strip()
-        return InvalidRequest(f"not a response of an Annulus member (HTTP status {response.status}): {text}")
+        return InvalidRequest(f"not a response from an Annulus member (HTTP status {response.status}): {text}")
     return problem_error(response.status, problem, response.headers.get("ETag"))
 
 

@@ -73,7 +73,7 @@ class Client(Writes):
         """Yields the keys that begin with `prefix`, in the order of their bytes, with their values.
 
         `start` is the first key, or the next one if it does not exist. Further keys are requested as needed, and `timeout` applies to each
-        request. Keys that change meanwhile can have their old or their new value.
+        request. Keys that change during the scan can have their old or new value.
         """
         return self._items(prefix, start, True, timeout)
 
@@ -84,7 +84,7 @@ class Client(Writes):
     def follow(self, prefix: Data, *, interval: float = 1.0) -> Iterator[dict[str, Item]]:
         """Yields all keys that begin with `prefix`: first as they are now, then after each change.
 
-        It asks the store every `interval` seconds, and the store sends the keys only if something was changed. If several changes happen
+        It polls the store every `interval` seconds, and the store sends the keys only if something was changed. If several changes happen
         between two requests, it yields the last state. While the store is unavailable, it waits. It ends when the client is closed.
         """
         listing = _Listing(self, prefix)
@@ -122,11 +122,11 @@ class Client(Writes):
         """Returns a lock that is not acquired yet. Use it with `with`.
 
         `ttl` is the lease in seconds: if this process ends without a release, other clients get the lock after that time. `wait` is the
-        time to wait for the lock; `math.inf` is without a limit. `timeout` is the time for the response in addition to the wait.
+        time to wait for the lock; `math.inf` means no limit. `timeout` is the time for the response in addition to the wait.
 
-        With `shared`, several clients can hold the lock if all of them ask for it like this.
+        With `shared`, several clients can hold the lock if all of them set this option.
 
-        `owner` and `description` are shown to people who look at the lock. The default owner is the name of the host and the process id.
+        `owner` and `description` are shown in lock listings. The default owner is the name of the host and the process id.
         `on_lost` is called in another thread if the lock is lost.
         """
         return Lock(
@@ -211,7 +211,7 @@ def _read_page(response: Response) -> _Page | None:
     page = json.loads(response.body)
     cursor = page["cursor"]
     if cursor is not None and not isinstance(cursor, str):
-        raise ValueError("the cursor is not a text")
+        raise ValueError("the cursor is not a string")
     return _Page([read_item(item) for item in page["items"]], cursor, response.headers.get("ETag"))
 
 

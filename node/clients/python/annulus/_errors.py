@@ -44,11 +44,11 @@ class LockHeld(AnnulusError):
 
 
 class LockLost(AnnulusError):
-    """The lock is no longer held, so a write under it was not made. Another client may hold the lock now."""
+    """The lock is no longer held, so a write under it was not applied. Another client may hold the lock now."""
 
 
 class InvalidRequest(AnnulusError):
-    """The store rejected the request. Repeating it gives the same result. Nothing was changed."""
+    """The store rejected the request. Retrying gives the same result. Nothing was changed."""
 
 
 class AccessDenied(InvalidRequest):
@@ -56,8 +56,8 @@ class AccessDenied(InvalidRequest):
 
 
 class Unavailable(AnnulusError):
-    """The store did not do it within the timeout. Nothing was changed."""
+    """The request did not succeed within the timeout. Nothing was changed."""
 
 
 class OutcomeUnknown(AnnulusError):
-    """The write may have been made or not, because the response was lost and the store did not respond again in time."""
+    """The write may or may not have been applied, because the response was lost and the store did not respond again in time."""

@@ -38,7 +38,7 @@ LONGEST_SLEEP = 1.0
 
 
 class _Lease:
-    """The time for which a lock is held. Once over, it does not come back."""
+    """The lease of a lock. Once expired, it never becomes valid again."""
 
     def __init__(self, token: int, ends: float) -> None:
         self.token = token
@@ -48,16 +48,16 @@ class _Lease:
         self._process = os.getpid()
         self._ends = ends
         self._loss = ""
-        self._trouble = ""
+        self._last_error = ""
 
     def loss(self) -> str:
-        """Returns why the lock is lost, or an empty text."""
+        """Returns why the lock is lost, or an empty string."""
         # Another thread may have owned the condition at the moment of the fork.
         if self.is_inherited():
             return "the lock belongs to the parent process"
         with self.changed:
             if not self._loss and not self.released and self.left() <= 0:
-                self._lose(f"its lease is over{self._trouble}")
+                self._lose(f"its lease has expired{self._last_error}")
             return self._loss
 
     def is_inherited(self) -> bool:
@@ -78,11 +78,11 @@ class _Lease:
         """A renewal succeeded."""
         if not self.loss():
             with self.changed:
-                self._ends, self._trouble = max(self._ends, ends), ""
+                self._ends, self._last_error = max(self._ends, ends), ""
 
-    def note(self, trouble: str) -> None:
+    def note(self, last_error: str) -> None:
         """A renewal failed, which may explain the loss later."""
-        self._trouble = f": {trouble}"
+        self._last_error = f": {last_error}"
 
     def release(self) -> None:
         """Ends the renewals."""
@@ -97,7 +97,7 @@ class _Lease:
 
 
 class _Lost(threading.Event):
-    """Is set at the end of the lease, also if the process was paused and no thread has noticed the end yet."""
+    """Is set at the end of the lease, even if the process was paused and no thread has noticed the end yet."""
 
     def __init__(self, lease: _Lease) -> None:
         super().__init__()
@@ -108,7 +108,7 @@ class _Lost(threading.Event):
 
 
 class Lock(Writes):
-    """A lock that one client holds at a time. `Client.lock` makes one.
+    """A lock that one client holds at a time. `Client.lock` creates one.
 
     Use it with `with`, or call `acquire` and `release`. While it is held, a thread renews it, and its methods `put`, `delete`,
     `delete_prefix`, `increment` and `transaction` write only if the lock is still held.
@@ -170,7 +170,7 @@ class Lock(Writes):
         until = _clock.now() + self._wait
         while self._lease is None:
             try:
-                lease = self._calls.call(self._wish(headers, until), self._read_grant, self._timeout)
+                lease = self._calls.call(self._acquire_request(headers, until), self._read_grant, self._timeout)
             except LockHeld:
                 # The store limits a wait to a day.
                 if until - _clock.now() <= 0:
@@ -190,7 +190,7 @@ class Lock(Writes):
     def release(self) -> None:
         """Releases the lock, so that the next client can get it at once.
 
-        If the store does not respond, the lock is free when its lease is over. Raises `LockLost` if the lock was lost before.
+        If the store does not respond, the lock is free when its lease has expired. Raises `LockLost` if the lock was lost before.
         """
         lease = self._held()
         self._lease = None
@@ -232,8 +232,8 @@ class Lock(Writes):
             lease.lose(str(error))
             raise
 
-    def _wish(self, headers: dict[str, str], until: float) -> Request:
-        wish: dict[str, Any] = {
+    def _acquire_request(self, headers: dict[str, str], until: float) -> Request:
+        params: dict[str, Any] = {
             "owner": self._owner or f"{socket.gethostname()}/{os.getpid()}",
             "description": self._description,
             "mode": self._mode,
@@ -242,7 +242,7 @@ class Lock(Writes):
 
         def waiting() -> tuple[bytes, float]:
             wait = max(until - _clock.now(), 0)
-            return json.dumps({**wish, "wait_ms": int(min(wait * 1000, LONGEST_WAIT_MS))}).encode(), wait
+            return json.dumps({**params, "wait_ms": int(min(wait * 1000, LONGEST_WAIT_MS))}).encode(), wait
 
         return Request("POST", self._path, Effect.WRITE, headers=headers, waiting=waiting)
 
@@ -254,18 +254,18 @@ class Lock(Writes):
         return lease
 
     def _leave(self, headers: dict[str, str]) -> None:
-        """Gives up the place in the queue, or the lock if it was granted meanwhile."""
+        """Gives up the place in the queue, or the lock if it was already granted."""
         with contextlib.suppress(LockHeld):
-            lease = self._calls.call(self._wish(headers, 0), self._read_grant, LEAVE_TIMEOUT)
+            lease = self._calls.call(self._acquire_request(headers, 0), self._read_grant, LEAVE_TIMEOUT)
             self._free(lease.token, LEAVE_TIMEOUT)
 
     def _free(self, token: int, timeout: float) -> None:
-        # A repetition succeeds for two minutes, but members of older releases reject it. So if it is rejected, the lock was not lost.
+        # A retry succeeds for two minutes, but members of older releases reject it. So if it is rejected, the lock was not lost.
         request = Request("DELETE", self._path, Effect.TRANSACTION, f"token={token}")
         self._calls.call(request, lambda _: None, timeout)
 
     def _renew(self, lease: _Lease) -> None:
-        """Renews the lease until it is over. One call repeats the request until then."""
+        """Renews the lease until it is over. One call retries the request until then."""
         body = json.dumps({"token": lease.token, "ttl_ms": to_ms(self._ttl)}).encode()
         pause = self._ttl / 3
         while not _ended(lease, pause):
@@ -280,7 +280,7 @@ class Lock(Writes):
                 pause = self._ttl / 50
 
     def _watch(self, lease: _Lease) -> None:
-        """Reports the loss of the lock at once, also while a renewal waits for its response."""
+        """Reports the loss of the lock at once, even while a renewal waits for its response."""
         while not _ended(lease, min(lease.left(), LONGEST_SLEEP)):
             pass
         if lease.loss() and self._on_lost is not None:

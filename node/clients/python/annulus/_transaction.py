@@ -1,4 +1,4 @@
-"""Transactions: conditions and operations that the store does as a whole or not at all."""
+"""Transactions: conditions and operations that the store applies atomically."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ class Outcome:
     """The outcome of a transaction."""
 
     committed: bool
-    """Result of the conditions: whether all of them held, so that the operations were done. Otherwise those after `or_else` were done."""
+    """Result of the conditions: whether all of them held, so that the operations ran. Otherwise those after `or_else` ran."""
     _results: list[Any] | None
 
     @property
     def results(self) -> list[Any]:
-        """Results of the operations that were done, in their order.
+        """Results of the operations that ran, in their order.
 
         Each is what the method of the same name of `Client` returns: the version for `put`, the number for `increment`, whether the key
         existed for `delete`, and an `Item` or `None` for `get`.
 
-        Raises `OutcomeUnknown` in a rare case: the response was lost, and the store did not keep the results for the repetition.
-        `committed` is correct also then.
+        Raises `OutcomeUnknown` in a rare case: the response was lost, and the store did not keep the results for the retry.
+        `committed` is still correct.
         """
         if self._results is None:
             raise OutcomeUnknown("the transaction is done, but its response was lost and the store has not kept the results")
@@ -94,14 +94,14 @@ class Transaction:
         return self._do("increment", key, {"by": by})
 
     def or_else(self) -> Transaction:
-        """Starts the operations that are done if a condition does not hold."""
+        """Starts the operations that run if a condition does not hold."""
         self._branch = self._else
         return self
 
     def run(self, *, timeout: float | None = None) -> Outcome:
         """Sends the transaction.
 
-        A transaction that writes is done once, however often it is run. So it can be run again after `OutcomeUnknown`.
+        A transaction that writes is applied once, however often it is run. So it can be run again after `OutcomeUnknown`.
         """
         writes = any("get" not in operation for operation in self._then + self._else)
         body: dict[str, Any] = {"if": self._conditions, "then": self._then, "else": self._else}
@@ -136,7 +136,7 @@ class Transaction:
 def _get_result(fields: dict[str, Any], result: dict[str, Any]) -> Item | None:
     if result["version"] is None:
         return None
-    # A repetition returns the results without the keys.
+    # A retry returns the results without the keys.
     key = to_bytes(unpack("key", fields) or b"")
     return Item(to_text(key), unpack("value", result) or b"", int(result["version"]))
 

@@ -1,4 +1,4 @@
-"""Connections to the endpoints. Sends one request at a time on each, and never repeats one."""
+"""Connections to the endpoints. Sends one request at a time on each, and never retries."""
 
 from __future__ import annotations
 
@@ -208,7 +208,7 @@ class Transport:
             try:
                 connection.request(method, path, body or None, headers)
             except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-                # A member may reject a request before it has read all of it. Its response is there all the same.
+                # A member may reject a request before it has read all of it. Its response can still be read.
                 if connection.sock is None:
                     raise
             stream.settimeout(_left(until))

@@ -1,4 +1,4 @@
-"""Operations that write. A client offers them, and a lock offers the same under its token."""
+"""Write operations, shared by clients and locks. A lock adds its fence."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ T = TypeVar("T")
 class Writes(ABC):
     """Operations that write.
 
-    Each retries over lost members and lost responses, and writes only once. `timeout` is the time in seconds for all of that.
+    Each retries after member failures and lost responses, and writes only once. `timeout` is the time in seconds for all of that.
     """
 
     @abstractmethod
     def _call(self, request: Request, read: Callable[[Response], T], timeout: float | None) -> T:
-        """Makes a request."""
+        """Sends a request."""
 
     def put(
         self,
@@ -40,7 +40,7 @@ class Writes(ABC):
 
         `ttl` is the time in seconds after which the key expires. Without it, the key does not expire. With `"keep"`, its expiry time stays.
 
-        Raises `ConditionFailed` if the key has another version than `if_version`, or exists in spite of `if_absent`. Version 0 means that
+        Raises `ConditionFailed` if the key has a different version than `if_version`, or exists despite `if_absent`. Version 0 means that
         the key does not exist.
         """
         query = "" if ttl is None else "ttl=keep" if ttl == "keep" else f"ttl={to_ms(ttl)}ms"
@@ -51,7 +51,7 @@ class Writes(ABC):
     def delete(self, key: Data, *, if_version: int | None = None, timeout: float | None = None) -> bool:
         """Deletes a key and returns whether it existed.
 
-        Raises `ConditionFailed` if the key has another version than `if_version`.
+        Raises `ConditionFailed` if the key has a different version than `if_version`.
         """
         request = Request("DELETE", key_path(key), Effect.WRITE, headers=_headers(if_version, False))
         return self._call(request, lambda response: response.status != 404, timeout)
@@ -85,9 +85,9 @@ class Writes(ABC):
         return int(self.transaction().increment(key, by).run(timeout=timeout).results[0])
 
     def transaction(self, id: str | None = None) -> Transaction:
-        """Starts a transaction: operations that are done as a whole or not at all.
+        """Starts a transaction: operations that are applied atomically.
 
-        The store does transactions with the same `id` only once, within ten minutes. Choose one if a restarted program must be able to
+        The store runs transactions with the same `id` only once, within ten minutes. Choose one if a restarted program must be able to
         repeat the transaction. It has 1 to 64 letters, digits and `._-`.
         """
         return Transaction(self, id)
@@ -99,7 +99,7 @@ def version_of(response: Response) -> int:
 
 
 def _headers(if_version: int | None, if_absent: bool) -> dict[str, str]:
-    """Returns the condition of a write, and the random name under which the store recognises a repetition."""
+    """Returns the condition of a write and a random idempotency key."""
     headers = {"Idempotency-Key": random_name()}
     if if_absent or if_version == 0:
         headers["If-None-Match"] = "*"

@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-PATIENCE = 20.0
+TEST_TIMEOUT = 20.0
 """Longest time in seconds that a test waits for something that must happen."""
 
 
@@ -89,7 +89,7 @@ class Fake:
 
     def next(self) -> Received:
         """Returns the next request that was received."""
-        return self.requests.get(timeout=PATIENCE)
+        return self.requests.get(timeout=TEST_TIMEOUT)
 
     def count(self) -> int:
         """Returns the number of requests that `next` has not returned yet."""
@@ -113,7 +113,7 @@ class Fake:
             reply = self._replies.pop(0) if len(self._replies) > 1 else self._replies[0]
             self.requests.put(received)
         if reply.hang:
-            self._closed.wait(PATIENCE)
+            self._closed.wait(TEST_TIMEOUT)
         if reply.status is None:
             handler.close_connection = True
             return

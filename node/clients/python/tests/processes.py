@@ -21,7 +21,7 @@ BINARY = os.environ.get("ANNULUS_BIN", "")
 needs_binary = unittest.skipUnless(BINARY, "ANNULUS_BIN does not name the program `annulus`")
 
 MEMBERS = 3
-PATIENCE = 30.0
+TEST_TIMEOUT = 30.0
 """Longest time in seconds for a start or a stop."""
 STOP_WITH_STDIN = '"$@" & read -r _; kill "$!"; wait "$!"'
 """A shell script that stops the store when its input is closed. That also happens if the test is killed."""
@@ -48,7 +48,7 @@ class Store:
             dev = json.loads((self._data / "dev.json").read_text())
             self.ca: str = dev.get("ca") or ""
             self.token_file: str = dev.get("token_file") or ""
-            with Client(*self.endpoints, timeout=PATIENCE, ca=self.ca, token_file=self.token_file) as client:
+            with Client(*self.endpoints, timeout=TEST_TIMEOUT, ca=self.ca, token_file=self.token_file) as client:
                 client.get("a")
             self._wait_for(lambda: len(self._pids()) == MEMBERS)
         except BaseException as error:
@@ -90,7 +90,7 @@ class Store:
         return [member["pid"] for member in members]
 
     def _wait_for(self, condition: Callable[[], bool]) -> None:
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + TEST_TIMEOUT
         while not condition():
             if time.monotonic() > until:
                 raise TimeoutError("a member has not started in time")
@@ -99,7 +99,7 @@ class Store:
     def _stop(self) -> None:
         try:
             # Closes the input.
-            self._process.communicate(timeout=PATIENCE)
+            self._process.communicate(timeout=TEST_TIMEOUT)
         finally:
             self._process.kill()
             self._folder.cleanup()

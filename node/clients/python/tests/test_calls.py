@@ -35,7 +35,7 @@ def refusing() -> Iterator[str]:
 
 
 class Retries(unittest.TestCase):
-    def test_a_write_without_a_response_is_repeated_under_the_same_name(self) -> None:
+    def test_a_write_is_retried_with_the_same_idempotency_key(self) -> None:
         unknown = problem(504, "outcome-unknown")
         with Fake(LOST, unknown, ok(7)) as fake, Client(fake.endpoint) as store:
             self.assertEqual(store.put("a", "1"), 7)
@@ -45,7 +45,7 @@ class Retries(unittest.TestCase):
                 self.assertEqual(repeated.headers["idempotency-key"], first.headers["idempotency-key"])
                 self.assertRegex(repeated.headers["idempotency-age"], "^[0-9]+ms$")
 
-    def test_each_write_has_its_own_name(self) -> None:
+    def test_each_write_has_its_own_idempotency_key(self) -> None:
         with Fake(ok()) as fake, Client(fake.endpoint) as store:
             store.put("a", "1")
             store.put("a", "1")
@@ -106,7 +106,7 @@ class Errors(unittest.TestCase):
                 store.put("a", "1")
             self.assertEqual(caught.exception.problem, "idempotency-forgotten")
 
-    def test_a_rejected_repetition_settles_a_write_but_no_transaction(self) -> None:
+    def test_a_rejected_retry_settles_a_write_but_no_transaction(self) -> None:
         stale = problem(409, "stale-token")
         with Fake(LOST, stale) as fake, Client(fake.endpoint) as store, self.assertRaises(LockLost):
             store.put("a", "1")
@@ -130,14 +130,14 @@ class Errors(unittest.TestCase):
 
     def test_another_server_is_not_taken_for_a_store(self) -> None:
         with Fake(Reply(404, b"<html>")) as fake, Client(fake.endpoint) as store:
-            with self.assertRaisesRegex(InvalidRequest, "not a response of an Annulus member"):
+            with self.assertRaisesRegex(InvalidRequest, "not a response from an Annulus member"):
                 store.get("a")
-            with self.assertRaisesRegex(InvalidRequest, "not a response of an Annulus member"):
+            with self.assertRaisesRegex(InvalidRequest, "not a response from an Annulus member"):
                 store.delete("a")
         with Fake(Reply(200, b"<html>")) as fake, Client(fake.endpoint, timeout=0.3) as store:
-            with self.assertRaisesRegex(Unavailable, "not one of an Annulus member"):
+            with self.assertRaisesRegex(Unavailable, "not from an Annulus member"):
                 list(store.scan("a"))
-            with self.assertRaisesRegex(OutcomeUnknown, "not one of an Annulus member"):
+            with self.assertRaisesRegex(OutcomeUnknown, "not from an Annulus member"):
                 store.put("a", "1")
 
     def test_invalid_arguments_are_rejected_without_a_request(self) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from annulus import Client
 
-from .processes import PATIENCE, Store, needs_binary
+from .processes import TEST_TIMEOUT, Store, needs_binary
 
 FOLDER = Path(__file__).parents[1]
 JOBS = 40
@@ -34,11 +34,11 @@ class Examples(unittest.TestCase):
             jobs.start()
             try:
                 tasks = [f"task {number}" for number in range(JOBS)]
-                subprocess.run(self._command("add", *tasks), env=environment, timeout=PATIENCE, check=True)
+                subprocess.run(self._command("add", *tasks), env=environment, timeout=TEST_TIMEOUT, check=True)
                 self._work(store, environment)
             finally:
                 jobs.join()
-            with Client(*store.endpoints, timeout=PATIENCE) as client:
+            with Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
                 results = [item.text for item in client.scan("results/")]
             self.assertEqual([text.split(":")[0] for text in results], tasks)
 
@@ -49,9 +49,9 @@ class Examples(unittest.TestCase):
             return subprocess.Popen(self._command("work"), env=environment, stdout=subprocess.DEVNULL)
 
         workers = [start() for _ in range(4)]
-        until = time.monotonic() + 2 * PATIENCE
+        until = time.monotonic() + 2 * TEST_TIMEOUT
         try:
-            with Client(*store.endpoints, timeout=PATIENCE) as client:
+            with Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
                 while list(client.keys("jobs/")):
                     self.assertLess(time.monotonic(), until, "jobs are left")
                     time.sleep(random.uniform(0.5, 1.5))

@@ -12,7 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 from annulus import Client, Lock, LockLost, Outcome, OutcomeUnknown, Transaction
 
-from .processes import PATIENCE, Store, fill, needs_binary
+from .processes import TEST_TIMEOUT, Store, fill, needs_binary
 
 DISTURBANCE = 15.0
 """Time in seconds for which members are killed and frozen."""
@@ -96,10 +96,10 @@ class Failures(unittest.TestCase):
             client.delete_prefix("listing/0500+")
 
         with Store() as store:
-            with Client(*store.endpoints, timeout=PATIENCE) as client:
+            with Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
                 fill(client, KEYS)
             self._repeat(store, [increment, increment, increment_both, increment_both, *[turns.take] * 3, list_keys, change_listing])
-            with Client(*store.endpoints, timeout=PATIENCE) as client:
+            with Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
                 totals = [client.increment(key, 0) for key in ("single", "left", "right")]
                 counted = {int(item.key.removeprefix("turns/")): int(item.text) for item in client.scan("turns/")}
         self.assertEqual(totals, [len(singles), len(pairs), len(pairs)])
@@ -116,7 +116,7 @@ class Failures(unittest.TestCase):
         stop = threading.Event()
 
         def repeat(one: Callable[[Client], None]) -> None:
-            with Client(*store.endpoints, timeout=PATIENCE) as client:
+            with Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
                 while not stop.is_set():
                     one(client)
 

@@ -11,7 +11,7 @@ import unittest
 
 from annulus import Client, Holder, LockHeld, LockLost, OutcomeUnknown
 
-from .fake import HANG, LOST, PATIENCE, Fake, Reply, ok, problem
+from .fake import HANG, LOST, TEST_TIMEOUT, Fake, Reply, ok, problem
 
 NOT_HELD = problem(409, "lock-not-held")
 
@@ -97,8 +97,8 @@ class Losing(unittest.TestCase):
 
         with Fake(granted(), NOT_HELD) as fake, Client(fake.endpoint) as store:
             lock = store.lock("job", ttl=0.6, on_lost=on_lost).acquire()
-            self.assertTrue(lock.lost.wait(PATIENCE))
-            self.assertTrue(called.wait(PATIENCE))
+            self.assertTrue(lock.lost.wait(TEST_TIMEOUT))
+            self.assertTrue(called.wait(TEST_TIMEOUT))
             self.assertIsInstance(reported[0], LockLost)
             before = fake.count()
             for write in (lambda: lock.put("a", "1"), lambda: lock.increment("a"), lambda: lock.delete_prefix("a")):
@@ -110,7 +110,7 @@ class Losing(unittest.TestCase):
         with Fake(granted(valid_ms=700), HANG) as fake, Client(fake.endpoint) as store:
             began = time.monotonic()
             lock = store.lock("job", ttl=0.6).acquire()
-            self.assertTrue(lock.lost.wait(PATIENCE))
+            self.assertTrue(lock.lost.wait(TEST_TIMEOUT))
             self.assertGreaterEqual(time.monotonic() - began, 0.69)
             self.assertFalse(lock.held)
 
@@ -124,7 +124,7 @@ class Losing(unittest.TestCase):
         for error in (None, ZeroDivisionError):
             fake, expected = Fake(granted(), NOT_HELD), self.assertRaises(error or LockLost)
             with fake, Client(fake.endpoint) as store, expected, store.lock("job", ttl=0.6) as lock:
-                lock.lost.wait(PATIENCE)
+                lock.lost.wait(TEST_TIMEOUT)
                 if error:
                     raise error
 

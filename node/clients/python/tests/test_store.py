@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from annulus import Client, ConditionFailed, InvalidRequest, LockHeld, LockLost
 
-from .processes import PATIENCE, Store, fill, needs_binary
+from .processes import TEST_TIMEOUT, Store, fill, needs_binary
 
 
 @needs_binary
@@ -21,7 +21,7 @@ class Operations(unittest.TestCase):
         resources = contextlib.ExitStack()
         cls.addClassCleanup(resources.close)
         cls.endpoints = resources.enter_context(Store()).endpoints
-        cls.client = resources.enter_context(Client(*cls.endpoints, timeout=PATIENCE))
+        cls.client = resources.enter_context(Client(*cls.endpoints, timeout=TEST_TIMEOUT))
 
     def test_any_bytes_can_be_written_and_read(self) -> None:
         key = b"any/\xff\x00 ?%+../\xc3\xa4"

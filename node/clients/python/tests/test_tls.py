@@ -16,13 +16,13 @@ from unittest import mock
 from annulus import AccessDenied, Client, LockHeld, OutcomeUnknown
 
 from .fake import LOST, Fake
-from .processes import BINARY, PATIENCE, Store, needs_binary
+from .processes import BINARY, TEST_TIMEOUT, Store, needs_binary
 
 RULE = "spec: {subjects: [{user: alice}], allow: [{keys: alice/, can: [read, write]}, {locks: alice-, can: [hold]}]}"
 
 
 def annulus(*arguments: str | Path, stdin: str = "") -> None:
-    subprocess.run([BINARY, *arguments], input=stdin, text=True, capture_output=True, check=True, timeout=PATIENCE)
+    subprocess.run([BINARY, *arguments], input=stdin, text=True, capture_output=True, check=True, timeout=TEST_TIMEOUT)
 
 
 @needs_binary
@@ -79,7 +79,7 @@ class Tls(unittest.TestCase):
                     client.put("alice/a", "1")
                 self.assertIn(expected, f"{caught.exception.problem} {caught.exception}")
                 self.assertRaises(AccessDenied, client.touch, "alice/a", ttl=1)
-                self.assertRaises(AccessDenied, client.lock("alice-a", wait=PATIENCE).acquire)
+                self.assertRaises(AccessDenied, client.lock("alice-a", wait=TEST_TIMEOUT).acquire)
 
     def test_locks_need_only_the_right_hold(self) -> None:
         alice = self.certified("user-alice")

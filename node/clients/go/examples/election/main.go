@@ -1,4 +1,4 @@
-// Election keeps one of several instances of a program at work. The instance that holds the lock leads, and the others wait for it.
+// Election elects a leader among several instances of a program. The instance that holds the lock leads, and the others wait.
 //
 //	go run ./examples/election 127.0.0.1:7070 127.0.0.1:7071
 //
