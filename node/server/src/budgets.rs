@@ -1,7 +1,7 @@
-//! Shares of the memory that the process may use: for requests and responses, and for each lane.
+//! Memory budgets for requests, responses and lanes, derived from the memory limit of the process.
 //!
-//! A member copies each value several times on its way: for its log, its disk, and each follower. So the share for bodies is a
-//! sixteenth.
+//! A member copies each value several times: for its log, its disk, and each follower. So bodies get only a sixteenth
+//! of the limit.
 
 use annulus_core::lane::LogBudget;
 use annulus_core::partition::MAX_VALUE_BYTES;
@@ -22,7 +22,7 @@ pub struct Budgets {
     pub limit: Option<MemoryLimit>,
     /// Bodies of requests and responses.
     pub bodies: usize,
-    /// Replies to listings that are on their way.
+    /// Replies to listings that are in flight.
     pub replies: usize,
     /// Cache of a lane's redb file, unless the configuration has one.
     pub cache: usize,
@@ -38,7 +38,7 @@ struct Labels {
 }
 
 impl Budgets {
-    /// The budgets of this process.
+    /// Returns the budgets for the memory limit of this process.
     pub fn of_process() -> Self {
         Self::of(MemoryLimit::of_process())
     }
@@ -75,8 +75,7 @@ impl Budgets {
         for (purpose, bytes) in [("bodies", self.bodies), ("replies", self.replies)].into_iter().chain(limit) {
             budgets.get_or_create(&Labels { purpose }).set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
-        let help =
-            "Memory that may be used: by the process, by bodies, and by replies to listings that are on their way";
+        let help = "Memory budgets of the process, of HTTP bodies, and of listing replies in flight";
         metrics.register(|registry| registry.register_with_unit("memory_budget", help, Unit::Bytes, budgets));
     }
 }

@@ -1,13 +1,14 @@
-//! The node's configuration: read once, before any data is opened, into types that can't be out of range.
+//! The configuration of a member. It is read and validated once, before any data is opened.
 //!
 //! ```text
 //! flags  >  environment (ANNULUS_*)  >  file (YAML)  >  defaults
 //! ```
 //!
-//! Each layer is a [`Partial`]; laid over each other they make a [`Config`]. A key that is not known, a unit that is
-//! missing, a number out of range: each is an error that says where it stands and what would be right, and the node does
-//! not start. An empty variable is not set. Variables that begin with `ANNULUS_` and are no setting are left alone, because Kubernetes makes such
-//! variables for every service of that name.
+//! Each layer is a [`Partial`], and the merged layers form a [`Config`]. An unknown key, a missing unit or a number out
+//! of range prevents the start. The error has the location and the allowed values.
+//!
+//! An empty variable counts as unset. Unknown `ANNULUS_*` variables are ignored, because Kubernetes defines such
+//! variables for every Service with that name.
 
 mod security;
 #[cfg(test)]
@@ -30,7 +31,7 @@ use crate::files::yaml::Documents;
 use crate::files::{self, Mistake, plain};
 use crate::units;
 
-/// Why there is no configuration.
+/// An error while loading the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file can't be read, or has a mistake.
@@ -39,24 +40,18 @@ pub enum Error {
     /// The security settings contradict each other.
     #[error("{0}")]
     Security(annulus_access::Invalid),
-    /// A variable of the environment says something that it can't.
+    /// An environment variable has an invalid value.
     #[error("{variable}: {reason}")]
-    Environment {
-        /// The variable.
-        variable: String,
-        /// What is wrong, and what would be right.
-        reason: String,
-    },
+    Environment { variable: String, reason: String },
     /// A setting without a default was not given.
     #[error(
-        "`{key}` is missing: {hint}; give it in the file as `{key}`, in the environment as {variable}, or as a flag"
+        "`{key}` is missing: {hint}; set it in the file as `{key}`, in the environment as {variable}, or as a \
+         flag"
     )]
     Missing {
-        /// The setting.
         key: &'static str,
-        /// Its variable.
         variable: String,
-        /// What it is for.
+        /// Purpose of the setting.
         hint: &'static str,
     },
 }
@@ -73,7 +68,7 @@ pub struct Size<const MIN: u64, const MAX: u64>(u64);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span<const MIN_MS: u64, const MAX_MS: u64>(u64);
 
-/// An address that others reach this member at: `host:port`.
+/// An address in the form `host:port`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address(String);
 
@@ -81,31 +76,31 @@ pub struct Address(String);
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Addresses(Vec<Address>);
 
-/// What is logged: a level, or directives such as `info,annulus_node=debug`.
+/// A log filter: a level, or directives such as `info,annulus_node=debug`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Level(String);
 
-/// How log lines are written.
+/// Format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
     /// One JSON object per line.
     Json,
 }
 
-/// What is done with a volume that must not be voted from any more.
+/// Action for a volume that is damaged or has lost acknowledged writes. Such a volume must not vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OnDamage {
     /// The member does not start.
     #[default]
     Stop,
-    /// The volume is set aside at the next start, and the member begins anew with another id.
+    /// The next start moves the data aside, and the member starts empty with a new id.
     Quarantine,
 }
 
-/// Largest file.
+/// Maximum size of the configuration file.
 const MAX_FILE_BYTES: u64 = MIB;
 
 const KIB: u64 = 1024;
@@ -119,7 +114,7 @@ pub type Weight = Count<1, 1000>;
 pub type Lanes = Count<1, 256>;
 /// Number of connections.
 pub type Connections = Count<1, 1_000_000>;
-/// Largest value.
+/// Size limit of a value.
 pub type ValueSize = Size<1, { MAX_VALUE_BYTES as u64 }>;
 /// Size of an overlay.
 pub type OverlaySize = Size<MIB, { 4 * GIB }>;
@@ -127,59 +122,52 @@ pub type OverlaySize = Size<MIB, { 4 * GIB }>;
 pub type OverlayAge = Span<100, DAY_MS>;
 /// Size of a lane's cache.
 pub type CacheSize = Size<MIB, { 1024 * GIB }>;
-/// Bytes a second.
+/// Bytes per second.
 pub type MoveRate = Size<MIB, { 4 * GIB }>;
-/// Election timeout.
+/// Time without a leader before a follower starts an election.
 pub type ElectionTimeout = Span<100, 60_000>;
-/// How long a member that ends still serves.
+/// Time for which a member keeps serving after the stop signal.
 pub type StopDelay = Span<0, 300_000>;
 
-/// What the node is to be.
+/// The complete, validated settings of a member. See docs/configuration.md.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Config {
-    /// The member's name among people: unique in its store, never reused.
+    /// Human-readable name: unique in the store, and never reused.
     pub name: String,
-    /// The zone it runs in; empty when zones are not told apart.
+    /// Empty if zones are not used.
     pub zone: String,
-    /// Its share of the partitions relative to others; 100 is ordinary.
+    /// Share of the partitions, relative to other members. The default is 100.
     pub weight: Weight,
-    /// The directory that holds its data.
+    /// Data directory.
     pub data: PathBuf,
-    /// Where it listens for clients.
     pub client_listen: SocketAddr,
-    /// Where clients reach it.
+    /// Address that clients connect to.
     pub client_advertise: Address,
-    /// Where it listens for the operator.
     pub admin_listen: SocketAddr,
-    /// Where the operator reaches it.
+    /// Address that the operator connects to.
     pub admin_advertise: Address,
-    /// Where it listens for other members.
     pub peer_listen: SocketAddr,
-    /// Where other members reach it.
+    /// Address that other members connect to.
     pub peer_advertise: Address,
-    /// Peer addresses at which other members may be, for members that have other addresses than when they joined.
+    /// Additional peer addresses to try, for members whose address has changed since they joined.
     pub peers: Addresses,
-    /// How many lanes a new volume gets; `None`: half the cores, at least one. A volume keeps the number it was made with.
+    /// Number of lanes of a new volume. The default is half the cores, at least one. An existing volume keeps its
+    /// number.
     pub lanes: Option<Lanes>,
-    /// The largest value that is taken.
     pub max_value_bytes: ValueSize,
-    /// How many connections the client port holds open.
+    /// Maximum number of open connections on the client port.
     pub max_connections: Connections,
-    /// When an overlay is written to redb.
     pub overlay: Overlay,
-    /// What is done with a volume that is damaged, or has lost what it had acknowledged.
     pub on_damage: OnDamage,
-    /// How much memory redb's cache takes, for each lane.
+    /// Size of the redb cache of each lane.
     pub cache_bytes: CacheSize,
-    /// How many bytes of replicas each lane sends to other members in a second at most; less while clients' writes wait
-    /// longer for that.
+    /// Maximum bytes per second of replica data that each lane sends to other members. The lane sends less while moves
+    /// delay the writes of clients.
     pub max_move_rate: MoveRate,
-    /// How long a follower waits for its leader before it asks for an election.
     pub election_timeout: ElectionTimeout,
-    /// For how long a member that is told to end still takes requests, though it is not ready any more: whoever finds
-    /// members by that hears of it a little later.
+    /// Time for which a stopping member still accepts requests although it is no longer ready. Service discovery
+    /// notices the change with a delay.
     pub stop_delay: StopDelay,
-    /// What is logged, and how.
     pub log: Log,
     /// Whether clients need credentials, until the store has a policy.
     pub clients: Clients,
@@ -189,27 +177,23 @@ pub struct Config {
     pub audit_log: Option<PathBuf>,
 }
 
-/// When an overlay is written to redb: at a size or at an age, whichever comes first.
+/// Limits of an overlay. It is written to redb when it reaches either one.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Overlay {
-    /// The size.
     pub max_bytes: OverlaySize,
-    /// The age.
     pub max_age: OverlayAge,
 }
 
-/// What is logged, and how.
+/// Logging settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Log {
-    /// How lines are written.
     pub format: LogFormat,
-    /// What is logged.
     pub level: Level,
 }
 
 macro_rules! settings {
     ($($(#[$doc:meta])* $($path:ident).+ : $type:ty = $key:literal $variable:literal;)*) => {
-        /// The settings by their keys in the file and their variables in the environment.
+        /// The file key and the environment variable of each setting.
         pub const SETTINGS: &[(&str, &str)] = &[$(($key, $variable),)*];
 
         impl Partial {
@@ -221,7 +205,7 @@ macro_rules! settings {
                 Ok(())
             }
 
-            /// Lays `over` over this: what it sets counts, what it leaves out stays.
+            /// Overrides every setting that `over` has.
             fn overlay_with(&mut self, over: Self) {
                 $(if let Some(value) = over.$($path).+ { self.$($path).+ = Some(value); })*
             }
@@ -263,10 +247,9 @@ settings! {
     audit_log: PathBuf = "audit_log" "ANNULUS_AUDIT_LOG";
 }
 
-/// A layer of the configuration: each setting, if the layer gives it. The fields mean what they mean in [`Config`].
+/// One layer of the configuration: the fields of [`Config`], each optional.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[allow(missing_docs, reason = "each field is told of in `Config`")]
 pub struct Partial {
     pub name: Option<String>,
     pub zone: Option<String>,
@@ -297,7 +280,6 @@ pub struct Partial {
 /// A layer of [`Overlay`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[allow(missing_docs, reason = "each field is told of in `Overlay`")]
 pub struct PartialOverlay {
     pub max_bytes: Option<OverlaySize>,
     pub max_age: Option<OverlayAge>,
@@ -306,16 +288,15 @@ pub struct PartialOverlay {
 /// A layer of [`Log`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[allow(missing_docs, reason = "each field is told of in `Log`")]
 pub struct PartialLog {
     pub format: Option<LogFormat>,
     pub level: Option<Level>,
 }
 
 impl Config {
-    /// Lays `flags` over the environment over `file` over the defaults.
+    /// Loads the configuration. The precedence is `flags`, environment, `file`, defaults.
     pub fn load(file: Option<&Path>, flags: Partial) -> Result<Self, Error> {
-        // A variable that is not Unicode can't be one of ours; `std::env::vars` would panic at it.
+        // `std::env::vars` panics on a variable that is not Unicode. Such a variable can't be a setting.
         let environment =
             std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         Self::layered(file, environment, flags)
@@ -334,7 +315,7 @@ impl Config {
 }
 
 impl Partial {
-    /// The settings in a YAML file. An empty file has none.
+    /// Reads settings from a YAML file, which may be empty.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = files::load(path, MAX_FILE_BYTES).map_err(Error::File)?;
         Self::parse(&text).map_err(|mistake| Error::File(files::Error::mistake(path, mistake)))
@@ -350,7 +331,7 @@ impl Partial {
         }
     }
 
-    /// The settings in variables of the environment. An empty variable is not set.
+    /// Reads settings from environment variables. An empty variable counts as unset.
     pub fn from_environment(variables: impl IntoIterator<Item = (String, String)>) -> Result<Self, Error> {
         let mut partial = Self::default();
         for (variable, text) in variables.into_iter().filter(|(_, text)| !text.trim().is_empty()) {
@@ -407,53 +388,53 @@ fn missing(key: &'static str, hint: &'static str) -> Error {
     Error::Missing { key, variable: variable.to_owned(), hint }
 }
 
-/// Where others reach a listener: where it listens, unless that is every address of the machine.
+/// Returns the address to advertise. The default is the listen address, unless that is a wildcard.
 fn advertised(given: Option<Address>, listen: SocketAddr, key: &'static str) -> Result<Address, Error> {
     match given {
         Some(address) => Ok(address),
         None if listen.ip().is_unspecified() => {
-            Err(missing(key, "it listens on every address, so others must be told which one to use"))
+            Err(missing(key, "it listens on every address, so other hosts need to know which one to connect to"))
         }
         None => Ok(Address(listen.to_string())),
     }
 }
 
 impl<const MIN: u64, const MAX: u64> Count<MIN, MAX> {
-    /// The number, if it is in range.
+    /// Returns `None` if the number is out of range.
     pub fn new(number: u64) -> Option<Self> {
         (MIN..=MAX).contains(&number).then_some(Self(number))
     }
 
-    /// The number.
+    /// Returns the number.
     pub fn get(self) -> u64 {
         self.0
     }
 
-    /// The number, as lengths are counted.
+    /// Returns the number, saturating at `usize::MAX`.
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
 
 impl<const MIN: u64, const MAX: u64> Size<MIN, MAX> {
-    /// The size, if it is in range.
+    /// Returns `None` if the size is out of range.
     pub fn new(bytes: u64) -> Option<Self> {
         (MIN..=MAX).contains(&bytes).then_some(Self(bytes))
     }
 
-    /// In bytes.
+    /// Returns the size in bytes.
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
 
 impl<const MIN_MS: u64, const MAX_MS: u64> Span<MIN_MS, MAX_MS> {
-    /// The duration, if it is in range.
+    /// Returns `None` if the duration is out of range.
     pub fn from_millis(millis: u64) -> Option<Self> {
         (MIN_MS..=MAX_MS).contains(&millis).then_some(Self(millis))
     }
 
-    /// As a duration.
+    /// Returns the duration.
     pub fn get(self) -> std::time::Duration {
         std::time::Duration::from_millis(self.0)
     }
@@ -517,7 +498,7 @@ impl FromStr for Addresses {
 }
 
 impl Addresses {
-    /// All of them, as text.
+    /// Returns the addresses as strings.
     pub fn to_vec(&self) -> Vec<String> {
         self.0.iter().map(ToString::to_string).collect()
     }
@@ -529,13 +510,13 @@ impl FromStr for Level {
     fn from_str(text: &str) -> Result<Self, String> {
         let refuse = |fault: &dyn fmt::Display| {
             format!(
-                "`{text}` is not a level ({fault}); it is error, warn, info, debug, trace or off, or directives such as info,annulus_node=debug"
+                "`{text}` is not a level ({fault}); use error, warn, info, debug, trace or off, or directives such as info,annulus_node=debug"
             )
         };
         if text.is_empty() {
             return Err(refuse(&"it is empty"));
         }
-        // A lone word that is no level would be taken for the name of a module, and log nothing but that.
+        // The filter would treat an unknown word as a module name, and log only that module.
         let levels = ["error", "warn", "info", "debug", "trace", "off"];
         let lone =
             |part: &str| !part.contains(['=', '[', ':']) && !levels.contains(&part.to_ascii_lowercase().as_str());
@@ -554,7 +535,7 @@ impl FromStr for LogFormat {
         match text {
             "text" => Ok(Self::Text),
             "json" => Ok(Self::Json),
-            _ => Err(format!("`{text}` is not a format; it is text or json")),
+            _ => Err(format!("`{text}` is not a format; use text or json")),
         }
     }
 }
@@ -566,7 +547,7 @@ impl FromStr for OnDamage {
         match text {
             "stop" => Ok(Self::Stop),
             "quarantine" => Ok(Self::Quarantine),
-            _ => Err(format!("`{text}` is not a way to deal with damage; it is stop or quarantine")),
+            _ => Err(format!("`{text}` is not an action for a damaged volume; use stop or quarantine")),
         }
     }
 }
@@ -578,14 +559,14 @@ impl Default for Level {
 }
 
 impl Address {
-    /// As text.
+    /// Returns `host:port`.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl Level {
-    /// As directives for the filter.
+    /// Returns the filter directives.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -676,7 +657,7 @@ macro_rules! as_text {
     ($([$($generics:tt)*] $type:ty;)*) => {$(
         impl<'de, $($generics)*> Deserialize<'de> for $type {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                // In YAML, `off` and `1e3` are no texts by themselves.
+                // YAML would read `off` as a boolean and `1e3` as a number.
                 deserializer.deserialize_str(Scalar(std::marker::PhantomData))
             }
         }

@@ -1,4 +1,4 @@
-//! A member of the store as a process: the shell around `annulus-core`.
+//! The member process of a store: I/O, threads and HTTP around `annulus-core`.
 //!
 //! ```text
 //!  clients ─▶ http ─▶ router ─▶ runtime (lanes) ─▶ storage
@@ -6,7 +6,7 @@
 //!  node: puts them together, starts and stops them
 //! ```
 //!
-//! The core decides; everything here carries out. No module here knows Raft.
+//! The core makes the decisions, and this crate executes them. It contains no Raft logic.
 
 pub mod budgets;
 pub mod config;
@@ -25,5 +25,5 @@ pub mod units;
 
 /// The limit on open files, for commands that open many connections.
 pub use annulus_net::open_files;
-/// What a member keeps on disk.
+/// The on-disk storage of a member.
 pub use annulus_storage as storage;

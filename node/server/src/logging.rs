@@ -1,5 +1,5 @@
-//! Logs go to standard error, as text for people (in colour when it is a terminal) or as JSON for machines. Keys, values
-//! and credentials are never logged.
+//! Logging to standard error, as text (in colour on a terminal) or as JSON. Keys, values and credentials are never
+//! logged.
 
 use std::io::{self, IsTerminal};
 
@@ -9,18 +9,17 @@ use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use crate::config::{Log, LogFormat};
 
-/// Why logging could not begin.
+/// An error while setting up logging.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The directives of the level are not understood. [`crate::config::Level`] refuses such before.
-    #[error("the log level is not understood")]
+    /// Invalid filter directives. [`crate::config::Level`] normally rejects them earlier.
+    #[error("the log level is invalid")]
     Filter(#[from] tracing_subscriber::filter::ParseError),
-    /// The process logs somewhere else already.
-    #[error("the process logs already")]
+    #[error("logging is already initialized")]
     Install(#[from] TryInitError),
 }
 
-/// Begins to log. Once per process.
+/// Installs the global logger. Call it once per process.
 pub fn init(log: &Log) -> Result<(), Error> {
     // Any client could fill the log with warnings of rustls. A later directive can enable them.
     let filter = EnvFilter::try_new(format!("rustls=off,{}", log.level))?;

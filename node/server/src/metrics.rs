@@ -1,7 +1,7 @@
-//! What the node counts, and how it is read: OpenMetrics text, for Prometheus.
+//! The metrics registry of a member, exported as OpenMetrics text for Prometheus.
 //!
-//! The metrics of the edge and of transactions stand here; other parts register theirs through [`Metrics::register`]. On the hot path nothing
-//! looks a label up: each combination of labels is resolved once and then found by index.
+//! This module defines the HTTP and transaction metrics. Other modules add theirs with [`Metrics::register`]. The hot
+//! path never looks up a label: each combination of labels is resolved once and then found by index.
 
 use std::fmt;
 use std::sync::atomic::AtomicI64;
@@ -25,14 +25,12 @@ use annulus_http::route::Route;
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
-    /// What the HTTP edge counts.
     pub http: HttpMetrics,
-    /// What is counted of transactions.
     pub txns: TxnMetrics,
 }
 
 impl Metrics {
-    /// The metrics of the edge and of transactions, and nothing else yet.
+    /// Creates a registry with the HTTP and transaction metrics.
     pub fn new() -> Self {
         let mut registry = Registry::with_prefix("annulus");
         let http = HttpMetrics::new(&mut registry);
@@ -40,12 +38,12 @@ impl Metrics {
         Self { registry: Mutex::new(registry), http, txns }
     }
 
-    /// Lets another part of the node register its metrics; their names get the prefix `annulus_`.
+    /// Registers additional metrics. Their names get the prefix `annulus_`.
     pub fn register(&self, register: impl FnOnce(&mut Registry)) {
         register(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// All of them as OpenMetrics text.
+    /// Encodes all metrics as OpenMetrics text.
     pub fn encode(&self) -> Result<String, fmt::Error> {
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
         let mut written = String::with_capacity(16 * 1024);
@@ -62,7 +60,7 @@ impl Default for Metrics {
 
 /// Number of routes in the metrics.
 pub const ROUTES: usize = Route::ALL.len();
-/// The methods that are told apart in the metrics.
+/// Values of the `method` label.
 const METHODS: [&str; 6] = ["GET", "PUT", "DELETE", "HEAD", "POST", "other"];
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -77,7 +75,7 @@ struct RouteLabels {
     route: &'static str,
 }
 
-/// What the HTTP edge counts.
+/// Request counts, latencies and resource use of the HTTP server.
 #[derive(Debug)]
 pub struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
@@ -86,15 +84,13 @@ pub struct HttpMetrics {
     resolved_latency: [OnceLock<Histogram>; ROUTES],
     /// Error responses.
     pub problems: ReportedProblems,
-    /// Bytes of request and answer bodies held now.
+    /// Size of the request and response bodies in memory.
     pub bytes_in_flight: Gauge<i64, AtomicI64>,
-    /// Connections open on the client port.
     pub client_connections: Gauge<i64, AtomicI64>,
-    /// Connections open on the admin port.
     pub admin_connections: Gauge<i64, AtomicI64>,
     /// Requests that wait for a lock now.
     pub lock_waits: Gauge<i64, AtomicI64>,
-    /// Connections turned away because too many were open.
+    /// Connections that were rejected at the connection limit.
     pub connections_refused: Counter,
 }
 
@@ -113,23 +109,31 @@ impl HttpMetrics {
             connections_refused: Counter::default(),
         };
         let http = registry.sub_registry_with_prefix("http");
-        http.register("requests", "Requests answered", metrics.requests.clone());
+        http.register("requests", "Completed requests", metrics.requests.clone());
         http.register_with_unit(
             "request_duration",
-            "From the head of a request to its answer",
+            "Time from the head of a request to its response",
             Unit::Seconds,
             metrics.latency.clone(),
         );
         metrics.problems.register(http);
-        http.register("bytes_in_flight", "Bytes of bodies held now", metrics.bytes_in_flight.clone());
+        http.register(
+            "bytes_in_flight",
+            "Size of the request and response bodies in memory",
+            metrics.bytes_in_flight.clone(),
+        );
         http.register("client_connections", "Open connections to the client port", metrics.client_connections.clone());
         http.register("admin_connections", "Open connections to the admin port", metrics.admin_connections.clone());
         http.register("lock_waits", "Requests that wait for a lock now", metrics.lock_waits.clone());
-        http.register("connections_refused", "Connections turned away", metrics.connections_refused.clone());
+        http.register(
+            "connections_refused",
+            "Connections rejected at the connection limit",
+            metrics.connections_refused.clone(),
+        );
         metrics
     }
 
-    /// Counts one answered request. `route` is its index and its name.
+    /// Records a completed request. `route` is the index and the name of its route.
     pub fn observe(&self, route: (usize, &'static str), method: &http::Method, status: u16, took: Duration) {
         let (index, route) = route;
         let method = METHODS.iter().position(|name| *name == method.as_str()).unwrap_or(METHODS.len() - 1);
@@ -146,29 +150,27 @@ impl HttpMetrics {
     }
 }
 
-/// How a transaction is carried out.
+/// The `kind` label of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TxnKind {
-    /// All of it is in one partition.
+    /// All keys are in one partition.
     One,
-    /// It is in several partitions.
+    /// The keys are in several partitions.
     Several,
-    /// It only reads, and holds nothing.
+    /// Read-only, without holds.
     Snapshot,
 }
 
-/// What comes of a transaction.
+/// The `outcome` label of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TxnOutcome {
-    /// It is committed, and its conditions held.
+    /// Committed, with all conditions true.
     Committed,
-    /// A condition did not hold.
     ConditionFailed,
-    /// Others were in its way.
+    /// Blocked by other transactions.
     Conflict,
-    /// It was refused, or could not be carried out.
+    /// Rejected, or failed without a change.
     Failed,
-    /// That is not known.
     Unknown,
 }
 
@@ -176,7 +178,7 @@ const TXN_KINDS: [&str; 3] = ["one", "several", "snapshot"];
 const TXN_OUTCOMES: [&str; 5] = ["committed", "condition_failed", "conflict", "failed", "unknown"];
 
 impl TxnOutcome {
-    /// Its label.
+    /// Returns the label value.
     pub fn name(self) -> &'static str {
         TXN_OUTCOMES[self as usize]
     }
@@ -198,7 +200,7 @@ struct DecisionLabels {
     decision: &'static str,
 }
 
-/// What is counted of transactions.
+/// Outcomes, durations, attempts and recoveries of transactions.
 #[derive(Debug)]
 pub struct TxnMetrics {
     /// By kind and outcome.
@@ -220,11 +222,11 @@ impl TxnMetrics {
             attempts: Histogram::new([1.0, 2.0, 3.0, 5.0, 10.0, 20.0, 50.0, 100.0]),
             recoveries: Family::default(),
         };
-        registry.register("txns", "Transactions answered", outcomes);
-        let help = "From the beginning of a transaction to its answer";
+        registry.register("txns", "Completed transactions", outcomes);
+        let help = "Time from the start of a transaction to its outcome";
         registry.register_with_unit("txn_duration", help, Unit::Seconds, durations);
-        registry.register("txn_attempts", "Attempts that a transaction took", metrics.attempts.clone());
-        let help = "Abandoned transactions that were brought to their end, or could not be (unknown)";
+        registry.register("txn_attempts", "Attempts per transaction", metrics.attempts.clone());
+        let help = "Recoveries of abandoned transactions by decision (unknown: the recovery failed)";
         registry.register("txn_recoveries", help, metrics.recoveries.clone());
         metrics
     }
@@ -238,7 +240,7 @@ impl TxnMetrics {
         }
     }
 
-    /// Counts one abandoned transaction by what was decided.
+    /// Counts the recovery of an abandoned transaction.
     pub fn observe_recovery(&self, decision: &'static str) {
         self.recoveries.get_or_create(&DecisionLabels { decision }).inc();
     }

@@ -47,14 +47,14 @@ impl Findings {
         self.is_interrupted() || self.map().groups().any(|group| !remains(&self.surveys, group).has_quorum)
     }
 
-    /// Members of the newest map that were not asked yet.
-    fn unasked(&self) -> Vec<Member> {
-        let is_asked = |id| self.surveys.contains_key(id) || self.lost.contains_key(id);
-        self.map().members.iter().filter(|member| !is_asked(&member.id)).cloned().collect()
+    /// Returns the members of the newest map that were not contacted yet.
+    fn unvisited(&self) -> Vec<Member> {
+        let is_visited = |id| self.surveys.contains_key(id) || self.lost.contains_key(id);
+        self.map().members.iter().filter(|member| !is_visited(&member.id)).cloned().collect()
     }
 }
 
-/// Asks all members for their copies. Changes nothing.
+/// Collects the state of all copies from all members. Changes nothing.
 pub(crate) async fn examine(router: &impl Router) -> Result<Findings, Error> {
     let own = router.status();
     let survey = router.recovery_step(None, Request { member: own.id, step: Step::Survey }).await;
@@ -64,8 +64,9 @@ pub(crate) async fn examine(router: &impl Router) -> Result<Findings, Error> {
     }
     let mut findings = Findings { surveys: Surveys::from([(own.id, survey)]), lost: BTreeMap::new() };
     // A member can have a newer map with further members.
-    while let unasked @ [_, ..] = &findings.unasked()[..] {
-        for (member, found) in unasked.iter().zip(join_all(unasked.iter().map(|member| find(router, member))).await) {
+    while let unvisited @ [_, ..] = &findings.unvisited()[..] {
+        for (member, found) in unvisited.iter().zip(join_all(unvisited.iter().map(|member| find(router, member))).await)
+        {
             match found.map_err(|reason| Error::Unable { name: member.name.clone(), reason })? {
                 Found::Running(survey) => drop(findings.surveys.insert(member.id, survey)),
                 Found::Lost(reason) => drop(findings.lost.insert(member.id, reason)),
@@ -102,7 +103,7 @@ async fn find(router: &impl Router, member: &Member) -> Result<Found, String> {
     Ok(Found::Lost(reason))
 }
 
-/// Recovers the store without these members. Returns the final surveys, and the plan that was made from them.
+/// Recovers the store without these members. Returns the final surveys, and the plan that is based on them.
 pub(crate) async fn recover(router: &impl Router, give_up: &BTreeSet<MemberId>) -> Result<(Findings, Plan), Error> {
     let mut findings = examine(router).await?;
     if !findings.is_needed() {
@@ -120,7 +121,7 @@ pub(crate) async fn recover(router: &impl Router, give_up: &BTreeSet<MemberId>) 
     if let Some(survey) = findings.surveys.values_mut().find(|survey| survey.map.epoch < before.epoch) {
         survey.map = before.clone();
     }
-    if !findings.unasked().is_empty() || left.iter().any(|member| findings.map().member(member.id).is_none()) {
+    if !findings.unvisited().is_empty() || left.iter().any(|member| findings.map().member(member.id).is_none()) {
         return Err(Error::Interrupted("the member list has changed".to_owned()));
     }
     let plan = Plan::new(&findings.surveys, number, Clock::wall_ms());

@@ -1,47 +1,31 @@
-//! Durations and sizes as people write them: `30s`, `64MiB`, `1.5Gi`. A number without a unit is rejected, because readers would
+//! Parses and formats durations and sizes: `30s`, `64MiB`, `1.5Gi`. A number without a unit is rejected, because readers would
 //! assume different units.
 
 use std::time::Duration;
 
 use annulus_crds::quantity;
 
-/// Why a text is not a duration or a size.
+/// An error while parsing a duration or a size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// It does not begin with a whole number.
+    /// The text does not begin with a number.
     #[error("it must be a whole number with a unit, such as {example}")]
-    NoNumber {
-        /// One that is right.
-        example: &'static str,
-    },
+    NoNumber { example: &'static str },
     /// A decimal fraction where only whole numbers are read.
     #[error("it must be a whole number; write it in a smaller unit, such as {example}")]
-    Fraction {
-        /// One that is right.
-        example: &'static str,
-    },
-    /// A number, and no unit.
+    Fraction { example: &'static str },
     #[error("a unit is missing; write one of {units} after the number, such as {example}")]
-    NoUnit {
-        /// The units there are.
-        units: &'static str,
-        /// One that is right.
-        example: &'static str,
-    },
-    /// A unit that is not one.
+    NoUnit { units: &'static str, example: &'static str },
     #[error("the unit is unknown; the units are {units}")]
-    UnknownUnit {
-        /// The units there are.
-        units: &'static str,
-    },
-    /// More than fits into 64 bits.
+    UnknownUnit { units: &'static str },
+    /// The value does not fit into 64 bits.
     #[error("the number is too large")]
     TooLarge,
 }
 
-/// The units of durations.
+/// The units of durations, as listed in error messages.
 pub const DURATION_UNITS: &str = "ms, s, m, h, d";
-/// The units of sizes.
+/// The units of sizes, as listed in error messages.
 pub const SIZE_UNITS: &str = "B, KiB, MiB, GiB, TiB, and those of Kubernetes (Ki, Mi, Gi, Ti, k, M, G, T)";
 
 /// Reads a duration such as `500ms`, `30s`, `5m`, `2h`, `1d`.
@@ -68,7 +52,7 @@ pub fn size(text: &str) -> Result<u64, Error> {
     quantity::size(quantity).ok_or(Error::TooLarge)
 }
 
-/// Writes a duration in the largest unit that loses nothing. What is below a millisecond is dropped.
+/// Formats a duration in the largest unit that divides it exactly. Fractions of a millisecond are dropped.
 pub fn write_duration(duration: Duration) -> String {
     let millis = duration.as_millis();
     let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
@@ -76,7 +60,7 @@ pub fn write_duration(duration: Duration) -> String {
     format!("{}{}", millis / unit.1, unit.0)
 }
 
-/// Writes a size in the largest unit that loses nothing.
+/// Formats a size in the largest unit that divides it exactly.
 pub fn write_size(bytes: u64) -> String {
     let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     let unit = units.into_iter().find(|(_, size)| bytes > 0 && bytes.is_multiple_of(*size)).unwrap_or(("B", 1));
@@ -110,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_and_sizes_are_read_with_their_unit_and_written_back() {
+    fn durations_and_sizes_round_trip() {
         for (text, millis) in [("500ms", 500), ("30s", 30_000), ("5m", 300_000), ("2h", 7_200_000), ("0ms", 0)] {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)));
             assert_eq!(write_duration(Duration::from_millis(millis)), text);
@@ -121,7 +105,6 @@ mod tests {
         }
     }
 
-    /// `1.5GiB` was rejected because of its unit.
     #[test]
     fn sizes_may_be_fractions_and_quantities_of_kubernetes() {
         for (text, bytes) in [
@@ -137,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_number_with_a_unit_is_refused_by_its_fault() {
+    fn each_invalid_input_has_its_own_error() {
         assert_eq!(duration("30"), Err(Error::NoUnit { units: DURATION_UNITS, example: "30s" }));
         for text in ["", "s", "-1s", "+1s", "NaN", " 1s", "0x1s"] {
             assert!(matches!(duration(text), Err(Error::NoNumber { .. } | Error::UnknownUnit { .. })), "{text}");

@@ -5,7 +5,7 @@ use std::fs;
 
 use super::*;
 
-/// Reads `yaml` as a file called `annulus.yaml`, and says the error with the directory left out.
+/// Reads `yaml` from a file called `annulus.yaml`. Errors omit the directory.
 fn read(yaml: &str) -> Result<Partial, String> {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("annulus.yaml");
@@ -33,7 +33,7 @@ fn a_small_file_gets_the_defaults() {
 }
 
 #[test]
-fn what_is_printed_is_read_back_as_it_was() {
+fn printed_configuration_round_trips() {
     let config = read("name: n1\ndata: /data\nlanes: 2\nzone: a\n").unwrap().complete().unwrap();
     let printed = serde_yaml::to_string(&config).unwrap();
     assert_eq!(read(&printed).unwrap().complete().unwrap(), config, "{printed}");
@@ -49,7 +49,7 @@ fn addresses_of_peers_are_a_list_or_separated_by_commas() {
 }
 
 #[test]
-fn each_mistake_in_a_file_is_told_with_its_place() {
+fn errors_in_a_file_have_line_and_column() {
     for (yaml, expected) in [
         ("name: n1\ndatta: /data\n", "annulus.yaml:2:1: unknown field `datta`, expected one of `name`, `zone`"),
         (
@@ -70,7 +70,7 @@ fn each_mistake_in_a_file_is_told_with_its_place() {
         ("weight: many\n", "annulus.yaml:1:9: weight: `many` is not a whole number"),
         ("client_advertise: node\n", "annulus.yaml:1:19: client_advertise: `node` is not an address"),
         ("client_listen: node:1\n", "annulus.yaml:1:16: client_listen: an IP address and a port are expected"),
-        ("log: {format: xml}\n", "annulus.yaml:1:15: log.format: `xml` is not a format; it is text or json"),
+        ("log: {format: xml}\n", "annulus.yaml:1:15: log.format: `xml` is not a format; use text or json"),
         ("log: {level: verbose}\n", "annulus.yaml:1:14: log.level: `verbose` is not a level"),
         ("name: n1\nname: n2\n", "annulus.yaml:2:1: `name` is set twice; the first time in line 1"),
         ("name: [a]\n", "annulus.yaml:1:1: name: text is expected, not a list"),
@@ -85,7 +85,7 @@ fn each_mistake_in_a_file_is_told_with_its_place() {
 }
 
 #[test]
-fn flags_win_over_the_environment_and_that_over_the_file() {
+fn flags_override_environment_which_overrides_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("annulus.yaml");
     fs::write(&path, "name: file\nzone: file\ndata: /file\nlog: {level: warn}\noverlay: {max_age: 1s}\n").unwrap();
@@ -128,7 +128,7 @@ fn an_empty_variable_is_not_set() {
 }
 
 #[test]
-fn a_file_is_read_like_the_others_that_people_write() {
+fn a_file_may_use_any_supported_encoding_and_yaml_notation() {
     let settings = "name: n1\r\nzone: Größe\r\ncache_bytes: 1.5Gi\r\nlog: {level: off}\r\nweight: 0x10\r\nlanes:\r\n";
     let utf16 = "\u{FEFF}".encode_utf16().chain(settings.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     for bytes in [settings.as_bytes().to_vec(), [b"\xEF\xBB\xBF", settings.as_bytes()].concat(), utf16] {
@@ -144,7 +144,7 @@ fn a_file_is_read_like_the_others_that_people_write() {
 }
 
 #[test]
-fn what_has_no_default_is_asked_for() {
+fn missing_required_settings_are_reported() {
     let error = Partial::default().complete().unwrap_err().to_string();
     assert!(error.starts_with("`name` is missing") && error.contains("ANNULUS_NAME"), "{error}");
     let everywhere = read("name: n1\ndata: /data\npeer_listen: 0.0.0.0:7270\n").unwrap();

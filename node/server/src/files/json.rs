@@ -2,7 +2,7 @@
 
 use crate::files::{Mistake, wording};
 
-/// The mistake behind a message such as `expected value at line 1 column 7`.
+/// Converts a serde_json message such as `expected value at line 1 column 7` into a [`Mistake`].
 pub fn explain(text: &str, message: &str) -> Mistake {
     let (message, place) = message.rsplit_once(" at line ").unwrap_or((message, ""));
     let mut numbers = place.split(" column ").map(|number| number.parse().unwrap_or(1_usize));
@@ -22,7 +22,7 @@ pub fn explain(text: &str, message: &str) -> Mistake {
     Mistake::at(text, at, wording::plain(message) + hint)
 }
 
-/// The byte at which an item of a list begins, such as `then[2]`, in an object that is valid JSON.
+/// Returns the byte offset of a list item, such as `then[2]`, in a valid JSON object.
 pub fn find_item(text: &str, item: &str) -> Option<usize> {
     let (list, index) = item.strip_suffix(']')?.split_once('[')?;
     let mut left: usize = index.parse().ok()?;
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_their_place_and_a_remedy() {
+    fn errors_have_a_position_and_a_remedy() {
         #[derive(Debug, Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Put {

@@ -1,6 +1,6 @@
-//! A mistake in a text, with its place.
+//! Errors in input text, with their position.
 
-/// A mistake in a text.
+/// A syntax or validation error at a line and column.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {reason}")]
 pub struct Mistake {
@@ -8,17 +8,17 @@ pub struct Mistake {
     pub line: usize,
     /// In characters, counted from 1.
     pub column: usize,
-    /// What is wrong, and what would be right.
+    /// The problem and its remedy.
     pub reason: String,
 }
 
 impl Mistake {
-    /// A mistake of the whole text.
+    /// Creates an error about the whole text, positioned at its start.
     pub fn first(reason: impl Into<String>) -> Self {
         Self { line: 1, column: 1, reason: reason.into() }
     }
 
-    /// A mistake at a byte of a text. A place beyond the end is the end.
+    /// Creates an error at a byte offset, which is clamped to the end of the text.
     pub fn at(text: &str, byte: usize, reason: impl Into<String>) -> Self {
         let before = &text[..text.floor_char_boundary(byte)];
         let line_start = before.rfind('\n').map_or(0, |end| end + 1);

@@ -1,4 +1,5 @@
-//! The reader of what people write: the configuration of a member, StorageClusters, transactions, kubeconfigs, and JSON in requests.
+//! Parsing of user input: the configuration of a member, StorageClusters, transactions, kubeconfigs, and JSON in
+//! requests.
 //!
 //! ```text
 //!  path, `-` ─▶ source ─▶ text: byte order mark, UTF-16 ─▶ yaml, json ─▶ a type, or a Mistake: line, column, reason

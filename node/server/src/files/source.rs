@@ -1,4 +1,4 @@
-//! Where a text is read from: a file, or standard input.
+//! Reads text from a file or from standard input.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -7,37 +7,20 @@ use std::path::{Path, PathBuf};
 use crate::files::Mistake;
 use crate::files::text::decode;
 
-/// Why a file can't be used.
+/// An error while reading or parsing a file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It can't be read.
     #[error("`{}` can't be read: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// It is larger than such files are.
+    Read { path: PathBuf, source: io::Error },
     #[error("`{}` has more than {max_bytes} bytes", path.display())]
-    TooLarge {
-        /// The file.
-        path: PathBuf,
-        /// The limit.
-        max_bytes: u64,
-    },
-    /// Its content is wrong.
+    TooLarge { path: PathBuf, max_bytes: u64 },
+    /// The content is invalid.
     #[error("{}:{}:{}: {}", path.display(), mistake.line, mistake.column, mistake.reason)]
-    Mistake {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        mistake: Mistake,
-    },
+    Mistake { path: PathBuf, mistake: Mistake },
 }
 
 impl Error {
-    /// A mistake in this file.
+    /// Attaches the path of the file to a [`Mistake`].
     pub fn mistake(path: &Path, mistake: Mistake) -> Self {
         Self::Mistake { path: name(path), mistake }
     }
@@ -71,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_can_not_be_used_is_named() {
+    fn errors_name_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.yaml");
         let error = |max_bytes| load(&path, max_bytes).unwrap_err().to_string();
@@ -81,7 +64,7 @@ mod tests {
         assert!(error(3).contains("has more than 3 bytes"), "{}", error(3));
         std::fs::write(&path, b"\xEF\xBB\xBFa\r\n").unwrap();
         assert_eq!(load(&path, 9).unwrap(), "a\r\n");
-        // It has no size of its own, and never ends.
+        // This file reports no size and never ends.
         assert!(matches!(load(Path::new("/dev/zero"), 9), Err(Error::TooLarge { .. })));
     }
 }

@@ -40,7 +40,7 @@ fn decode_utf8(bytes: &[u8]) -> Result<&str, Mistake> {
         let reason = if zeros > bytes.len() / 4 {
             "the text is UTF-16; save it as UTF-8"
         } else {
-            "a text has no NUL bytes; is this the right file?"
+            "the text must have no NUL bytes; is this the right file?"
         };
         return Err(Mistake::at(valid, nul, reason));
     }
@@ -53,7 +53,7 @@ fn decode_utf8(bytes: &[u8]) -> Result<&str, Mistake> {
     }
 }
 
-/// A code unit of UTF-16. Half a unit at the end becomes one that no text has.
+/// Decodes a UTF-16 code unit. A trailing odd byte becomes NUL, which the caller rejects.
 fn unit(pair: &[u8], from_bytes: fn([u8; 2]) -> u16) -> u16 {
     pair.try_into().map_or(0, from_bytes)
 }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_its_line_and_the_remedy() {
+    fn invalid_text_is_rejected_with_line_and_remedy() {
         let unmarked = utf16("name: n1\n", u16::to_le_bytes)[2..].to_vec();
         let mut cut = utf16("a\nb", u16::to_le_bytes);
         cut.pop();

@@ -1,4 +1,4 @@
-//! Messages of serde, serde_json and serde_yaml in plain words. Terms of Rust mean nothing to the people who wrote the file.
+//! Rewrites the messages of serde, serde_json and serde_yaml for users who do not know Rust.
 
 /// Longest text from the file that a message repeats, in characters.
 const MAX_SHOWN: usize = 60;
@@ -6,7 +6,7 @@ const MAX_SHOWN: usize = 60;
 const INCOMPLETE_ESCAPE: &str =
     "`\\u` needs four hexadecimal digits, and a character beyond U+FFFF is written as two of them";
 
-/// What parsers report about the form of a text, and the same in plain words.
+/// Syntax errors of the parsers, and their replacements.
 const SYNTAX: &[(&str, &str)] = &[
     // serde_json
     ("EOF while parsing a list", "the text ends inside a list; `]` is missing"),
@@ -22,7 +22,7 @@ const SYNTAX: &[(&str, &str)] = &[
     ("key must be a string", "the name of a field is expected, in double quotes"),
     ("trailing comma", "the last entry must not end with a comma"),
     ("trailing characters", "the text must end here"),
-    ("invalid escape", "`\\` and this character mean nothing; write `\\\\` for a backslash"),
+    ("invalid escape", "unknown escape sequence; write `\\\\` for a backslash"),
     ("invalid number", "this is not a number"),
     ("number out of range", "the number is too large"),
     ("invalid unicode code point", "this is not UTF-8 text"),
@@ -50,7 +50,7 @@ const SYNTAX: &[(&str, &str)] = &[
     ("control characters are not allowed", "it contains a control character; is this the right file?"),
 ];
 
-/// A message of a parser in plain words.
+/// Rewrites a parser's message in plain words.
 pub fn plain(message: &str) -> String {
     if let Some((_, plain)) = SYNTAX.iter().find(|(known, _)| message.starts_with(known)) {
         return (*plain).to_owned();
@@ -73,7 +73,7 @@ pub fn plain(message: &str) -> String {
     }
 }
 
-/// Part of a file as a message repeats it: on one line, and short.
+/// Escapes and truncates input, so that a message can quote it on one line.
 pub fn shown(text: &str) -> String {
     let is_visible = |character: &char| *character == ' ' || !(character.is_whitespace() || character.is_control());
     let mut shown = String::new();
@@ -90,7 +90,7 @@ pub fn shown(text: &str) -> String {
     shown
 }
 
-/// What would be right, by serde's name for it.
+/// Translates serde's name for the expected type.
 fn expected(name: &str) -> &str {
     match name {
         "a string" | "string" | "a borrowed string" | "str" | "a character" => "text",
@@ -112,7 +112,7 @@ fn expected(name: &str) -> &str {
     }
 }
 
-/// What was found, by serde's name for it.
+/// Translates serde's description of the value that it found.
 fn unexpected(name: &str) -> String {
     match name {
         "unit value" | "null" | "Option value" => return "an empty value".to_owned(),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_repeats_little_of_the_file_and_stays_on_its_line() {
+    fn quoted_input_is_truncated_and_escaped() {
         let long = plain(&format!("invalid type: string {:?}, expected u64", "x".repeat(1 << 20)));
         assert!(long.len() < 200 && long.ends_with('…'), "{long}");
         assert_eq!(shown("a\u{a0}b\nc\u{feff}ü"), "a\\u{a0}b\\nc\\u{feff}ü");

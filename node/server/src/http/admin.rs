@@ -1,4 +1,4 @@
-//! The admin port: how the member is, and the beginning of a store.
+//! `GET /admin/v1/status` and `POST /admin/v1/bootstrap`.
 
 use annulus_access::MemberSecurity;
 use annulus_core::id::ClusterId;
@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::edge::Edge;
-use super::members::Named;
+use super::members::MemberBody;
 use super::problem::{Kind, Problem};
 use super::ring::Id;
 use super::{Response, query};
@@ -42,7 +42,7 @@ struct Status {
     security: MemberSecurity,
 }
 
-/// How the member is.
+/// Returns the status of this member.
 pub(super) fn status<R: Router>(edge: &Edge<R>) -> Response {
     let status = edge.router.status();
     let status = Status {
@@ -79,7 +79,7 @@ struct Bootstrap {
     cluster: ClusterId,
     partitions: u32,
     replication_factor: usize,
-    members: Vec<Named>,
+    members: Vec<MemberBody>,
 }
 
 #[derive(Serialize)]
@@ -88,14 +88,14 @@ struct Bootstrapped {
     epoch: u64,
 }
 
-/// A field that stands as text.
+/// Deserializes a string field with `FromStr`.
 pub(super) fn parsed<'de, D: Deserializer<'de>, T: std::str::FromStr<Err: std::fmt::Display>>(
     from: D,
 ) -> Result<T, D::Error> {
     String::deserialize(from)?.parse().map_err(serde::de::Error::custom)
 }
 
-/// Makes the first map of a store. The same request may be repeated; another one finds that the store exists.
+/// Creates the first map of a store. The same request may be repeated, and a different one gets a conflict.
 pub(super) async fn bootstrap<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
@@ -112,13 +112,13 @@ pub(super) async fn bootstrap<R: Router>(
     }
 }
 
-/// Reads the JSON of a request. Editors of Windows put a byte order mark before it.
+/// Parses a JSON body. Skips the byte order mark that Windows editors add.
 pub(super) fn from_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
     let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
     serde_json::from_slice(body).map_err(|error| {
         let text = String::from_utf8_lossy(body);
         let begin = text.len() - text.trim_start().len();
-        // The items of a list would be taken for the fields of the object that every request has.
+        // serde would read the items of a list as the fields of the request.
         let mistake = match text[begin..].starts_with('[') {
             true => Mistake::at(&text, begin, "an object is expected, not a list"),
             false => files::json::explain(&text, &error.to_string()),
@@ -128,8 +128,8 @@ pub(super) fn from_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Pro
 }
 
 fn first_map(body: &[u8]) -> Result<Map, Problem> {
-    let asked: Bootstrap = from_json(body)?;
-    let members = asked.members.into_iter().map(|member| Member {
+    let request: Bootstrap = from_json(body)?;
+    let members = request.members.into_iter().map(|member| Member {
         id: member.id,
         name: member.name,
         zone: member.zone,
@@ -139,7 +139,7 @@ fn first_map(body: &[u8]) -> Result<Map, Problem> {
         peer_address: member.peer_address,
         admin_address: member.admin_address,
     });
-    Map::bootstrap(asked.cluster, asked.partitions, asked.replication_factor, members.collect())
+    Map::bootstrap(request.cluster, request.partitions, request.replication_factor, members.collect())
         .map_err(|error| Problem::new(Kind::InvalidBootstrap, error.to_string()))
 }
 

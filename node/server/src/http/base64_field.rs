@@ -4,12 +4,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-/// Decodes the text of a field such as `then[1].get.key_base64`. The error says what is wrong with the text, and where.
+/// Decodes a field such as `then[1].get.key_base64`. The error has the cause and the position.
 pub(super) fn decode(field: &str, text: &str) -> Result<Bytes, String> {
     STANDARD.decode(text).map(Bytes::from).map_err(|_| format!("`{field}` is not valid base64: {}", mistake(text)))
 }
 
-/// What is wrong with a text that is not base64. Characters are counted from 1.
+/// Explains why a text is not valid base64. Characters are counted from 1.
 fn mistake(text: &str) -> String {
     let data = text.trim_end_matches('=');
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || matches!(character, '+' | '/');
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistake_has_its_place_and_a_remedy() {
+    fn errors_have_a_position_and_a_remedy() {
         for (text, mistake) in [
             ("%%", "character 1 is `%`; only letters without accents"),
             ("YWJj\nYWJj", "character 5 is `\\n`; only letters"),

@@ -1,6 +1,22 @@
 //! The sender of a request, and its rights.
 //!
-//! A handler checks each key and lock here before it sends anything to a partition. So a 403 never depends on what the store holds.
+//! # Invariants
+//!
+//! No key or lock reaches a partition before the caller's right to it was checked here. So a 403 never depends on the
+//! stored data.
+//!
+//! # Why the receiving member checks the rules
+//!
+//! Partitions know nothing about subjects. The member that receives a request checks it before forwarding, and members
+//! trust each other through mutual TLS. That is why `Authenticated` requires TLS on the peer port.
+//!
+//! - Results of earlier requests are private because their stored names contain a hash of the subject. With an owner in
+//!   each record, a conflict would reveal which ids other subjects use.
+//! - A listing reads only the allowed prefixes. Filtering afterwards would make its duration and its cursor depend on
+//!   the keys of other subjects.
+//!
+//! This has costs. A compromised member has access to all data. A member without a majority applies old rules to stale
+//! reads, and to the partitions that it still reaches. A request that was accepted before a revocation completes.
 
 use std::sync::Arc;
 
@@ -116,7 +132,7 @@ impl Caller {
         }
     }
 
-    /// Removes what a problem contains about other clients of a lock, unless the caller may inspect it.
+    /// Removes details about other clients of a lock from a problem, unless the caller may inspect the lock.
     pub(super) fn hide_holders(&self, lock: &[u8], problem: Problem) -> Problem {
         if self.may(Can::Inspect, lock) {
             problem

@@ -1,7 +1,7 @@
 //! `If-Match` and `If-None-Match` (RFC 9110, 13.1). The entity tag of version 17 is `"17"`.
 //!
 //! Proxies that compress responses change their tags: nginx sends `W/"17"`, Apache `"17-gzip"`. Clients send these tags back, so they
-//! stand for version 17, too. RFC 9110 lets no weak tag satisfy `If-Match`, because a weak tag may belong to several contents. A version
+//! mean version 17, too. RFC 9110 lets no weak tag satisfy `If-Match`, because a weak tag may belong to several contents. A version
 //! belongs to one.
 
 use annulus_core::partition::Condition;
@@ -10,13 +10,14 @@ use http::{HeaderMap, HeaderValue};
 
 use super::problem::{Kind, Problem};
 
-/// What proxies append to a tag, after one or two hyphens, when they compress the content.
+/// Suffixes that proxies append to a tag, after one or two hyphens, when they compress the content.
 const CODINGS: [&[u8]; 4] = [b"gzip", b"br", b"zstd", b"deflate"];
 
 /// The version of a key that does not exist. No entry of a log has this index, and other stores use it in the same way.
 const ABSENT: u64 = 0;
 
-/// Most versions in the `If-Match` of a write with an `Idempotency-Key`. A repetition may have to try each of them.
+/// Maximum number of versions in the `If-Match` of a write with an `Idempotency-Key`. A retry may have to try each of
+/// them.
 const MAX_NAMED_VERSIONS: usize = 8;
 
 /// Entity tags of one header.
@@ -57,7 +58,7 @@ impl Conditions {
         self.if_none_match.as_ref().is_some_and(|tags| tags.contain(Some(version)))
     }
 
-    /// The condition of the partition that means the same. `None` if there is none: then the version must be read first.
+    /// Returns the equivalent condition of a partition. If there is none, the caller must read the version first.
     pub(super) fn as_one(&self) -> Option<Condition> {
         let excluded = self.if_none_match.as_ref().filter(|tags| **tags != Tags::Versions(Vec::new()));
         match (&self.if_match, excluded) {
@@ -81,7 +82,8 @@ impl Conditions {
         }
     }
 
-    /// Rejects the conditions of a write with an `Idempotency-Key` if a repetition could not find the outcome of the first attempt.
+    /// Rejects the conditions of a write with an `Idempotency-Key` if a retry could not find the outcome of the first
+    /// attempt.
     pub(super) fn check_repeatable(&self) -> Result<(), Problem> {
         let has_few = |versions: &[u64]| versions.len() <= MAX_NAMED_VERSIONS;
         if self.as_one().is_some() || self.versions().is_some_and(has_few) {
@@ -154,7 +156,7 @@ fn tags(value: &HeaderValue) -> Option<Tags> {
     (count > 0).then_some(Tags::Versions(versions))
 }
 
-/// The version that a tag stands for, without its quotes.
+/// Parses the version in an unquoted tag.
 fn version(tag: &[u8]) -> Option<u64> {
     let digits = tag.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (digits, suffix) = tag.split_at(digits);
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_on_one_version_is_left_to_the_partition_however_proxies_write_it() {
+    fn a_single_version_becomes_a_partition_condition_in_every_proxy_notation() {
         for text in [
             "\"17\"",
             "W/\"17\"",
@@ -224,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_entity_tag_is_rejected_and_what_is_no_version_matches_none() {
+    fn invalid_tags_are_rejected_and_foreign_tags_match_nothing() {
         for text in ["17", "", ",", "\"", "\"17", "\"1\" \"2\"", "\"1\"2", "*, \"1\"", "w/\"1\"", "W/*", "**"] {
             assert!(read(&[text], &[]).is_err(), "{text}");
             assert!(read(&[], &[text]).is_err(), "{text}");

@@ -1,12 +1,11 @@
-//! The place in a listing where the next page begins, as the client carries it.
+//! The pagination cursor of listings.
 //!
 //! ```text
-//! base64url, no padding:  1 byte version = 1 │ 8 bytes checksum │ the last name given
+//! base64url, no padding:  1 byte version = 1 │ 8 bytes checksum │ last name of the page
 //! checksum = first 8 bytes of SHA-256(listing ‖ cluster ‖ length of prefix (8 bytes, little-endian) ‖ prefix ‖ name)
 //! ```
 //!
-//! The checksum is no secret: it finds mistakes, such as a cursor of another store, another listing or prefix, or one cut
-//! short.
+//! The checksum is not a secret. It detects truncated cursors, and cursors of another store, listing or prefix.
 
 use annulus_core::id::ClusterId;
 use annulus_core::partition::MAX_KEY_BYTES;
@@ -19,7 +18,7 @@ use super::problem::{Kind, Problem};
 
 const VERSION: u8 = 1;
 
-/// The cursor of a page that ended with this name.
+/// Encodes the cursor of a page that ends with `last`.
 pub(super) fn write(listing: &str, cluster: ClusterId, prefix: &[u8], last: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(9 + last.len());
     bytes.push(VERSION);
@@ -28,7 +27,7 @@ pub(super) fn write(listing: &str, cluster: ClusterId, prefix: &[u8], last: &[u8
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The name after which the page of this cursor begins.
+/// Decodes a cursor into the last name of the previous page.
 pub(super) fn read(listing: &str, cluster: ClusterId, prefix: &[u8], cursor: &str) -> Result<Bytes, Problem> {
     let last = URL_SAFE_NO_PAD.decode(cursor).ok().and_then(|bytes| {
         let (version, rest) = bytes.split_first()?;
@@ -38,7 +37,7 @@ pub(super) fn read(listing: &str, cluster: ClusterId, prefix: &[u8], cursor: &st
         (ours && fits).then(|| Bytes::copy_from_slice(last))
     });
     last.ok_or_else(|| {
-        let detail = "`cursor` is not one that this store gave out for this prefix; begin again without a cursor";
+        let detail = "`cursor` was not issued by this store for this prefix; start again without a cursor";
         Problem::new(Kind::InvalidCursor, detail).with("parameter", "cursor")
     })
 }
@@ -61,7 +60,7 @@ mod tests {
     const KEYS: &str = "annulus cursor";
 
     #[test]
-    fn a_cursor_is_read_back_as_it_was_written() {
+    fn a_cursor_round_trips() {
         for last in [&b"a/1"[..], b"a/", &[b"a/".to_vec(), vec![0xff; 4094]].concat()] {
             let cursor = write(KEYS, CLUSTER, b"a/", last);
             assert_eq!(read(KEYS, CLUSTER, b"a/", &cursor).unwrap(), last);
@@ -69,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_that_is_forged_cut_short_or_of_elsewhere_is_refused() {
+    fn altered_truncated_and_foreign_cursors_are_rejected() {
         let cursor = write(KEYS, CLUSTER, b"a/", b"a/1");
         assert!(read(KEYS, CLUSTER, b"a", &cursor).is_err(), "another prefix");
         assert!(read(KEYS, CLUSTER, b"", &cursor).is_err(), "no prefix");

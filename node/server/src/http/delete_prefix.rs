@@ -1,6 +1,6 @@
 //! `DELETE /v1/kv?prefix=`: deletes a page of keys.
 //!
-//! Each key is deleted alone, so other clients can see some of them deleted and others not yet. A request deletes at most as many keys as a
+//! Each key is deleted separately, so other clients can see some of them deleted and others not yet. A request deletes at most as many keys as a
 //! page has. Clients repeat it until `more` is false.
 
 use annulus_access::Can;
@@ -18,7 +18,7 @@ use super::caller::Caller;
 use super::edge::Edge;
 use super::fence::{self, Claim};
 use super::headers::Headers;
-use super::listing::{self, Asked};
+use super::listing::{self, ListRequest};
 use super::problem::Problem;
 use super::scan::KEYS;
 use super::{Response, kv, query};
@@ -33,8 +33,8 @@ struct Deleted {
     more: bool,
 }
 
-/// Answers a request to delete the keys under a prefix.
-pub(super) async fn answer<R: Router>(
+/// Deletes up to one page of keys with the prefix.
+pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
     caller: &Caller,
     parts: &Parts,
@@ -42,25 +42,26 @@ pub(super) async fn answer<R: Router>(
 ) -> Result<Response, Problem> {
     let [prefix, limit, timeout] = query::parameters(parts.uri.query(), ["prefix", "limit", "timeout"])?;
     if prefix.is_none_or(str::is_empty) {
-        let detail = "it must be there and not empty, so that no request deletes all keys by mistake";
+        let detail = "it is required and must not be empty, so that no request deletes all keys by mistake";
         return Err(query::invalid("prefix", detail));
     }
     headers.no_condition_for_several_keys()?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
     let claim = Claim::of(caller, headers)?;
-    let most = MAX_SCAN_KEYS.to_string();
-    let asked = Asked::read(edge, caller, Can::Write, &KEYS, [prefix, limit.or(Some(&most)), None, None, timeout])?;
+    let max_keys = MAX_SCAN_KEYS.to_string();
+    let request =
+        ListRequest::read(edge, caller, Can::Write, &KEYS, [prefix, limit.or(Some(&max_keys)), None, None, timeout])?;
     // Otherwise the response would report success while keys with the prefix remain.
-    caller.check(Can::Write, &asked.prefix)?;
+    caller.check(Can::Write, &request.prefix)?;
     let fence = fence::of_write(edge, claim, false, deadline).await?;
-    let page = listing::page(edge, &KEYS, &asked).await?;
+    let page = listing::page(edge, &KEYS, &request).await?;
     let more = page.cursor.is_some();
     let deleting = iter(page.items).map(|(key, _)| delete(edge, key, fence.clone(), deadline));
     let mut results = std::pin::pin!(deleting.buffer_unordered(CONCURRENCY));
     let (mut deleted, mut failed) = (0, None);
     while let Some(result) = results.next().await {
         match result {
-            Ok(was_there) => deleted += u64::from(was_there),
+            Ok(existed) => deleted += u64::from(existed),
             Err(problem) => failed = Some(problem),
         }
     }
@@ -74,7 +75,7 @@ pub(super) async fn answer<R: Router>(
     }
 }
 
-/// Whether the key was there.
+/// Deletes a key, and returns whether it existed.
 async fn delete<R: Router>(
     edge: &Edge<R>,
     key: Bytes,

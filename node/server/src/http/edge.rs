@@ -1,4 +1,6 @@
-//! From a request to its answer: the service of every connection.
+//! Serves connections: routes each request, checks access, and calls its handler.
+//!
+//! Every response passes through `Edge::respond`. Add response headers for all routes there.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -38,7 +40,7 @@ use crate::transactions::Transactions;
 /// Time for which a request waits at a member that has just started or joined, and the interval of its checks.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(3);
 const POLICY_INTERVAL: Duration = Duration::from_millis(20);
-/// Most characters of a path in an error or in the audit log.
+/// Maximum number of characters of a path in an error or in the audit log.
 const SHOWN_PATH: usize = 200;
 
 /// Serves one port on this thread until `shutdown` becomes true or its sender is dropped. Then waits for open requests.
@@ -67,7 +69,7 @@ pub async fn serve<R: Router + 'static>(
     server.run(shutdown, |tasks, accepted| drop(tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted)))).await;
 }
 
-/// Counts what is rejected before a handler receives it.
+/// Counts connections and requests that are rejected before they reach a handler.
 fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
     let metrics = Arc::clone(metrics);
     OnRejected::new(move |problem| {
@@ -97,9 +99,9 @@ pub(super) struct Edge<R> {
     pub(super) port: Port,
     pub(super) router: Rc<R>,
     pub(super) resources: Arc<Resources>,
-    /// The header for the epoch seen last.
+    /// Cached `Annulus-Epoch` header.
     epoch: RefCell<(u64, HeaderValue)>,
-    /// The store that this member is of, as it was seen last, and as text.
+    /// Cached id of this member's store, and its text form.
     cluster: RefCell<(Option<ClusterId>, String)>,
     pub(super) lookups: Lookups,
     pub(super) transactions: Transactions<R>,
@@ -107,10 +109,10 @@ pub(super) struct Edge<R> {
 }
 
 impl<R: Router> Edge<R> {
-    /// The map, or why there is none.
+    /// Returns the current map, or the problem `not-bootstrapped`.
     pub(super) fn map(&self) -> Result<Arc<Map>, Problem> {
         self.router.map().ok_or_else(|| {
-            let detail = "the store has not been bootstrapped, or this member has not heard of it yet";
+            let detail = "the store has not been bootstrapped, or this member has not received its map yet";
             Problem::temporary(Kind::NotBootstrapped, detail)
         })
     }
@@ -126,17 +128,24 @@ impl<R: Router> Edge<R> {
         Err(Problem::new(Kind::UpdateUnfinished, detail).with("format_level", level))
     }
 
-    /// Waits until the port is to be served no more.
+    /// Waits for the shutdown signal.
     pub(super) async fn stopped(&self) {
-        // Nobody is left to stop it: as good as a stop.
+        // A dropped sender also means shutdown.
         let _ = self.shutdown.clone().wait_for(|stop| *stop).await;
     }
 
-    /// Tells whoever asks again about something of this group whom to ask at once.
-    pub(super) fn tell_leader(&self, group: GroupId, answer: Result<Response, Problem>) -> Result<Response, Problem> {
-        let Some(leader) = self.router.other_leader(group) else { return answer };
+    /// Adds `Annulus-Leader` if another member leads the group, so that the client sends its next request there.
+    ///
+    /// A client may have read the ring before an election, or from a member without a replica. Without this header, its
+    /// requests would be forwarded until the map changes.
+    pub(super) fn add_leader_header(
+        &self,
+        group: GroupId,
+        result: Result<Response, Problem>,
+    ) -> Result<Response, Problem> {
+        let Some(leader) = self.router.other_leader(group) else { return result };
         let value = HeaderValue::try_from(leader.to_string()).expect("an id is made of hexadecimal digits");
-        match answer {
+        match result {
             Ok(mut response) => {
                 response.headers_mut().insert(LEADER_HEADER, value);
                 Ok(response)
@@ -145,7 +154,7 @@ impl<R: Router> Edge<R> {
         }
     }
 
-    /// How long a request waits for its answer.
+    /// Parses the `timeout` parameter, or returns the default.
     pub(super) fn timeout(&self, parameter: Option<&str>) -> Result<Duration, Problem> {
         let limits = &self.resources.limits;
         parameter.map_or(Ok(limits.default_timeout), |value| query::duration("timeout", value, limits.max_timeout))
@@ -183,7 +192,7 @@ impl<R: Router + 'static> Edge<R> {
         let (parts, mut body) = request.into_parts();
         let route = Route::of(self.port.into(), parts.uri.path());
         let mut result = match Headers::read(&parts, exchange.fault()) {
-            Ok(headers) => self.answer_allowed(gate, connection, route, &parts, &headers, &mut body).await,
+            Ok(headers) => self.authorize_and_handle(gate, connection, route, &parts, &headers, &mut body).await,
             Err(problem) => Err(problem),
         };
         if let Err(problem) = result {
@@ -200,7 +209,7 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     /// Calls the handler if the caller has the right of the route. Writes the audit log.
-    async fn answer_allowed(
+    async fn authorize_and_handle(
         &self,
         gate: &Gate,
         connection: &Connection,
@@ -233,7 +242,7 @@ impl<R: Router + 'static> Edge<R> {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
         });
-        let result = self.answer(&caller, &event, route, parts, headers, body).await.inspect_err(audit_forbidden);
+        let result = self.handle(&caller, &event, route, parts, headers, body).await.inspect_err(audit_forbidden);
         if let Some(action) = action {
             action.finish(&result);
         }
@@ -248,7 +257,7 @@ impl<R: Router + 'static> Edge<R> {
         while self.resources.security.awaits_policy(|| self.router.map()) {
             if waited >= POLICY_TIMEOUT {
                 let detail =
-                    "this member has not received the store's policy yet; ask another one; nothing was changed";
+                    "this member has not received the store's policy yet; try another member; nothing was changed";
                 return Err(Problem::temporary(Kind::NotReady, detail));
             }
             sleep(POLICY_INTERVAL).await;
@@ -257,7 +266,7 @@ impl<R: Router + 'static> Edge<R> {
         Ok(())
     }
 
-    async fn answer(
+    async fn handle(
         &self,
         caller: &Caller,
         event: &Event<'_>,
@@ -278,18 +287,18 @@ impl<R: Router + 'static> Edge<R> {
             headers.no_operator_fence()?;
         }
         // The error names this store, which a probe without credentials must not learn.
-        if let Some(meant) = headers.cluster.filter(|_| caller.check_route(Right::Connect).is_ok()) {
-            self.is_meant(meant)?;
+        if let Some(requested) = headers.cluster.filter(|_| caller.check_route(Right::Connect).is_ok()) {
+            self.check_cluster(requested)?;
         }
         if !operation.is_fenced {
             headers.no_fence()?;
         }
         match route {
-            Route::Key => kv::answer(self, caller, parts, headers, body).await,
-            Route::List if parts.method == Method::DELETE => delete_prefix::answer(self, caller, parts, headers).await,
-            Route::List => scan::answer(self, caller, parts).await,
+            Route::Key => kv::handle(self, caller, parts, headers, body).await,
+            Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, caller, parts, headers).await,
+            Route::List => scan::handle(self, caller, parts).await,
             Route::Touch => touch::post(self, caller, parts, headers, body).await,
-            Route::Lock | Route::LockRenew => lock::answer(self, caller, route, parts, headers, body).await,
+            Route::Lock | Route::LockRenew => lock::handle(self, caller, route, parts, headers, body).await,
             Route::Locks => lock_view::list(self, caller, parts.uri.query()).await,
             Route::Renewals => renewals::post(self, caller, event, parts, headers, body).await,
             Route::NewTxn => txn::post(self, caller, parts, headers, body).await,
@@ -300,21 +309,21 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminMember => members::remove(self, parts, headers).await,
             Route::AdminDrain => members::drain(self, parts, headers).await,
             Route::AdminReplicationFactor => members::put_replication_factor(self, parts, headers, body).await,
-            Route::AdminHistory => history::answer(self, parts.uri.query()).await,
-            Route::AdminEvict => evict::answer(self, parts).await,
+            Route::AdminHistory => history::handle(self, parts.uri.query()).await,
+            Route::AdminEvict => evict::handle(self, parts).await,
             Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
             Route::AdminRecovery => recovery::get(self, parts).await,
             Route::AdminRecoveryStep => recovery::step(self, parts, body).await,
             Route::AdminPolicy if parts.method == Method::PUT => policy::put(self, caller, parts, headers, body).await,
             Route::AdminPolicy => policy::get(self, parts).await,
-            Route::AdminPlan => plan::answer(self, parts.uri.query()).await,
+            Route::AdminPlan => plan::handle(self, parts.uri.query()).await,
             Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
                 let [] = query::parameters(parts.uri.query(), [])?;
                 match route {
-                    Route::Ring => ring::answer(self),
+                    Route::Ring => ring::handle(self),
                     Route::Ready => probes::ready(self, caller),
                     Route::Metrics => probes::metrics(self),
-                    Route::OpenApi => Ok(openapi::answer()),
+                    Route::OpenApi => Ok(openapi::handle()),
                     Route::AdminStatus => Ok(admin::status(self)),
                     _ => Ok(probes::health()),
                 }
@@ -323,26 +332,27 @@ impl<R: Router + 'static> Edge<R> {
         }
     }
 
-    /// Refuses what is meant for another store. A member of none yet is nobody's.
-    fn is_meant(&self, meant: &[u8]) -> Result<(), Problem> {
+    /// Rejects a request for another store. A member that has no store yet skips the check.
+    fn check_cluster(&self, requested: &[u8]) -> Result<(), Problem> {
         let Some(cluster) = self.router.map().map(|map| map.cluster) else { return Ok(()) };
         let mut own = self.cluster.borrow_mut();
         if own.0 != Some(cluster) {
             *own = (Some(cluster), cluster.to_string());
         }
-        if own.1.as_bytes().eq_ignore_ascii_case(meant) {
+        if own.1.as_bytes().eq_ignore_ascii_case(requested) {
             return Ok(());
         }
-        let meant =
-            std::str::from_utf8(meant).ok().and_then(|text| text.parse::<ClusterId>().ok()).ok_or_else(|| {
-                let detail = "`Annulus-Cluster` must be the id of a store, as `GET /v1/ring` tells it";
+        let requested =
+            std::str::from_utf8(requested).ok().and_then(|text| text.parse::<ClusterId>().ok()).ok_or_else(|| {
+                let detail = "`Annulus-Cluster` must be the id of a store, as returned by `GET /v1/ring`";
                 Problem::new(Kind::InvalidHeader, detail).with("header", CLUSTER)
             })?;
-        if meant == cluster {
+        if requested == cluster {
             return Ok(());
         }
         let detail = format!(
-            "this member is of store {cluster}, and the request is for {meant}; nothing was changed; read the ring again"
+            "this member belongs to store {cluster}, but the request is for {requested}; nothing was changed; read \
+             the ring again"
         );
         Err(Problem::new(Kind::WrongCluster, detail).with("cluster", cluster.to_string()))
     }
@@ -366,7 +376,7 @@ impl<R: Router + 'static> Edge<R> {
     }
 }
 
-/// In JSON, bytes that are UTF-8 stand as they are; any others in base64, under another name.
+/// Returns the bytes as text if they are UTF-8, and otherwise as base64. JSON has a separate field for each form.
 pub(super) fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
     std::str::from_utf8(bytes).map_or_else(|_| (None, Some(STANDARD.encode(bytes))), |text| (Some(text), None))
 }

@@ -1,4 +1,4 @@
-//! `POST` and `DELETE /admin/v1/leaders/evict`: this very member hands its leaders over before it is restarted.
+//! `POST` and `DELETE /admin/v1/leaders/evict`: this member transfers its leaderships before a restart.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,9 @@ use super::problem::Problem;
 use super::{Response, query};
 use crate::router::Router;
 
-/// How long it takes none again unless it is said otherwise: a restart is done by then.
+/// Default time for which the member declines leadership. It is long enough for a restart.
 const DEFAULT: Duration = Duration::from_secs(30);
-/// A member that never leads is best drained.
+/// A member that should never lead is better drained.
 const MAX: Duration = Duration::from_secs(600);
 
 #[derive(Serialize)]
@@ -24,16 +24,16 @@ struct Evicted {
 }
 
 /// Begins or ends an eviction.
-pub(super) async fn answer<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
+pub(super) async fn handle<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
     if parts.method == Method::DELETE {
         let [] = query::parameters(parts.uri.query(), [])?;
         edge.router.end_eviction();
         return Ok(json(b"{}".to_vec()));
     }
-    let [lasts] = query::parameters(parts.uri.query(), ["for"])?;
-    let lasts = lasts.map_or(Ok(DEFAULT), |value| query::duration("for", value, MAX))?;
-    let began = Instant::now();
-    let leaders_left = edge.router.evict(lasts).await;
-    let evicted = Evicted { leaders_left, seconds: began.elapsed().as_secs_f64() };
+    let [duration] = query::parameters(parts.uri.query(), ["for"])?;
+    let duration = duration.map_or(Ok(DEFAULT), |value| query::duration("for", value, MAX))?;
+    let started = Instant::now();
+    let leaders_left = edge.router.evict(duration).await;
+    let evicted = Evicted { leaders_left, seconds: started.elapsed().as_secs_f64() };
     Ok(json(serde_json::to_vec(&evicted).expect("numbers always serialise")))
 }

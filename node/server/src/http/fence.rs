@@ -1,4 +1,4 @@
-//! `Annulus-Fence: lock=token` on a write: whether the token holds the lock. The lock's partition is asked for every write.
+//! Checks `Annulus-Fence: lock=token` on a write. Every write queries the lock's partition for the current holder.
 //!
 //! ```text
 //! header ─▶ Claim ─▶ lookup ──┬─ holds ─▶ Fence { is_held: true } ─▶ the key's partition
@@ -37,21 +37,19 @@ use crate::router::Router;
 /// Writes share a lookup if their deadlines differ by less than this.
 const SAME_DEADLINE: Duration = Duration::from_millis(10);
 
-/// A token that a client says holds a lock.
+/// A client's claim that a token holds a lock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Claim {
     pub(super) lock: Name,
     pub(super) token: u64,
 }
 
-/// What a lock's partition says of a claim.
+/// The result of checking a claim at the lock's partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
-    /// The token holds the lock.
-    Holds,
-    /// It does not.
-    HoldsNot {
-        /// The token of whoever does; of several that share it, the newest.
+pub(super) enum ClaimStatus {
+    Held,
+    NotHeld {
+        /// Token of the current holder. For a shared lock, the newest token.
         holder: Option<u64>,
     },
 }
@@ -64,7 +62,7 @@ impl Claim {
         Ok(Some(claim))
     }
 
-    /// Reads `lock=token`. The lock is percent-encoded, so the last `=` is the one between them.
+    /// Parses `lock=token`. The lock name is percent-encoded, so it contains no `=`.
     pub(super) fn read(header: &[u8]) -> Result<Self, Problem> {
         let refuse = |fault: &str| {
             let detail =
@@ -79,62 +77,64 @@ impl Claim {
         Ok(Self { lock, token })
     }
 
-    /// The fence that it is for a write.
+    /// Converts the claim into the fence of a write.
     fn fence(self, is_held: bool) -> Fence {
         Fence { lock: self.lock, token: self.token, is_held }
     }
 }
 
-/// Asks the lock's partition whether the claim is true.
-async fn standing<R: Router>(edge: &Edge<R>, claim: &Claim, deadline: Instant) -> Result<Standing, Problem> {
+/// Checks the claim at the lock's partition.
+async fn check_claim<R: Router>(edge: &Edge<R>, claim: &Claim, deadline: Instant) -> Result<ClaimStatus, Problem> {
     let group = edge.map()?.partition_of(claim.lock.bytes()).group();
     let reply = edge.lookups.read(&edge.router, group, &claim.lock, deadline).await;
     let Reply::LockView(view) = &*reply else {
-        return Err(kv::no_answer(&reply, "lock that `Annulus-Fence` names", "ask again"));
+        return Err(kv::partition_problem(&reply, "lock that `Annulus-Fence` names", "retry"));
     };
     let holders = view.iter().flat_map(|view| &view.holders).map(|holder| holder.token);
     if holders.clone().any(|token| token == claim.token) {
-        return Ok(Standing::Holds);
+        return Ok(ClaimStatus::Held);
     }
-    Ok(Standing::HoldsNot { holder: holders.max() })
+    Ok(ClaimStatus::NotHeld { holder: holders.max() })
 }
 
-/// The fence of a write. `is_named`: it has an `Idempotency-Key`, so it may have been done already while the token held.
+/// Returns the fence of a write. A write with an `Idempotency-Key` passes even with a stale token, because an earlier
+/// attempt may have been applied while the token was valid.
 pub(super) async fn of_write<R: Router>(
     edge: &Edge<R>,
     claim: Option<Claim>,
-    is_named: bool,
+    has_idempotency_key: bool,
     deadline: Instant,
 ) -> Result<Option<Fence>, Problem> {
     let Some(claim) = claim else { return Ok(None) };
-    match standing(edge, &claim, deadline).await? {
-        Standing::Holds => Ok(Some(claim.fence(true))),
-        Standing::HoldsNot { .. } if is_named => Ok(Some(claim.fence(false))),
-        Standing::HoldsNot { holder } => {
+    match check_claim(edge, &claim, deadline).await? {
+        ClaimStatus::Held => Ok(Some(claim.fence(true))),
+        ClaimStatus::NotHeld { .. } if has_idempotency_key => Ok(Some(claim.fence(false))),
+        ClaimStatus::NotHeld { holder } => {
             let problem = stale(&claim.lock, claim.token);
             Err(holder.into_iter().fold(problem, |problem, holder| problem.with("holder_token", holder)))
         }
     }
 }
 
-/// What is left of the time, but never nothing: whoever is asked then says that it was too late.
+/// Returns the remaining time, but at least 1 ms, so that the next call reports the timeout.
 pub(super) fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
 }
 
 /// The token does not hold its lock.
 fn stale(lock: &Name, token: u64) -> Problem {
-    let detail = format!("the token {token} does not hold the lock, or not any more; nothing was changed");
+    let detail = format!("the token {token} does not hold the lock, or no longer holds it; nothing was changed");
     Problem::new(Kind::StaleToken, detail).with_bytes("lock", lock.bytes()).with("token", token)
 }
 
-/// A partition has refused the fence of a write; `newest`: the highest token of the lock that it was shown.
+/// Returns the problem for a fence that a partition rejected. `newest` is the highest token that the partition has
+/// seen.
 pub(super) fn refused(fence: &Fence, newest: Option<u64>) -> Problem {
     let problem = stale(&fence.lock, fence.token);
     newest.into_iter().fold(problem, |problem, newest| problem.with("newest_token", newest))
 }
 
-/// The problem behind a reply to a write that its fence has stopped.
+/// Returns the problem if a write was rejected because of its fence.
 pub(super) fn problem_of(reply: &Reply, fence: Option<&Fence>) -> Option<Problem> {
     match (reply, fence?) {
         (Reply::Write(Outcome::StaleFence { newest }), fence) => Some(refused(fence, *newest)),
@@ -143,11 +143,11 @@ pub(super) fn problem_of(reply: &Reply, fence: Option<&Fence>) -> Option<Problem
     }
 }
 
-/// A partition can't remember one more fence.
+/// Returns the problem for a partition that has reached its limit of fences.
 pub(super) fn too_many() -> Problem {
     let detail = format!(
-        "the key's partition has taken writes under {MAX_YOUNG_FENCES} different locks within ten minutes, and remembers no more; \
-         nothing was changed"
+        "the key's partition has reached its limit of writes under {MAX_YOUNG_FENCES} different locks within \
+         ten minutes; nothing was changed"
     );
     let problem = Problem::temporary(Kind::TooManyFences, detail).with("limit", MAX_YOUNG_FENCES);
     problem.header(RETRY_AFTER, HeaderValue::from_static("60"))
@@ -182,7 +182,7 @@ impl Lookups {
             Entry::Occupied(mut lookup) => lookup.get_mut().writes.push(sender),
             Entry::Vacant(place) => {
                 place.insert(Lookup { deadline, writes: vec![sender] });
-                // This task runs after those that are ready now: their writes take part.
+                // This task runs after all tasks that are ready now, so their writes share the lookup.
                 spawn_local(self.clone().send(Rc::clone(router), group, lock.clone()));
             }
         }

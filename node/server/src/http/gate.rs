@@ -5,8 +5,17 @@
 //!                    │ 400                        │ 401                       │ 403
 //! ```
 //!
-//! Every request is checked against the policy in effect, also on an old connection. A connection remembers its last credentials until
-//! they expire or the policy changes, because a signature takes much longer than a request.
+//! Every request is checked against the policy in effect, also on an old connection. A connection caches its last
+//! credentials until they expire or the policy changes, because verifying a signature takes much longer than a request.
+//!
+//! # Invariants
+//!
+//! No token is accepted without TLS.
+//!
+//! # Why tokens are verified locally
+//!
+//! ServiceAccount tokens are verified with the public keys of the Kubernetes API server. A TokenReview would notice
+//! deleted pods, but an outage of the API server would then also stop the store.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! The request headers that mean something here, found in one pass.
+//! Parses the request headers of the API in one pass.
 
 use http::header::{HOST, IF_MATCH, IF_NONE_MATCH, TRANSFER_ENCODING};
 use http::request::Parts;
@@ -11,15 +11,15 @@ use super::condition::Conditions;
 use super::problem::{Kind, Problem};
 use crate::units;
 
-/// Says which operator speaks, so that one that was replaced is not listened to any more.
+/// Lease generation of the operator. Changes from a replaced operator are rejected.
 const OPERATOR_FENCE: &str = "annulus-operator-fence";
-/// Says under which lock a write is done.
+/// The lock and token that protect a write.
 pub(super) const FENCE: &str = "annulus-fence";
 
-/// How long ago a client first sent the write that it repeats.
+/// Time since the first attempt of a retried write.
 const IDEMPOTENCY_AGE: &str = "idempotency-age";
 
-/// Says which store is meant, so that none is taken for another at the same address.
+/// Id of the intended store. It protects against another store at the same address.
 pub(super) const CLUSTER: &str = "annulus-cluster";
 
 /// The headers of one request. Each can be given once, except conditions, which are lists.
@@ -29,16 +29,15 @@ pub(super) struct Headers<'a> {
     is_conditional: bool,
     pub(super) idempotency_key: Option<&'a [u8]>,
     idempotency_age: Option<&'a [u8]>,
-    /// Still to be read, by whoever takes one.
+    /// Parsed by the handlers that accept a fence.
     pub(super) fence: Option<&'a [u8]>,
-    /// Which store is meant.
     pub(super) cluster: Option<&'a [u8]>,
     operator_fence: Option<&'a [u8]>,
     host: Option<&'a [u8]>,
 }
 
 impl<'a> Headers<'a> {
-    /// Reads the headers of a request, or says what is wrong with its head.
+    /// Reads and validates the headers of a request.
     pub(super) fn read(parts: &'a Parts, fault: Option<Fault>) -> Result<Self, Problem> {
         if let Some(fault) = fault {
             return Err(fault.into());
@@ -50,7 +49,7 @@ impl<'a> Headers<'a> {
             } else if name == IF_MATCH || name == IF_NONE_MATCH {
                 headers.is_conditional = true;
             } else if name == TRANSFER_ENCODING && !value.as_bytes().eq_ignore_ascii_case(b"chunked") {
-                return Err(malformed("the only `Transfer-Encoding` taken is `chunked`"));
+                return Err(malformed("the only supported `Transfer-Encoding` is `chunked`"));
             } else if name == "idempotency-key" {
                 once(&mut headers.idempotency_key, "idempotency-key", value)?;
             } else if name == IDEMPOTENCY_AGE {
@@ -62,7 +61,7 @@ impl<'a> Headers<'a> {
             } else if name == CLUSTER {
                 once(&mut headers.cluster, CLUSTER, value)?;
             } else if name.as_str().starts_with("annulus-") && name != super::EPOCH_HEADER {
-                // A header of ours that asks for something unknown must not be taken for one that asks for nothing.
+                // Ignoring an unknown `Annulus-*` header would silently drop a requirement of the client.
                 let detail = format!("`{name}` is not a header that this version knows");
                 return Err(Problem::new(Kind::InvalidHeader, detail).with("header", name.as_str()));
             }
@@ -70,18 +69,18 @@ impl<'a> Headers<'a> {
         headers.check(parts)
     }
 
-    /// Refuses an operator's fence where nothing is fenced: it must not be taken for something that holds.
+    /// Rejects an operator fence on a route that does not check it, so that the client does not rely on it.
     pub(super) fn no_operator_fence(&self) -> Result<(), Problem> {
         self.operator_fence.map_or(Ok(()), |_| {
-            let detail = "`Annulus-Operator-Fence` means something on the admin port only";
+            let detail = "`Annulus-Operator-Fence` is only allowed on the admin port";
             Err(Problem::new(Kind::InvalidHeader, detail).with("header", OPERATOR_FENCE))
         })
     }
 
-    /// Refuses a lock's fence where nothing is fenced.
+    /// Rejects a lock fence on a route that does not check it.
     pub(super) fn no_fence(&self) -> Result<(), Problem> {
         self.fence.map_or(Ok(()), |_| {
-            let detail = "`Annulus-Fence` means something on `PUT` and `DELETE` of keys and on `POST /v1/txn` only";
+            let detail = "`Annulus-Fence` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`";
             Err(Problem::new(Kind::InvalidHeader, detail).with("header", FENCE))
         })
     }
@@ -91,7 +90,7 @@ impl<'a> Headers<'a> {
         if self.is_conditional { Conditions::read(&parts.headers) } else { Ok(Conditions::default()) }
     }
 
-    /// How long ago the write was first sent, in milliseconds; 0 if the client does not say so.
+    /// Returns `Idempotency-Age` in milliseconds, or 0 without that header.
     pub(super) fn write_age_ms(&self) -> Result<u64, Problem> {
         let Some(value) = self.idempotency_age else { return Ok(0) };
         let refuse = |fault: &str| {
@@ -117,12 +116,12 @@ impl<'a> Headers<'a> {
         Ok(conditions)
     }
 
-    /// Refuses a condition where none is looked at.
+    /// Rejects conditions on a request that changes a lock.
     pub(super) fn no_condition(&self) -> Result<(), Problem> {
         if !self.is_conditional {
             return Ok(());
         }
-        let detail = "what changes a lock takes neither `If-Match` nor `If-None-Match`; its token is the condition";
+        let detail = "lock requests accept neither `If-Match` nor `If-None-Match`; the token is the condition";
         Err(Problem::new(Kind::InvalidCondition, detail))
     }
 
@@ -135,19 +134,19 @@ impl<'a> Headers<'a> {
         Err(Problem::new(Kind::InvalidCondition, detail))
     }
 
-    /// Refuses what a transaction says in its body.
-    pub(super) fn nothing_for_a_transaction(&self) -> Result<(), Problem> {
+    /// Rejects headers that a transaction replaces with fields of its body.
+    pub(super) fn check_for_transaction(&self) -> Result<(), Problem> {
         if self.is_conditional {
-            let detail = "a transaction takes neither `If-Match` nor `If-None-Match`; its `if` has the conditions";
+            let detail = "a transaction accepts neither `If-Match` nor `If-None-Match`; put conditions in `if`";
             return Err(Problem::new(Kind::InvalidCondition, detail));
         }
         self.idempotency_key.map_or(Ok(()), |_| {
-            let detail = "a transaction takes no `Idempotency-Key`; its `id` is its name";
+            let detail = "a transaction accepts no `Idempotency-Key`; use the field `id`";
             Err(Problem::new(Kind::InvalidHeader, detail).with("header", "idempotency-key"))
         })
     }
 
-    /// The lease generation of the operator that speaks; 0 for a person, who sends none.
+    /// Returns the lease generation of the operator, or 0 for a manual request without the header.
     pub(super) fn operator_fence(&self) -> Result<u64, Problem> {
         let Some(value) = self.operator_fence else { return Ok(0) };
         let digits = std::str::from_utf8(value).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
@@ -175,10 +174,10 @@ impl<'a> Headers<'a> {
 fn once<'a>(slot: &mut Option<&'a [u8]>, name: &'static str, value: &'a HeaderValue) -> Result<(), Problem> {
     match slot.replace(value.as_bytes()) {
         None => Ok(()),
-        Some(_) => Err(Problem::new(Kind::InvalidHeader, format!("`{name}` stands there twice")).with("header", name)),
+        Some(_) => Err(Problem::new(Kind::InvalidHeader, format!("`{name}` is given twice")).with("header", name)),
     }
 }
 
 fn malformed(fault: &'static str) -> Problem {
-    Problem::new(Kind::MalformedRequest, format!("the request is refused: {fault}")).closing()
+    Problem::new(Kind::MalformedRequest, format!("the request is malformed: {fault}")).closing()
 }

@@ -1,4 +1,4 @@
-//! `GET /admin/v1/history`: the last changes of the map and why, or the ring as one of them left it.
+//! `GET /admin/v1/history`: recent changes of the map with their reasons, or the ring at a past epoch.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -19,11 +19,11 @@ const END_OF_RFC_3339_MS: u64 = 253_402_300_800_000;
 
 #[derive(Serialize)]
 struct History {
-    events: Vec<Told>,
+    events: Vec<EventJson>,
 }
 
 #[derive(Serialize)]
-struct Told {
+struct EventJson {
     epoch: u64,
     first_epoch: u64,
     at: Option<String>,
@@ -32,13 +32,13 @@ struct Told {
     message: String,
 }
 
-/// Answers with the last changes, or with the ring of one epoch.
-pub(super) async fn answer<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
+/// Returns the recent changes, or the ring of one epoch.
+pub(super) async fn handle<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
     let [epoch] = query::parameters(query, ["epoch"])?;
     let epoch = epoch.map(query::epoch).transpose()?;
-    match (epoch, map_group::ask(edge, Operation::ReadHistory { epoch }).await?) {
+    match (epoch, map_group::submit(edge, Operation::ReadHistory { epoch }).await?) {
         (None, Reply::History(events)) => {
-            let history = History { events: events.into_iter().map(tell).collect() };
+            let history = History { events: events.into_iter().map(event_json).collect() };
             let body = serde_json::to_vec(&history).expect("strings and numbers always serialise");
             Ok(content("application/json", edge.resources.memory.hold(Bytes::from(body))?))
         }
@@ -46,40 +46,40 @@ pub(super) async fn answer<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Re
             let map = Map::decode(map).map_err(|error| {
                 Problem::new(Kind::Internal, format!("the map of epoch {epoch} can't be read: {error}"))
             })?;
-            ring::tell(edge, &map, |partition| Leadership::Led(map.assignments[partition.0 as usize].leader))
+            ring::respond_with(edge, &map, |partition| Leadership::Led(map.assignments[partition.0 as usize].leader))
         }
         (Some(epoch), Reply::PastMap(None)) => {
             let detail = format!(
-                "the map of epoch {epoch} is not kept: it is of the future, of the middle of some moves, or older than the \
-                 last changes; `GET /admin/v1/history` lists the epochs that are"
+                "the map of epoch {epoch} is not stored: the epoch is in the future, within a series of moves, \
+                 or too old; `GET /admin/v1/history` lists the stored epochs"
             );
             Err(Problem::new(Kind::UnknownEpoch, detail).with("epoch", epoch))
         }
-        (_, reply) => Err(map_group::unanswered(&reply)),
+        (_, reply) => Err(map_group::failure_problem(&reply)),
     }
 }
 
-fn tell(event: Event) -> Told {
+fn event_json(event: Event) -> EventJson {
     let (reason, message) = match event.reason {
-        Reason::Bootstrap => ("bootstrap", "the store was made".to_owned()),
+        Reason::Bootstrap => ("bootstrap", "the store was created".to_owned()),
         Reason::Members(message) => ("members", message),
-        Reason::Drain(member) => ("drain", format!("{member} is to be drained")),
-        Reason::Undrain(member) => ("undrain", format!("{member} is not to be drained any more")),
+        Reason::Drain(member) => ("drain", format!("draining of {member} was requested")),
+        Reason::Undrain(member) => ("undrain", format!("draining of {member} was cancelled")),
         Reason::Remove(member) => ("remove", format!("{member} was removed")),
         Reason::Level(level) => (
             "format-level",
             format!("the format level is {level}; members can no longer run releases that do not support it"),
         ),
         Reason::Moves { started, finished, cancelled, message } => {
-            let counts = format!("moves: {started} begun, {finished} finished, {cancelled} cancelled");
+            let counts = format!("moves: {started} started, {finished} finished, {cancelled} cancelled");
             ("moves", if message.is_empty() { counts } else { format!("{counts}; {message}") })
         }
     };
     let Event { epoch, first_epoch, fence, .. } = event;
-    Told { epoch, first_epoch, at: rfc3339(event.at_ms), fence, reason, message }
+    EventJson { epoch, first_epoch, at: rfc3339(event.at_ms), fence, reason, message }
 }
 
-/// When, in whole seconds of UTC. `None` when that is not known, or is nonsense of some clock.
+/// Formats a time in whole seconds of UTC. Returns `None` if it is unknown or out of range.
 fn rfc3339(at_ms: u64) -> Option<String> {
     let is_known = (1..END_OF_RFC_3339_MS).contains(&at_ms);
     is_known.then(|| humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at_ms)).to_string())
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_told_in_rfc_3339_unless_it_is_not_known() {
+    fn known_times_are_formatted_as_rfc_3339() {
         for (at_ms, expected) in [
             (0, None),
             (1, Some("1970-01-01T00:00:00Z")),

@@ -27,8 +27,8 @@ use super::query::Ttl;
 use super::{Response, TTL_HEADER, query};
 use crate::router::Router;
 
-/// Answers a request for one key.
-pub(super) async fn answer<R: Router>(
+/// Handles a request for one key.
+pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
     caller: &Caller,
     parts: &Parts,
@@ -39,12 +39,12 @@ pub(super) async fn answer<R: Router>(
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
     caller.check(if is_write { Can::Write } else { Can::Read }, key.bytes())?;
     let group = edge.map()?.partition_of(key.bytes()).group();
-    let answer = match parts.method {
+    let result = match parts.method {
         Method::PUT => put(edge, caller, group, key, parts, headers, body).await,
         Method::DELETE => delete(edge, caller, group, key, parts, headers).await,
         _ => get(edge, group, key, parts, headers).await,
     };
-    edge.tell_leader(group, answer)
+    edge.add_leader_header(group, result)
 }
 
 async fn get<R: Router>(
@@ -61,7 +61,7 @@ async fn get<R: Router>(
     match edge.router.submit(group, Operation::Get { key, consistency }, timeout).await {
         Reply::Get(Some(item)) => found(edge, item, &conditions, parts.method == Method::HEAD),
         Reply::Get(None) => Err(not_found()),
-        reply => Err(unanswered(&reply)),
+        reply => Err(failure_problem(&reply)),
     }
 }
 
@@ -82,7 +82,7 @@ async fn put<R: Router>(
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.write_conditions(parts)?;
     let claim = Claim::of(caller, headers)?;
-    // Held until the write is answered: until then the value is somewhere in this process.
+    // The reservation is held until the response, because the value stays in memory until then.
     let limit = edge.resources.limits.max_value_bytes;
     let read = edge.resources.read_body(body, limit).await;
     let (value, _reservation) = read.map_err(|problem| too_large(problem, limit))?;
@@ -93,7 +93,7 @@ async fn put<R: Router>(
     };
     let age_ms = write_age_ms(edge, headers)?;
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
-    Writing { edge, group, conditions, timeout }.run(write, claim).await
+    KeyWrite { edge, group, conditions, timeout }.run(write, claim).await
 }
 
 /// Names the setting if a value is too large.
@@ -123,24 +123,24 @@ async fn delete<R: Router>(
     let idempotency_key = headers.idempotency_key.map(|key| caller.idempotency_key(key));
     let (change, age_ms) = (Change::Delete, write_age_ms(edge, headers)?);
     let write = Write { key, condition: Condition::Always, change, idempotency_key, age_ms, fence: None };
-    Writing { edge, group, conditions, timeout }.run(write, claim).await
+    KeyWrite { edge, group, conditions, timeout }.run(write, claim).await
 }
 
-/// How long ago the write was first sent. Members of older releases can't read it, so it is left out until all are updated.
+/// Returns the time since the first attempt. Older releases can't decode it, so it is 0 until all members are updated.
 fn write_age_ms<R: Router>(edge: &Edge<R>, headers: &Headers<'_>) -> Result<u64, Problem> {
     let age_ms = headers.write_age_ms()?;
     Ok(if age_ms > 0 && edge.map()?.level >= 2 { age_ms } else { 0 })
 }
 
 /// A write of one key, until its partition has replied.
-struct Writing<'a, R> {
+struct KeyWrite<'a, R> {
     edge: &'a Edge<R>,
     group: GroupId,
     conditions: Conditions,
     timeout: Duration,
 }
 
-impl<R: Router> Writing<'_, R> {
+impl<R: Router> KeyWrite<'_, R> {
     /// Writes under the lock that `claim` names, if there is one.
     async fn run(self, write: Write, claim: Option<Claim>) -> Result<Response, Problem> {
         let deadline = Instant::now() + self.timeout;
@@ -153,7 +153,7 @@ impl<R: Router> Writing<'_, R> {
                 self.submit(Write { condition, ..write }, left).await
             }
             (None, Some(versions)) if write.idempotency_key.is_some() => {
-                self.write_named(&write, versions, deadline).await?
+                self.write_idempotent(&write, versions, deadline).await?
             }
             (None, _) => self.write_current(&write, deadline).await?,
         };
@@ -176,9 +176,9 @@ impl<R: Router> Writing<'_, R> {
         Ok(Reply::Write(Outcome::ConditionFailed { current }))
     }
 
-    /// As [`Writing::write_current`], for a write with an `Idempotency-Key`. Its partition remembers the condition with the key, so a
-    /// repetition finds the outcome only with the version that the first attempt named.
-    async fn write_named(&self, write: &Write, versions: &[u64], deadline: Instant) -> Result<Reply, Problem> {
+    /// As [`KeyWrite::write_current`], for a write with an `Idempotency-Key`. Its partition remembers the condition with the key, so a
+    /// retry finds the outcome only with the version that the first attempt named.
+    async fn write_idempotent(&self, write: &Write, versions: &[u64], deadline: Instant) -> Result<Reply, Problem> {
         let current = self.current(&write.key, deadline).await?;
         let mut versions = versions.to_vec();
         // The newest version is the likeliest one of an earlier attempt.
@@ -198,7 +198,7 @@ impl<R: Router> Writing<'_, R> {
         let read = Operation::Get { key: key.clone(), consistency: Consistency::Linearizable };
         match self.edge.router.submit(self.group, read, fence::left(deadline)).await {
             Reply::Get(item) => Ok(item.map(|item| item.version)),
-            reply => Err(unanswered(&reply)),
+            reply => Err(failure_problem(&reply)),
         }
     }
 
@@ -254,20 +254,20 @@ fn written(reply: &Reply) -> Result<Response, Problem> {
     }
 }
 
-/// The problem behind a reply to a write that has changed nothing, or perhaps something.
+/// Converts the reply to a failed or uncertain write into a problem.
 pub(super) fn refused(reply: &Reply) -> Problem {
     match reply {
         Reply::Write(Outcome::NotFound) => not_found(),
         Reply::Write(Outcome::ConditionFailed { current }) => condition_failed(*current),
         Reply::Write(Outcome::IdempotencyConflict) => Problem::new(
             Kind::IdempotencyConflict,
-            "this `Idempotency-Key` came with another write before; nothing was changed",
+            "this `Idempotency-Key` was already used for another write; nothing was changed",
         ),
         Reply::Write(Outcome::Forgotten) => Problem::new(
             Kind::IdempotencyForgotten,
-            "the store no longer knows whether the first attempt was done, and changed nothing now; read the key before you write again",
+            "the store no longer knows whether the first attempt was applied, and changed nothing now; read the key before you write again",
         ),
-        reply => unanswered(reply),
+        reply => failure_problem(reply),
     }
 }
 
@@ -281,21 +281,22 @@ fn condition_failed(current: Option<u64>) -> Problem {
     }
 }
 
-/// The problem behind a reply that is not the answer to what was asked of keys.
-pub(super) fn unanswered(reply: &Reply) -> Problem {
-    no_answer(reply, "key", "read the key; a write with an `Idempotency-Key` can also be repeated")
+/// Converts a failure reply to a key request into a problem.
+pub(super) fn failure_problem(reply: &Reply) -> Problem {
+    partition_problem(reply, "key", "read the key; a write with an `Idempotency-Key` can also be repeated")
 }
 
-/// The problem behind a reply of a partition that is not the answer to what was asked. `what` it is the partition of, and
-/// what to do `then` if nobody knows whether something was changed.
-pub(super) fn no_answer(reply: &Reply, what: &str, then: &str) -> Problem {
+/// Converts a failure reply of a partition into a problem. `what` names the requested object, and `remedy` is the
+/// advice for an unknown outcome (504).
+pub(super) fn partition_problem(reply: &Reply, what: &str, remedy: &str) -> Problem {
     match reply {
         Reply::OutcomeUnknown(cause) => {
-            Problem::new(Kind::OutcomeUnknown, format!("{cause}; {then}")).because(cause.name())
+            Problem::new(Kind::OutcomeUnknown, format!("{cause}; {remedy}")).because(cause.name())
         }
         Reply::Refused(Refusal::NoReplica) => Problem::temporary(
             Kind::NoLeader,
-            "this node is not a member of its store any more, and can't reach it; ask a member; nothing was changed",
+            "this node is no longer a member of its store, and can't reach it; use a current member; nothing \
+             was changed",
         ),
         Reply::Refused(Refusal::NotLeader { .. }) => {
             let detail =
@@ -303,18 +304,18 @@ pub(super) fn no_answer(reply: &Reply, what: &str, then: &str) -> Problem {
             Problem::temporary(Kind::NoLeader, detail)
         }
         Reply::Refused(Refusal::TimedOut) => {
-            let detail = format!("the partition of the {what} did not answer in time; nothing was changed");
+            let detail = format!("the partition of the {what} did not respond in time; nothing was changed");
             Problem::temporary(Kind::TimedOut, detail)
         }
         Reply::Refused(Refusal::Busy) => {
-            let detail = format!("the partition of the {what} has more waiting than it can take; nothing was changed");
+            let detail = format!("the partition of the {what} has too many queued requests; nothing was changed");
             Problem::temporary(Kind::Overloaded, detail)
         }
         Reply::Refused(Refusal::DiskFull) => Problem::temporary(
             Kind::DiskFull,
-            "a member that must store this has no room on its disk; nothing was changed",
+            "the disk of a member that must store this write is full; nothing was changed",
         ),
-        _ => Problem::new(Kind::Internal, "the answer was for another kind of request"),
+        _ => Problem::new(Kind::Internal, "the reply does not match the type of the request"),
     }
 }
 

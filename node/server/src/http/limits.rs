@@ -1,5 +1,4 @@
-//! What the edge allows, and the counters that hold it to that: connections, requests that wait for locks, and
-//! bytes of bodies in memory.
+//! Limits of the HTTP server, and the quotas that enforce them: connections, lock waits, and memory for bodies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +23,7 @@ const KIB: usize = 1024;
 /// Largest list of members, in bytes: each has three addresses, a name and a zone of up to 255 bytes. JSON can take 6 bytes for one.
 const MAX_ADMIN_BODY_BYTES: usize = MAX_MEMBERS * (5 * 255 * 6 + 512);
 
-/// What the edge allows. One for the process.
+/// Limits and timeouts of the HTTP server, for the whole process.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// Budgets that the limits come from, to be logged and exported; `None` in tests.
@@ -33,34 +32,33 @@ pub struct Limits {
     pub max_value_bytes: usize,
     /// Largest body of an admin request, in bytes.
     pub max_admin_body_bytes: usize,
-    /// Most connections open on the client port.
+    /// Maximum number of open connections on the client port.
     pub max_connections: usize,
-    /// Most connections open on the admin port, which stays reachable when the client port is full.
+    /// The admin port has its own limit, so that it stays reachable when the client port is full.
     pub max_admin_connections: usize,
-    /// Most requests that wait for locks at once. Each may take a connection for as long as a day, so this is well below
-    /// `max_connections`: the others are for those who don't wait.
+    /// Maximum number of requests that wait for locks. Each can occupy a connection for a day, so this is well below
+    /// `max_connections`.
     pub max_lock_waits: usize,
-    /// Most bytes of bodies, coming and going, held at once.
+    /// Maximum total size of request and response bodies in memory.
     pub max_bytes_in_flight: usize,
-    /// Maximum size of all replies to listings that are on their way and whose size is not known yet, in bytes.
+    /// Memory for listing replies that are in flight and whose size is not known yet.
     pub max_reply_bytes: usize,
-    /// Most bytes of keys and values in one page of a listing; one item is always given.
+    /// Maximum size of the keys and values in one page of a listing. One item is always allowed.
     pub max_page_bytes: usize,
-    /// How long a request head may take to arrive.
+    /// Time to receive the head of a request.
     pub header_timeout: Duration,
-    /// How long a body may take to arrive.
+    /// Time to receive the body of a request.
     pub body_timeout: Duration,
-    /// How long a client may leave its answer unread.
+    /// Time for which a client may leave its response unread.
     pub write_timeout: Duration,
-    /// How long a connection may be idle.
     pub idle_timeout: Duration,
-    /// How long a client that is being turned away has to read why.
+    /// Time for a rejected client to read the error before its connection is closed.
     pub linger_timeout: Duration,
-    /// How long open requests have to end when the node stops.
+    /// Time for open requests to finish at shutdown.
     pub shutdown_timeout: Duration,
-    /// How long a request waits for its answer unless it says otherwise.
+    /// Timeout of a request without the `timeout` parameter.
     pub default_timeout: Duration,
-    /// How long a request may ask to wait.
+    /// Maximum of the `timeout` parameter.
     pub max_timeout: Duration,
 }
 
@@ -136,7 +134,7 @@ impl ReplyMemory {
     }
 }
 
-/// What all I/O threads of the process share.
+/// Limits, quotas and metrics that all I/O threads share.
 #[derive(Debug)]
 pub struct Resources {
     pub(super) limits: Limits,
@@ -152,7 +150,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// The resources of this process.
+    /// Creates the quotas for `limits`, and logs and exports the memory budgets.
     pub fn new(limits: Limits, metrics: Arc<Metrics>, security: Arc<Security>) -> Arc<Self> {
         if let Some(budgets) = &limits.budgets {
             budgets.log();
@@ -175,8 +173,8 @@ impl Resources {
         })
     }
 
-    /// From now on each answer over HTTP/1.1 is the last of its connection: a client that was told so before the node stops
-    /// sends nothing to a connection that is just being closed. HTTP/2 says it in time by itself.
+    /// Closes each HTTP/1.1 connection after its next response, so that no client sends a request while the shutdown
+    /// closes its connection. HTTP/2 has GOAWAY for this.
     pub fn leave(&self) {
         self.leaving.store(true, Ordering::Relaxed);
     }
@@ -186,7 +184,7 @@ impl Resources {
         self.leaving.load(Ordering::Relaxed)
     }
 
-    /// Where everything is counted.
+    /// Returns the metrics of the process.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }

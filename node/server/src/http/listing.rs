@@ -1,9 +1,9 @@
-//! A page of what all partitions hold, in the order of names: keys, or locks.
+//! Builds a sorted page of keys or locks from all partitions.
 //!
-//! Names are spread over the partitions by their hash, so every partition is asked for its first ones after the cursor,
-//! and their pages are merged. A partition whose page is used up before it said that it has no more is asked again
-//! before the merge goes on: the next name could be there. If one partition can't answer, there is no page at all; a page
-//! that leaves names out would look like a page without them.
+//! Names are spread over the partitions by hash. So every partition returns its first names after the cursor, and the
+//! results are merged. When the buffered names of a partition run out, the merge first fetches more, because the next
+//! name could be there. If one partition fails, the whole request fails. A client could not notice that a page is
+//! incomplete.
 //!
 //! ```text
 //! partitions ─▶ names with their content ─▶ merge ─▶ page
@@ -11,14 +11,15 @@
 //!                     └─▶ names only ─▶ merge ─▶ read ─┘  one name after the other
 //! ```
 //!
-//! A page has all changes of a transaction, or none. The leaders report the keys of transactions that ended lately. If none of the page's keys is
-//! among them, the page is consistent. Otherwise they are asked for transactions that were prepared after the page was read. If there are such, too,
-//! the page is read again, and the leaders pause transactions that write keys of the listing.
+//! A page has all changes of a transaction, or none. The leaders report the keys of transactions that ended recently.
+//! If none of the page's keys is among them, the page is consistent. Otherwise the leaders are queried for transactions
+//! that were prepared after the page was read. If there are any, the page is read again while the leaders pause
+//! transactions that write keys of the listing.
 //!
-//! A caller may see only some prefixes within the one that it asks for. They are read one after the other, and nothing else is read.
+//! A caller may be allowed to see only some prefixes within the requested one. Only those are read, in order.
 //!
-//! Memory does not depend on the number of partitions: a request keeps the content of about two pages. Replies whose size is not
-//! known yet wait for their turn (`Resources::replies`).
+//! Memory does not depend on the number of partitions: a request keeps the content of about two pages. Memory for
+//! replies of unknown size is reserved in advance (`Resources::replies`).
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -46,28 +47,29 @@ use super::{cursor, query};
 use crate::router::Router;
 use annulus_http::Reservation;
 
-/// Number of partitions that are asked at the same time.
+/// Number of partitions that are read concurrently.
 const CONCURRENCY: usize = 32;
 /// Leaders report transactions that ended this long before the request, too, because the response takes time.
 const REPORTED_MARGIN: Duration = Duration::from_millis(100);
-/// Longest time for which a listing asks the leaders to pause transactions that write its keys. It ends the pause when it has its page.
+/// Maximum time for which leaders pause transactions that write keys of a listing. The pause ends when the page is
+/// complete.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What is listed. `T` is the content of a name.
-pub(super) struct Of<T> {
+/// The operations that list one kind of item: keys or locks. `T` is the content of an item.
+pub(super) struct ListKind<T> {
     /// Distinguishes cursors of this listing from those of others.
     pub(super) cursors: &'static str,
     /// Maximum number of names that a partition returns at once.
     pub(super) most: u32,
     /// Maximum size of the content of one name, with or without its value, in bytes.
     pub(super) largest: fn(&Limits, bool) -> usize,
-    /// Asks a partition for a page.
+    /// Builds the request for a page of one partition.
     pub(super) operation: fn(Scan, Consistency) -> Operation,
-    /// Its answer.
+    /// Decodes the reply to `operation`.
     pub(super) part: fn(Reply) -> Result<Part<T>, Problem>,
-    /// Asks for the content of one name.
+    /// Builds the request for the content of one name.
     pub(super) one: fn(Bytes, Consistency) -> Result<Operation, Problem>,
-    /// Its answer; `None` if the name no longer exists.
+    /// Decodes the reply to `one`. Returns `None` if the name no longer exists.
     pub(super) found: fn(Reply) -> Result<Option<T>, Problem>,
     /// Size of the content beside the name, in bytes.
     pub(super) bytes: fn(&T) -> usize,
@@ -78,30 +80,30 @@ pub(super) struct Part<T> {
     pub(super) items: Vec<(Bytes, T)>,
     /// Whether there are more after them.
     pub(super) more: bool,
-    /// Transactions with keys of the part, if they were asked for.
+    /// Transactions with keys of the part, if they were requested.
     pub(super) txns: Option<TxnReport>,
 }
 
-/// What a client asks for.
-pub(super) struct Asked {
+/// The parsed parameters of a listing.
+pub(super) struct ListRequest {
     pub(super) prefix: Bytes,
     /// The parts of `prefix` that the caller may see, in their order.
     visible: Vec<Bytes>,
     pub(super) limit: usize,
     pub(super) values: bool,
     pub(super) consistency: Consistency,
-    /// Where the page before ended.
+    /// Last name of the previous page.
     after: Option<Bytes>,
     deadline: Instant,
 }
 
-impl Asked {
+impl ListRequest {
     /// Reads the parameters that every listing takes, in this order: prefix, limit, cursor, consistency, timeout.
     pub(super) fn read<R: Router, T>(
         edge: &Edge<R>,
         caller: &Caller,
         can: Can,
-        of: &Of<T>,
+        kind: &ListKind<T>,
         [prefix, limit, cursor, consistency, timeout]: [Option<&str>; 5],
     ) -> Result<Self, Problem> {
         let prefix = Bytes::from(query::bytes("prefix", prefix.unwrap_or(""))?);
@@ -110,7 +112,7 @@ impl Asked {
         let consistency = query::consistency(consistency)?;
         let deadline = Instant::now() + edge.timeout(timeout)?;
         let cluster = edge.map()?.cluster;
-        let after = cursor.map(|cursor| cursor::read(of.cursors, cluster, &prefix, cursor)).transpose()?;
+        let after = cursor.map(|cursor| cursor::read(kind.cursors, cluster, &prefix, cursor)).transpose()?;
         Ok(Self { prefix, visible, limit, values: false, consistency, after, deadline })
     }
 
@@ -142,40 +144,44 @@ fn last_before(name: &[u8]) -> Option<Bytes> {
     (!before.is_empty()).then(|| Bytes::from(before))
 }
 
-/// The page that was asked for.
-pub(super) async fn page<R: Router, T>(edge: &Edge<R>, of: &Of<T>, asked: &Asked) -> Result<Page<T>, Problem> {
+/// Reads the requested page, and retries if transactions make it inconsistent.
+pub(super) async fn page<R: Router, T>(
+    edge: &Edge<R>,
+    kind: &ListKind<T>,
+    request: &ListRequest,
+) -> Result<Page<T>, Problem> {
     // Members of older releases can't report transactions. Stale reads promise nothing about them.
-    let with_txns = edge.map()?.level >= 3 && asked.consistency != Consistency::Stale;
+    let with_txns = edge.map()?.level >= 3 && request.consistency != Consistency::Stale;
     let mut attempts = 0;
     loop {
         let started = BootInstant::now();
         let pause = if attempts == 0 { Duration::ZERO } else { PAUSE };
-        let (names_only, reads_alone) = (Cell::new(false), Cell::new(false));
+        let (names_only, has_single_reads) = (Cell::new(false), Cell::new(false));
         let (txn_keys, first_reads) = (RefCell::default(), RefCell::default());
         let opened = Cell::new(0);
         let listing = Listing {
             edge,
-            of,
-            asked,
+            kind,
+            request,
             with_txns,
             pause,
             started,
             names_only,
             txn_keys,
             first_reads,
-            reads_alone,
+            has_single_reads,
             opened,
         };
         let page = read_page(&listing).await?;
-        if !listing.txn_ended_meanwhile(&page).await? || !listing.txn_began_meanwhile(&page).await? {
+        if !listing.txn_ended_since_start(&page).await? || !listing.txn_prepared_since_read(&page).await? {
             listing.end_pause().await;
             return Ok(page);
         }
         drop(page);
         attempts += 1;
-        if Instant::now() >= asked.deadline {
+        if Instant::now() >= request.deadline {
             listing.end_pause().await;
-            let detail = "transactions changed keys of this page each time it was read; ask for fewer keys, or with \
+            let detail = "transactions changed keys of this page each time it was read; request fewer keys, or use \
                           `consistency=stale` for a page that may show a part of a transaction";
             return Err(Problem::temporary(Kind::TimedOut, detail));
         }
@@ -184,14 +190,14 @@ pub(super) async fn page<R: Router, T>(edge: &Edge<R>, of: &Of<T>, asked: &Asked
 
 /// Reads a page once.
 async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>, Problem> {
-    let Listing { edge, of, asked, .. } = *listing;
+    let Listing { edge, kind, request, .. } = *listing;
     let (cluster, room) = (edge.map()?.cluster, edge.resources.memory.reserve(0)?);
-    let mut merge = Merge { sources: Vec::new(), heads: BinaryHeap::new(), dry: Vec::new(), kept: 0, room };
-    let mut items: Vec<(Bytes, T)> = Vec::with_capacity(asked.limit.min(128));
+    let mut merge = Merge { sources: Vec::new(), heads: BinaryHeap::new(), drained: Vec::new(), kept: 0, room };
+    let mut items: Vec<(Bytes, T)> = Vec::with_capacity(request.limit.min(128));
     let mut bytes = 0;
-    // Whether names are left although the merge has given out all that it had.
-    let mut is_cut = false;
-    while items.len() < asked.limit && bytes < edge.resources.limits.max_page_bytes {
+    // Whether the page ends before a name that was already taken from the merge.
+    let mut is_truncated = false;
+    while items.len() < request.limit && bytes < edge.resources.limits.max_page_bytes {
         let Some((name, content)) = listing.next(&mut merge).await? else { break };
         let content = match content {
             Some(content) => content,
@@ -199,19 +205,19 @@ async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>,
                 Read::Found(content) => content,
                 Read::Gone => continue,
                 // The next page begins with this name.
-                Read::NoRoom if !items.is_empty() => {
-                    is_cut = true;
+                Read::NoMemory if !items.is_empty() => {
+                    is_truncated = true;
                     break;
                 }
-                Read::NoRoom => return Err(edge.resources.memory.exhausted()),
+                Read::NoMemory => return Err(edge.resources.memory.exhausted()),
             },
         };
-        bytes += name.len() + (of.bytes)(&content);
+        bytes += name.len() + (kind.bytes)(&content);
         items.push((name, content));
     }
     listing.open_next_prefix(&mut merge).await?;
-    let last = items.last().filter(|_| is_cut || merge.has_more());
-    let cursor = last.map(|(last, _)| cursor::write(of.cursors, cluster, &asked.prefix, last));
+    let last = items.last().filter(|_| is_truncated || merge.has_more());
+    let cursor = last.map(|(last, _)| cursor::write(kind.cursors, cluster, &request.prefix, last));
     let Merge { mut room, .. } = merge;
     room.shrink_to(bytes);
     Ok(Page { items, cursor, room })
@@ -220,21 +226,21 @@ async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>,
 /// One request for a page.
 struct Listing<'a, R, T> {
     edge: &'a Edge<R>,
-    of: &'a Of<T>,
-    asked: &'a Asked,
-    /// Whether the partitions are asked for transactions.
+    kind: &'a ListKind<T>,
+    request: &'a ListRequest,
+    /// Whether the partitions must report transactions.
     with_txns: bool,
-    /// Pause that the leaders are asked for.
+    /// Time for which the leaders must pause transactions.
     pause: Duration,
     started: BootInstant,
-    /// Whether partitions are asked for names without values, because the values take more than is kept.
+    /// Set when the values exceed the buffer. Later requests then fetch only names.
     names_only: Cell<bool>,
-    /// Keys of transactions that ended after the start; the empty name stands for any.
+    /// Keys of transactions that ended after the start. The empty name matches any key.
     txn_keys: RefCell<Vec<Bytes>>,
     /// For each section, the log index of the first read, and whether there were others.
     first_reads: RefCell<BTreeMap<Section, (u64, bool)>>,
     /// Whether values were read one by one, after the partitions had reported transactions.
-    reads_alone: Cell<bool>,
+    has_single_reads: Cell<bool>,
     /// Number of remaining prefixes that were read.
     opened: Cell<usize>,
 }
@@ -242,12 +248,12 @@ struct Listing<'a, R, T> {
 /// The names with one visible prefix in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Section {
-    /// Index in [`Asked::remaining`].
+    /// Index in [`ListRequest::remaining`].
     prefix: usize,
     partition: PartitionId,
 }
 
-/// The names of one partition that have arrived, and where the next ones begin.
+/// The buffered names of one partition, and the position of its next read.
 struct Source<T> {
     section: Section,
     /// Names with their content, or without if it was too much to keep.
@@ -257,35 +263,36 @@ struct Source<T> {
     limit: usize,
 }
 
-/// The partitions' names on their way into one order. Each partition is in `heads`, or in `dry`, or has nothing left.
+/// A k-way merge of the partitions' names. Each partition is in `heads`, or in `drained`, or has nothing left.
 struct Merge<T> {
     sources: Vec<Source<T>>,
     /// The first name of each source that has one, smallest on top.
     heads: BinaryHeap<Reverse<(Bytes, usize)>>,
-    /// Sources without a name that have more. No name may be given out while there is one: its next could be the smallest.
-    dry: Vec<usize>,
+    /// Sources that have an empty buffer but more names. The merge must wait for them, because their next name could be
+    /// the smallest.
+    drained: Vec<usize>,
     /// Bytes of content in all sources.
     kept: usize,
-    /// Memory for what has arrived.
+    /// Memory for the buffered items.
     room: Reservation,
 }
 
 /// Names that a partition has returned.
-struct Arrived<'a, T> {
+struct Fetched<'a, T> {
     at: usize,
     part: Part<T>,
-    /// Whether they came with all that was asked for.
+    /// False if requested values were omitted.
     is_complete: bool,
-    /// Returned when the names are counted.
+    /// Released once the merge has reserved memory for the names.
     room: SemaphorePermit<'a>,
 }
 
-/// The content of a name that was read alone.
+/// The result of reading the content of a single name.
 enum Read<T> {
     Found(T),
     Gone,
     /// Other requests use the memory.
-    NoRoom,
+    NoMemory,
 }
 
 impl<T> Source<T> {
@@ -294,32 +301,35 @@ impl<T> Source<T> {
     }
 
     /// Checks the order of a page, and continues after it.
-    fn follow(&mut self, of: &Of<T>, Part { items, more, .. }: &Part<T>) -> Result<(), Problem> {
+    fn follow(&mut self, kind: &ListKind<T>, Part { items, more, .. }: &Part<T>) -> Result<(), Problem> {
         let ascending = items.is_sorted_by(|a, b| a.0 < b.0);
         let begins_later = items.first().is_none_or(|(name, _)| self.after.as_ref().is_none_or(|after| name > after));
-        // A page that says "more" and brings nothing would be asked for again without end.
+        // An empty page with `more` would be requested forever.
         if !ascending || !begins_later || (items.is_empty() && *more) {
-            return Err(Problem::new(Kind::Internal, format!("{} gave a page out of order", self.section.partition)));
+            return Err(Problem::new(
+                Kind::Internal,
+                format!("{} returned a page out of order", self.section.partition),
+            ));
         }
         if let Some((last, _)) = items.last() {
-            self.after = Some(alone(last));
+            self.after = Some(detach(last));
         }
         self.more = *more;
-        self.limit = (self.limit * 2).min(of.most as usize);
+        self.limit = (self.limit * 2).min(kind.most as usize);
         Ok(())
     }
 }
 
 impl<T> Merge<T> {
     fn has_more(&self) -> bool {
-        !self.heads.is_empty() || !self.dry.is_empty()
+        !self.heads.is_empty() || !self.drained.is_empty()
     }
 
-    fn pop(&mut self, of: &Of<T>) -> Option<(Bytes, Option<T>)> {
-        assert!(self.dry.is_empty(), "every source that has more shows its next name");
+    fn pop(&mut self, kind: &ListKind<T>) -> Option<(Bytes, Option<T>)> {
+        assert!(self.drained.is_empty(), "all empty sources were refilled");
         let Reverse((_, at)) = self.heads.pop()?;
         let smallest = self.sources[at].items.pop_front();
-        self.kept -= smallest.as_ref().and_then(|(_, content)| content.as_ref()).map_or(0, of.bytes);
+        self.kept -= smallest.as_ref().and_then(|(_, content)| content.as_ref()).map_or(0, kind.bytes);
         self.rank(at);
         smallest
     }
@@ -329,15 +339,15 @@ impl<T> Merge<T> {
         if let Some((name, _)) = source.items.front() {
             self.heads.push(Reverse((name.clone(), at)));
         } else if source.more {
-            self.dry.push(at);
+            self.drained.push(at);
         }
     }
 
     /// Adds a part of a source. Its content is kept if it fits into `most` bytes with that of all others (`None`: never). Returns
     /// whether it was kept, or `None` if there is no memory for the names either.
-    fn add(&mut self, of: &Of<T>, at: usize, items: Vec<(Bytes, T)>, most: Option<usize>) -> Option<bool> {
+    fn add(&mut self, kind: &ListKind<T>, at: usize, items: Vec<(Bytes, T)>, most: Option<usize>) -> Option<bool> {
         let names: usize = items.iter().map(|(name, _)| name.len()).sum();
-        let content: usize = items.iter().map(|(_, content)| (of.bytes)(content)).sum();
+        let content: usize = items.iter().map(|(_, content)| (kind.bytes)(content)).sum();
         let source = &mut self.sources[at].items;
         if most.is_some_and(|most| self.kept + content <= most) && self.room.grow(names + content) {
             self.kept += content;
@@ -347,52 +357,52 @@ impl<T> Merge<T> {
         if !self.room.grow(names) {
             return None;
         }
-        source.extend(items.into_iter().map(|(name, _)| (alone(&name), None)));
+        source.extend(items.into_iter().map(|(name, _)| (detach(&name), None)));
         Some(false)
     }
 
     /// Drops the content of all names that have arrived. It is read again when it is needed.
     fn drop_content(&mut self) {
         for (name, content) in self.sources.iter_mut().flat_map(|source| &mut source.items) {
-            (*name, *content) = (alone(name), None);
+            (*name, *content) = (detach(name), None);
         }
-        self.heads = self.heads.drain().map(|Reverse((name, at))| Reverse((alone(&name), at))).collect();
+        self.heads = self.heads.drain().map(|Reverse((name, at))| Reverse((detach(&name), at))).collect();
         self.room.shrink_to(self.room.amount() - self.kept);
         self.kept = 0;
     }
 }
 
-/// A copy of a name. The original is a slice of the message that it came in, and keeps all of that in memory.
-fn alone(name: &Bytes) -> Bytes {
+/// Copies a name. The original is a slice of a message, and would keep the whole message in memory.
+fn detach(name: &Bytes) -> Bytes {
     Bytes::copy_from_slice(name)
 }
 
 impl<R: Router, T> Listing<'_, R, T> {
     /// The next name of all partitions.
     async fn next(&self, merge: &mut Merge<T>) -> Result<Option<(Bytes, Option<T>)>, Problem> {
-        while !merge.dry.is_empty() {
+        while !merge.drained.is_empty() {
             self.fill(merge).await?;
         }
         self.open_next_prefix(merge).await?;
-        Ok(merge.pop(self.of))
+        Ok(merge.pop(self.kind))
     }
 
     /// If the merge has no names left, continues with the next visible prefix that has some.
     async fn open_next_prefix(&self, merge: &mut Merge<T>) -> Result<(), Problem> {
-        let asked = self.asked;
-        while !merge.has_more() && self.opened.get() < asked.remaining().len() {
+        let request = self.request;
+        while !merge.has_more() && self.opened.get() < request.remaining().len() {
             let (prefix, partitions) = (self.opened.replace(self.opened.get() + 1), self.edge.map()?.partitions());
-            if prefix > 0 && Instant::now() >= asked.deadline {
-                let detail = "the request timed out before all allowed prefixes were read; ask for a longer prefix";
+            if prefix > 0 && Instant::now() >= request.deadline {
+                let detail = "the request timed out before all allowed prefixes were read; use a longer prefix";
                 return Err(Problem::temporary(Kind::TimedOut, detail));
             }
-            // Twice its share and a few, so that a partition is seldom asked again for being a little ahead of the others.
-            let share = asked.limit.div_ceil(partitions as usize);
-            let first = if asked.values { share + 1 } else { 2 * share + 4 };
-            let first = first.min(asked.limit).min(self.of.most as usize);
+            // Request more than the average share, so that a partition seldom needs a second request.
+            let share = request.limit.div_ceil(partitions as usize);
+            let first = if request.values { share + 1 } else { 2 * share + 4 };
+            let first = first.min(request.limit).min(self.kind.most as usize);
             let sections = (0..partitions).map(|at| Section { prefix, partition: PartitionId(at) });
-            merge.sources = sections.map(|section| Source::new(section, asked.after.clone(), first)).collect();
-            merge.dry = (0..merge.sources.len()).collect();
+            merge.sources = sections.map(|section| Source::new(section, request.after.clone(), first)).collect();
+            merge.drained = (0..merge.sources.len()).collect();
             self.fill(merge).await?;
         }
         Ok(())
@@ -404,21 +414,21 @@ impl<R: Router, T> Listing<'_, R, T> {
             .flat_map(move |prefix| (0..partitions).map(move |at| Section { prefix, partition: PartitionId(at) }))
     }
 
-    /// Asks each source that is dry for its next page.
+    /// Fetches the next page of each source whose buffer is empty.
     async fn fill(&self, merge: &mut Merge<T>) -> Result<(), Problem> {
         // The page, and about as much again for the next names of partitions that are not part of it.
         let most = 2 * self.edge.resources.limits.max_page_bytes;
-        let mut waiting = std::mem::take(&mut merge.dry).into_iter();
-        let mut asked = FuturesUnordered::new();
+        let mut waiting = std::mem::take(&mut merge.drained).into_iter();
+        let mut in_flight = FuturesUnordered::new();
         loop {
-            for at in waiting.by_ref().take(CONCURRENCY - asked.len()) {
+            for at in waiting.by_ref().take(CONCURRENCY - in_flight.len()) {
                 let Source { section, after, limit, .. } = &merge.sources[at];
-                asked.push(self.part(at, *section, after.clone(), *limit));
+                in_flight.push(self.part(at, *section, after.clone(), *limit));
             }
-            let Some(answer) = asked.next().await else { return Ok(()) };
-            let Arrived { at, part, is_complete, room } = answer?;
-            merge.sources[at].follow(self.of, &part)?;
-            let is_kept = merge.add(self.of, at, part.items, is_complete.then_some(most));
+            let Some(result) = in_flight.next().await else { return Ok(()) };
+            let Fetched { at, part, is_complete, room } = result?;
+            merge.sources[at].follow(self.kind, &part)?;
+            let is_kept = merge.add(self.kind, at, part.items, is_complete.then_some(most));
             if !is_kept.ok_or_else(|| self.edge.resources.memory.exhausted())? {
                 self.names_only.set(true);
             }
@@ -427,28 +437,29 @@ impl<R: Router, T> Listing<'_, R, T> {
         }
     }
 
-    /// Asks a partition for its next names.
+    /// Reserves memory and fetches the next names of a partition.
     async fn part(
         &self,
         at: usize,
         section: Section,
         after: Option<Bytes>,
         limit: usize,
-    ) -> Result<Arrived<'_, T>, Problem> {
-        let wants_values = || self.asked.values && !self.names_only.get();
-        let each = MAX_KEY_BYTES + (self.of.largest)(&self.edge.resources.limits, wants_values());
-        let room = self.room_to_arrive((limit * each).min(MAX_PAGE_BYTES + each)).await?;
-        // Earlier answers may have shown meanwhile that the values are large.
+    ) -> Result<Fetched<'_, T>, Problem> {
+        let wants_values = || self.request.values && !self.names_only.get();
+        let each = MAX_KEY_BYTES + (self.kind.largest)(&self.edge.resources.limits, wants_values());
+        let room = self.reserve_reply((limit * each).min(MAX_PAGE_BYTES + each)).await?;
+        // Replies that arrived during the wait may have shown that the values are large.
         let values = wants_values();
-        let limit = u32::try_from(limit).unwrap_or(self.of.most);
+        let limit = u32::try_from(limit).unwrap_or(self.kind.most);
         // With several prefixes, one read does not show all that a transaction has written in this partition.
-        let is_first = after == self.asked.after && self.asked.remaining().len() == 1;
-        let part = self.ask(section, after, limit, values, is_first).await?;
-        Ok(Arrived { at, part, is_complete: values == self.asked.values, room })
+        let is_first = after == self.request.after && self.request.remaining().len() == 1;
+        let part = self.fetch(section, after, limit, values, is_first).await?;
+        Ok(Fetched { at, part, is_complete: values == self.request.values, room })
     }
 
-    /// Asks a partition for names. `is_first`: nothing that it has returned before is in the page.
-    async fn ask(
+    /// Fetches names and records the reported transactions. `is_first`: the page has no earlier result of this
+    /// partition.
+    async fn fetch(
         &self,
         section: Section,
         after: Option<Bytes>,
@@ -470,7 +481,7 @@ impl<R: Router, T> Listing<'_, R, T> {
             let since_start_us = micros(since_start + since_start / 1000) + 10;
             let counts = |ended: &&EndedKey| ended.age_us <= since_start_us && !(ended.is_local && is_first);
             let mut txn_keys = self.txn_keys.borrow_mut();
-            txn_keys.extend(ended.iter().filter(counts).map(|ended| alone(&ended.key)));
+            txn_keys.extend(ended.iter().filter(counts).map(|ended| detach(&ended.key)));
             txn_keys.extend((*within_us <= since_start_us).then(Bytes::new));
         }
         Ok(part)
@@ -484,23 +495,23 @@ impl<R: Router, T> Listing<'_, R, T> {
         values: bool,
         txns: Option<TxnQuery>,
     ) -> Result<Part<T>, Problem> {
-        let scan = Scan { prefix: self.asked.remaining()[section.prefix].clone(), after, limit, values, txns };
-        let operation = (self.of.operation)(scan, self.asked.consistency);
+        let scan = Scan { prefix: self.request.remaining()[section.prefix].clone(), after, limit, values, txns };
+        let operation = (self.kind.operation)(scan, self.request.consistency);
         let reply = self.edge.router.submit(section.partition.group(), operation, self.left()).await;
-        (self.of.part)(reply)
+        (self.kind.part)(reply)
     }
 
     /// Whether a transaction with keys of the page ended after the listing started. If not, the page shows all of every transaction or
     /// nothing of it.
-    async fn txn_ended_meanwhile(&self, page: &Page<T>) -> Result<bool, Problem> {
+    async fn txn_ended_since_start(&self, page: &Page<T>) -> Result<bool, Problem> {
         if !self.with_txns {
             return Ok(false);
         }
-        if self.reads_alone.get() {
+        if self.has_single_reads.get() {
             let sections = self.sections(self.edge.map()?.partitions());
-            let asking = sections.map(|section| self.ask(section, self.asked.after.clone(), 1, false, false));
-            let mut asked = iter(asking).buffer_unordered(CONCURRENCY);
-            while let Some(part) = asked.next().await {
+            let requests = sections.map(|section| self.fetch(section, self.request.after.clone(), 1, false, false));
+            let mut replies = iter(requests).buffer_unordered(CONCURRENCY);
+            while let Some(part) = replies.next().await {
                 part?;
             }
         }
@@ -509,68 +520,69 @@ impl<R: Router, T> Listing<'_, R, T> {
 
     /// Whether a transaction with keys of the page was prepared in a partition after the first read there. If not, all transactions that the
     /// page shows were prepared before that in all partitions. Reads wait for prepared transactions, so it shows all of their changes.
-    async fn txn_began_meanwhile(&self, page: &Page<T>) -> Result<bool, Problem> {
-        let (first_reads, reads_alone) = (self.first_reads.take(), self.reads_alone.get());
+    async fn txn_prepared_since_read(&self, page: &Page<T>) -> Result<bool, Problem> {
+        let (first_reads, has_single_reads) = (self.first_reads.take(), self.has_single_reads.get());
         if first_reads.len() != self.opened.get() * self.edge.map()?.partitions() as usize {
             return Ok(true);
         }
-        let asking = first_reads.into_iter().map(|(section, (index, several))| async move {
+        let requests = first_reads.into_iter().map(|(section, (index, several))| async move {
             let query = TxnQuery { within_us: 0, after_index: Some(index), pause_us: micros(self.pause) };
-            let part = self.submit(section, self.asked.after.clone(), 1, false, Some(query)).await?;
+            let part = self.submit(section, self.request.after.clone(), 1, false, Some(query)).await?;
             let prepared = part.txns.and_then(|report| report.prepared);
             Ok::<bool, Problem>(prepared.is_none_or(|keys| {
-                keys.iter().any(|written| is_in(page, &written.key) && (several || reads_alone || !written.is_local))
+                keys.iter()
+                    .any(|written| is_in(page, &written.key) && (several || has_single_reads || !written.is_local))
             }))
         });
-        let mut asked = iter(asking).buffer_unordered(CONCURRENCY);
-        while let Some(began) = asked.next().await {
-            if began? {
+        let mut replies = iter(requests).buffer_unordered(CONCURRENCY);
+        while let Some(was_prepared) = replies.next().await {
+            if was_prepared? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Lets transactions go on before the end of the pause. Without a response, that takes a little longer.
+    /// Ends the pause of transactions early. If a request fails, the pause expires.
     async fn end_pause(&self) {
         let Some(map) = self.edge.map().ok().filter(|_| !self.pause.is_zero()) else { return };
         let end = Some(TxnQuery { after_index: Some(u64::MAX), ..TxnQuery::default() });
         let sections = self.sections(map.partitions());
-        let asking = sections.map(|section| self.submit(section, self.asked.after.clone(), 1, false, end));
-        iter(asking).buffer_unordered(CONCURRENCY).for_each(|_| ready(())).await;
+        let requests = sections.map(|section| self.submit(section, self.request.after.clone(), 1, false, end));
+        iter(requests).buffer_unordered(CONCURRENCY).for_each(|_| ready(())).await;
     }
 
     /// Reads the content of one name.
     async fn read(&self, name: &Bytes, merge: &mut Merge<T>) -> Result<Read<T>, Problem> {
-        self.reads_alone.set(true);
-        let _room = self.room_to_arrive((self.of.largest)(&self.edge.resources.limits, self.asked.values)).await?;
-        let operation = (self.of.one)(name.clone(), self.asked.consistency)?;
+        self.has_single_reads.set(true);
+        let _room = self.reserve_reply((self.kind.largest)(&self.edge.resources.limits, self.request.values)).await?;
+        let operation = (self.kind.one)(name.clone(), self.request.consistency)?;
         let group = self.edge.map()?.partition_of(name).group();
         let reply = self.edge.router.submit(group, operation, self.left()).await;
-        let Some(content) = (self.of.found)(reply)? else { return Ok(Read::Gone) };
-        let bytes = (self.of.bytes)(&content);
+        let Some(content) = (self.kind.found)(reply)? else { return Ok(Read::Gone) };
+        let bytes = (self.kind.bytes)(&content);
         if merge.room.grow(bytes) {
             return Ok(Read::Found(content));
         }
         merge.drop_content();
-        Ok(if merge.room.grow(bytes) { Read::Found(content) } else { Read::NoRoom })
+        Ok(if merge.room.grow(bytes) { Read::Found(content) } else { Read::NoMemory })
     }
 
     /// Waits until a reply of up to this many bytes may arrive.
-    async fn room_to_arrive(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
+    async fn reserve_reply(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
         let room = self.edge.resources.replies.take(bytes);
         timeout(self.left(), room).await.map_err(|_| {
-            let detail = "the time of the request was over before all partitions were read; nothing was changed";
+            let detail = "the request timed out before all partitions were read; nothing was changed";
             Problem::temporary(Kind::TimedOut, detail)
         })
     }
 
     fn left(&self) -> Duration {
-        self.asked.left()
+        self.request.left()
     }
 }
 
-/// Whether a key of a transaction can be in the page. The empty key stands for any.
+/// Whether a key of a transaction can be in the page. The empty key matches any.
 fn is_in<T>(page: &Page<T>, key: &Bytes) -> bool {
     let last = page.items.last().filter(|_| page.cursor.is_some());
     last.is_none_or(|(last, _)| key <= last)

@@ -1,4 +1,4 @@
-//! One lock: `POST /v1/locks/{name}` to hold it, `…/renew` to hold it for longer, `DELETE` to let it go.
+//! One lock: `POST /v1/locks/{name}` acquires it, `POST …/renew` extends its lease, and `DELETE` releases it.
 //!
 //! ```text
 //! POST ─▶ parse ─▶ room to wait ─▶ Router ─┬─▶ 200 token
@@ -7,10 +7,12 @@
 //!         or this member stops             └─▶ the future is dropped, and the leader is informed
 //! ```
 //!
-//! A client that named its request with an `Idempotency-Key` then keeps its place for some time. Any other leaves the queue.
+//! After a disconnect, a request with an `Idempotency-Key` keeps its place in the queue for some time. Other requests
+//! leave the queue.
 //!
-//! A wait may last a day. Of all the edge's bounds it takes a connection or a stream, and one of `max_lock_waits`; its body
-//! is let go before it waits. It never asks twice: who wants to find its place again asks with the same `Idempotency-Key`.
+//! A wait can last a day. It occupies a connection or a stream, and one of `max_lock_waits`. The memory of its body is
+//! released first. The member never retries the request. A client gets its place back by retrying with the same
+//! `Idempotency-Key`.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -44,8 +46,8 @@ use annulus_http::route::Route;
 /// Largest body of a request for a lock, in bytes: every field at its longest, each byte written as `\u00XX`.
 const MAX_BODY_BYTES: usize = 16 * 1024;
 
-/// Answers a request for one lock.
-pub(super) async fn answer<R: Router>(
+/// Handles a request for one lock.
+pub(super) async fn handle<R: Router>(
     edge: &Edge<R>,
     caller: &Caller,
     route: Route,
@@ -60,18 +62,18 @@ pub(super) async fn answer<R: Router>(
     if is_change {
         headers.no_condition()?;
     }
-    let answer = match (route, &parts.method) {
+    let result = match (route, &parts.method) {
         (Route::LockRenew, _) => renew(edge, group, name, parts, body).await,
         (_, &Method::POST) => acquire(edge, caller, group, name, parts, headers, body).await,
         (_, &Method::DELETE) => release(edge, group, name, parts).await,
         _ => lock_view::get(edge, group, name, parts).await,
     };
-    edge.tell_leader(group, answer.map_err(|problem| caller.hide_holders(&lock, problem)))
+    edge.add_leader_header(group, result.map_err(|problem| caller.hide_holders(&lock, problem)))
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wish {
+struct AcquireBody {
     owner: String,
     ttl_ms: Number,
     wait_ms: Option<Number>,
@@ -98,31 +100,31 @@ async fn acquire<R: Router>(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
-    let wish: Wish = read(edge, body).await?;
-    let ttl_ms = ttl_ms(&wish.ttl_ms)?;
-    let wait_ms = wish.wait_ms.as_ref().map_or(Ok(0), wait_ms)?;
-    let mode = mode(wish.mode.as_deref())?;
-    let owner = owner(wish.owner)?;
-    let description = description(wish.description.unwrap_or_default())?;
-    let _room = room_to_wait(edge, wait_ms)?;
+    let fields: AcquireBody = read(edge, body).await?;
+    let ttl_ms = ttl_ms(&fields.ttl_ms)?;
+    let wait_ms = fields.wait_ms.as_ref().map_or(Ok(0), wait_ms)?;
+    let mode = mode(fields.mode.as_deref())?;
+    let owner = owner(fields.owner)?;
+    let description = description(fields.description.unwrap_or_default())?;
+    let _reservation = reserve_wait(edge, wait_ms)?;
     let sees_holder = caller.may(Can::Inspect, name.bytes());
     let acquire = Acquire {
         name,
         owner: Bytes::copy_from_slice(owner.as_bytes()),
-        request: headers.idempotency_key.map_or_else(new_request, |key| caller.idempotency_key(key)),
+        request: headers.idempotency_key.map_or_else(new_request_id, |key| caller.idempotency_key(key)),
         description,
         mode,
         ttl_ms,
         wait_ms,
     };
-    assert!(acquire.is_valid(), "every part of it was checked");
+    assert!(acquire.is_valid(), "all fields were validated");
     let command = Operation::Lock(Command::Acquire(acquire));
-    let asking = edge.router.submit(group, command, timeout + Duration::from_millis(wait_ms));
+    let pending = edge.router.submit(group, command, timeout + Duration::from_millis(wait_ms));
     let reply = match wait_ms {
-        0 => asking.await,
-        // A stop lets open requests end, and this one would not for long: better it asks another member now.
+        0 => pending.await,
+        // Shutdown waits for open requests, and this one could take long. The client should use another member.
         _ => tokio::select! {
-            reply = asking => reply,
+            reply = pending => reply,
             () = edge.stopped() => return Err(stopping()),
         },
     };
@@ -147,29 +149,29 @@ fn held(detail: impl Into<Cow<'static, str>>, by: &Holder, waiting: u32) -> Prob
     Problem::new(Kind::LockHeld, detail).with("holder", lock_view::holder(by)).with("waiting", waiting)
 }
 
-/// A wait takes one of the waits that this member allows, so that those who wait leave connections to the others.
-fn room_to_wait<R: Router>(edge: &Edge<R>, wait_ms: u64) -> Result<Option<Reservation>, Problem> {
+/// Reserves one of `max_lock_waits`, so that waiting clients can't occupy all connections.
+fn reserve_wait<R: Router>(edge: &Edge<R>, wait_ms: u64) -> Result<Option<Reservation>, Problem> {
     if wait_ms == 0 {
         return Ok(None);
     }
     edge.resources.lock_waits.take(1).map(Some).ok_or_else(|| {
         let limit = edge.resources.limits.max_lock_waits;
         let detail = format!(
-            "{limit} requests wait for locks at this member already, and it takes no more; ask another, or without \
-             `wait_ms`; nothing was changed"
+            "this member has reached its limit of {limit} requests that wait for locks; try another member, or \
+             omit `wait_ms`; nothing was changed"
         );
         Problem::temporary(Kind::Overloaded, detail).with("limit", limit)
     })
 }
 
 fn stopping() -> Problem {
-    let detail =
-        "this member is stopping, and the request waits for the lock no more; ask another; nothing was changed";
+    let detail = "this member is stopping and has ended the wait for the lock; try another member; nothing was changed";
     Problem::temporary(Kind::NotReady, detail)
 }
 
-/// A name for a request that has none. It is random, so that no other client finds its place.
-fn new_request() -> Bytes {
+/// Generates an id for a request without an `Idempotency-Key`. It is random, so that no other client can take its
+/// place.
+fn new_request_id() -> Bytes {
     let mut random = rand::rng();
     Bytes::from(format!("{}{:016x}{:016x}", char::from(UNNAMED_REQUEST), random.next_u64(), random.next_u64()))
 }
@@ -196,14 +198,14 @@ async fn renew<R: Router>(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
-    let Renewal { token, ttl_ms: asked } = read(edge, body).await?;
-    let ttl_ms = ttl_ms(&asked)?;
+    let Renewal { token, ttl_ms: value } = read(edge, body).await?;
+    let ttl_ms = ttl_ms(&value)?;
     let valid = renewed(edge, group, name, token, ttl_ms, timeout).await?;
     let renewed = Renewed { token, ttl_ms, valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX) };
     Ok(json(serde_json::to_vec(&renewed).expect("numbers always serialise")))
 }
 
-/// Has a lease begin anew; for how long it is valid then.
+/// Renews a lease, and returns the time for which it is valid.
 pub(super) async fn renewed<R: Router>(
     edge: &Edge<R>,
     group: GroupId,
@@ -229,37 +231,37 @@ async fn release<R: Router>(edge: &Edge<R>, group: GroupId, name: Name, parts: &
     }
 }
 
-/// How long a request for locks waits for its answer.
+/// Parses the `timeout` parameter of a lock request.
 pub(super) fn timeout<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Duration, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     edge.timeout(timeout)
 }
 
-/// What the body says. The room that it took is given back: nothing of it is kept but what is asked.
+/// Parses the JSON body, and releases its memory reservation.
 async fn read<R: Router, T: for<'a> Deserialize<'a>>(edge: &Edge<R>, body: &mut Incoming) -> Result<T, Problem> {
     let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     from_json(&body)
 }
 
-/// A lease's length in its bounds.
-pub(super) fn ttl_ms(asked: &Number) -> Result<u64, Problem> {
-    milliseconds(asked, "ttl_ms", Kind::InvalidTtl, MIN_TTL_MS, MAX_TTL_MS)
+/// Validates the duration of a lease.
+pub(super) fn ttl_ms(value: &Number) -> Result<u64, Problem> {
+    milliseconds(value, "ttl_ms", Kind::InvalidTtl, MIN_TTL_MS, MAX_TTL_MS)
 }
 
-fn wait_ms(asked: &Number) -> Result<u64, Problem> {
-    milliseconds(asked, "wait_ms", Kind::InvalidWait, 0, MAX_WAIT_MS)
+fn wait_ms(value: &Number) -> Result<u64, Problem> {
+    milliseconds(value, "wait_ms", Kind::InvalidWait, 0, MAX_WAIT_MS)
 }
 
-fn milliseconds(asked: &Number, field: &str, kind: Kind, minimum: u64, maximum: u64) -> Result<u64, Problem> {
-    asked.as_u64().filter(|asked| (minimum..=maximum).contains(asked)).ok_or_else(|| {
+fn milliseconds(value: &Number, field: &str, kind: Kind, minimum: u64, maximum: u64) -> Result<u64, Problem> {
+    value.as_u64().filter(|value| (minimum..=maximum).contains(value)).ok_or_else(|| {
         let detail =
-            format!("`{field}` is {asked}; it must be a whole number of milliseconds from {minimum} to {maximum}");
+            format!("`{field}` is {value}; it must be a whole number of milliseconds from {minimum} to {maximum}");
         Problem::new(kind, detail).with("field", field).with("minimum_ms", minimum).with("maximum_ms", maximum)
     })
 }
 
-fn mode(asked: Option<&str>) -> Result<Mode, Problem> {
-    match asked {
+fn mode(value: Option<&str>) -> Result<Mode, Problem> {
+    match value {
         None | Some("exclusive") => Ok(Mode::Exclusive),
         Some("shared") => Ok(Mode::Shared),
         Some(_) => {
@@ -270,19 +272,19 @@ fn mode(asked: Option<&str>) -> Result<Mode, Problem> {
     }
 }
 
-fn owner(asked: String) -> Result<String, Problem> {
-    if (1..=MAX_OWNER_BYTES).contains(&asked.len()) {
-        return Ok(asked);
+fn owner(value: String) -> Result<String, Problem> {
+    if (1..=MAX_OWNER_BYTES).contains(&value.len()) {
+        return Ok(value);
     }
-    let detail = format!("`owner` has {} bytes; it must have 1 to {MAX_OWNER_BYTES}", asked.len());
+    let detail = format!("`owner` has {} bytes; it must have 1 to {MAX_OWNER_BYTES}", value.len());
     Err(Problem::new(Kind::InvalidOwner, detail).with("field", "owner").with("limit", MAX_OWNER_BYTES))
 }
 
-fn description(asked: String) -> Result<Bytes, Problem> {
-    if asked.len() <= MAX_DESCRIPTION_BYTES {
-        return Ok(Bytes::from(asked));
+fn description(value: String) -> Result<Bytes, Problem> {
+    if value.len() <= MAX_DESCRIPTION_BYTES {
+        return Ok(Bytes::from(value));
     }
-    let detail = format!("`description` has {} bytes; it must have at most {MAX_DESCRIPTION_BYTES}", asked.len());
+    let detail = format!("`description` has {} bytes; it must have at most {MAX_DESCRIPTION_BYTES}", value.len());
     let problem = Problem::new(Kind::InvalidDescription, detail);
     Err(problem.with("field", "description").with("limit", MAX_DESCRIPTION_BYTES))
 }
@@ -292,20 +294,21 @@ pub(super) fn invalid_name(error: lock::NameError) -> Problem {
     Problem::new(Kind::InvalidLockName, error.to_string()).with("limit", MAX_NAME_BYTES)
 }
 
-/// The problem behind a reply that is not what was asked for.
+/// Converts the reply to a failed lock command into a problem.
 fn refused(reply: &Reply) -> Problem {
     match reply {
         Reply::Lock(Outcome::Held { by, waiting }) => {
             held("another client holds the lock; nothing was changed", by, *waiting)
         }
         Reply::Lock(Outcome::NotHeld { by }) => {
-            let detail = "the lock is not held with this token, or not any more; nothing was changed";
+            let detail = "this token does not hold the lock, or no longer holds it; nothing was changed";
             let holder = by.as_ref().map_or(Value::Null, lock_view::holder);
             Problem::new(Kind::LockNotHeld, detail).with("holder", holder)
         }
         Reply::Lock(Outcome::Full) => {
             let detail = format!(
-                "{MAX_WAITING} wait for the lock already, or {MAX_HOLDERS} share it; nothing was changed; come back later"
+                "the lock already has {MAX_WAITING} waiting clients or {MAX_HOLDERS} shared holders; nothing \
+                 was changed; retry later"
             );
             Problem::temporary(Kind::LockQueueFull, detail)
                 .with("waiting_limit", MAX_WAITING)
@@ -315,15 +318,14 @@ fn refused(reply: &Reply) -> Problem {
             Kind::IdempotencyConflict,
             "this owner's `Idempotency-Key` holds the lock or waits for it in another mode; nothing was changed",
         ),
-        reply => unanswered(reply),
+        reply => failure_problem(reply),
     }
 }
 
-/// The problem behind a reply that is not the answer to what was asked of a lock.
-pub(super) fn unanswered(reply: &Reply) -> Problem {
-    let then =
-        "ask again with the same `owner` and `Idempotency-Key`, look at the lock, or wait until the lease is over";
-    kv::no_answer(reply, "lock", then)
+/// Converts a failure reply to a lock request into a problem.
+pub(super) fn failure_problem(reply: &Reply) -> Problem {
+    let remedy = "retry with the same `owner` and `Idempotency-Key`, inspect the lock, or wait until the lease expires";
+    kv::partition_problem(reply, "lock", remedy)
 }
 
 #[cfg(test)]
@@ -331,15 +333,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_wish_there_can_be_fits_into_a_body() {
+    fn the_largest_request_fits_the_body_limit() {
         let longest = |bytes: usize| "\\u0001".repeat(bytes).len();
         let fields = longest(MAX_OWNER_BYTES) + longest(MAX_DESCRIPTION_BYTES) + 200;
         assert!(fields <= MAX_BODY_BYTES, "{fields}");
     }
 
     #[test]
-    fn no_two_requests_without_a_name_get_the_same() {
-        let names: std::collections::BTreeSet<_> = (0..1000).map(|_| new_request()).collect();
+    fn generated_request_ids_are_unique() {
+        let names: std::collections::BTreeSet<_> = (0..1000).map(|_| new_request_id()).collect();
         assert!(names.len() == 1000 && names.iter().all(|name| name.len() == 33));
     }
 }

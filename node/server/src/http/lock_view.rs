@@ -1,4 +1,4 @@
-//! Locks as they are shown: `GET /v1/locks/{name}`, a page of them at `GET /v1/locks?prefix=`, and holders in problems.
+//! JSON views of locks: `GET /v1/locks/{name}`, `GET /v1/locks?prefix=`, and the holder in problems.
 
 use std::ops::Not;
 
@@ -16,13 +16,13 @@ use serde_json::Value;
 
 use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
-use super::listing::{self, Asked, Of, Part};
+use super::listing::{self, ListKind, ListRequest, Part};
 use super::page::write_fields;
 use super::problem::{Kind, Problem};
 use super::{Response, lock, query};
 use crate::router::Router;
 
-const LOCKS: Of<View> = Of {
+const LOCKS: ListKind<View> = ListKind {
     cursors: "annulus lock cursor",
     most: 100,
     largest: |_, _| {
@@ -34,7 +34,7 @@ const LOCKS: Of<View> = Of {
             let items = locks.into_iter().map(|view| (view.name.bytes().clone(), view)).collect();
             Ok(Part { items, more, txns: None })
         }
-        reply => Err(lock::unanswered(&reply)),
+        reply => Err(lock::failure_problem(&reply)),
     },
     one: |name, consistency| {
         let name = Name::new(name).map_err(lock::invalid_name)?;
@@ -42,7 +42,7 @@ const LOCKS: Of<View> = Of {
     },
     found: |reply| match reply {
         Reply::LockView(view) => Ok(view),
-        reply => Err(lock::unanswered(&reply)),
+        reply => Err(lock::failure_problem(&reply)),
     },
     bytes: |view| {
         let places = view.holders.iter().chain(&view.waiting);
@@ -50,7 +50,7 @@ const LOCKS: Of<View> = Of {
     },
 };
 
-/// Answers with one lock.
+/// Returns the holders and the queue of one lock.
 pub(super) async fn get<R: Router>(
     edge: &Edge<R>,
     group: GroupId,
@@ -62,24 +62,24 @@ pub(super) async fn get<R: Router>(
     let timeout = edge.timeout(timeout)?;
     match edge.router.submit(group, Operation::ReadLock { name, consistency }, timeout).await {
         Reply::LockView(Some(view)) => {
-            let written = serde_json::to_vec(&show(&view)).expect("strings and numbers always serialise");
+            let written = serde_json::to_vec(&lock_json(&view)).expect("strings and numbers always serialise");
             Ok(content("application/json", edge.resources.memory.hold(Bytes::from(written))?))
         }
-        Reply::LockView(None) => Err(Problem::new(Kind::LockNotFound, "nobody holds the lock")),
-        reply => Err(lock::unanswered(&reply)),
+        Reply::LockView(None) => Err(Problem::new(Kind::LockNotFound, "no client holds the lock")),
+        reply => Err(lock::failure_problem(&reply)),
     }
 }
 
-/// Answers with a page of locks.
+/// Returns a page of locks.
 pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Option<&str>) -> Result<Response, Problem> {
     let parameters = query::parameters(query, ["prefix", "limit", "cursor", "consistency", "timeout"])?;
-    let asked = Asked::read(edge, caller, Can::Inspect, &LOCKS, parameters)?;
-    let page = listing::page(edge, &LOCKS, &asked).await?;
-    page.respond(|part, _, view| write_fields(part, &show(view)).map(|()| None))
+    let request = ListRequest::read(edge, caller, Can::Inspect, &LOCKS, parameters)?;
+    let page = listing::page(edge, &LOCKS, &request).await?;
+    page.respond(|part, _, view| write_fields(part, &lock_json(view)).map(|()| None))
 }
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct LockJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,7 +108,7 @@ struct WaitingPlace<'a> {
 #[derive(Serialize)]
 struct Place<'a> {
     #[serde(flatten)]
-    who: Who<'a>,
+    client: ClientJson<'a>,
     mode: &'static str,
     ttl_ms: u64,
     #[serde(skip_serializing_if = "Not::not")]
@@ -116,7 +116,7 @@ struct Place<'a> {
 }
 
 #[derive(Serialize)]
-struct Who<'a> {
+struct ClientJson<'a> {
     token: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<&'a str>,
@@ -128,11 +128,11 @@ struct Who<'a> {
     description_base64: Option<String>,
 }
 
-fn show(view: &View) -> Shown<'_> {
+fn lock_json(view: &View) -> LockJson<'_> {
     let (name, name_base64) = text_or_base64(view.name.bytes());
     let held = |place| HeldPlace { place: self::place(place), held_ms: place.since_ms, left_ms: place.left_ms };
     let waiting = |place| WaitingPlace { place: self::place(place), waited_ms: place.since_ms, left_ms: place.left_ms };
-    Shown {
+    LockJson {
         name,
         name_base64,
         holders: view.holders.iter().map(held).collect(),
@@ -142,17 +142,17 @@ fn show(view: &View) -> Shown<'_> {
 }
 
 fn place(place: &PlaceView) -> Place<'_> {
-    let who = who(place.token, &place.owner, &place.description);
-    Place { who, mode: mode(place.mode), ttl_ms: place.ttl_ms, disconnected: place.is_absent }
+    let client = client(place.token, &place.owner, &place.description);
+    Place { client, mode: mode(place.mode), ttl_ms: place.ttl_ms, disconnected: place.is_absent }
 }
 
-fn who<'a>(token: u64, owner: &'a [u8], description: &'a [u8]) -> Who<'a> {
+fn client<'a>(token: u64, owner: &'a [u8], description: &'a [u8]) -> ClientJson<'a> {
     let (owner, owner_base64) = text_or_base64(owner);
     let (description, description_base64) = text_or_base64(description);
-    Who { token, owner, owner_base64, description, description_base64 }
+    ClientJson { token, owner, owner_base64, description, description_base64 }
 }
 
-/// A mode as it stands in JSON.
+/// Returns the JSON name of a mode.
 pub(super) fn mode(mode: Mode) -> &'static str {
     match mode {
         Mode::Exclusive => "exclusive",
@@ -160,8 +160,8 @@ pub(super) fn mode(mode: Mode) -> &'static str {
     }
 }
 
-/// Who holds a lock, as a problem tells it.
+/// Returns the `holder` field of a problem.
 pub(super) fn holder(holder: &Holder) -> Value {
-    let who = who(holder.token, &holder.owner, &holder.description);
-    serde_json::to_value(who).expect("strings and numbers always serialise")
+    let client = client(holder.token, &holder.owner, &holder.description);
+    serde_json::to_value(client).expect("strings and numbers always serialise")
 }

@@ -1,4 +1,4 @@
-//! Asks the map group, and says what stands in the way when it refuses.
+//! Sends requests to the map group, and converts its rejections into problems.
 
 use annulus_core::id::GroupId;
 use annulus_core::lane::{self, Changed, Operation, Reply};
@@ -10,14 +10,14 @@ use super::headers::Headers;
 use super::problem::{Kind, Problem};
 use crate::router::Router;
 
-/// Asks the leader of the map group, wherever it is.
-pub(super) async fn ask<R: Router>(edge: &Edge<R>, operation: Operation) -> Result<Reply, Problem> {
-    // Before bootstrap there is nobody to ask.
+/// Sends an operation to the leader of the map group.
+pub(super) async fn submit<R: Router>(edge: &Edge<R>, operation: Operation) -> Result<Reply, Problem> {
+    // The map group does not exist before bootstrap.
     drop(edge.map()?);
     Ok(edge.router.submit(GroupId::MAP, operation, edge.timeout(None)?).await)
 }
 
-/// Has the map changed.
+/// Submits a change of the map.
 pub(super) async fn change<R: Router>(
     edge: &Edge<R>,
     headers: &Headers<'_>,
@@ -25,15 +25,15 @@ pub(super) async fn change<R: Router>(
     command: Command,
 ) -> Result<Changed, Problem> {
     let intent = Intent { fence: headers.operator_fence()?, epoch, command };
-    match ask(edge, Operation::ChangeMap(intent)).await? {
+    match submit(edge, Operation::ChangeMap(intent)).await? {
         Reply::Changed(Ok(changed)) => Ok(changed),
         Reply::Changed(Err(refusal)) => Err(refused(&refusal)),
-        reply => Err(unanswered(&reply)),
+        reply => Err(failure_problem(&reply)),
     }
 }
 
-/// The problem behind a reply of the map group that is not the answer to what was asked.
-pub(super) fn unanswered(reply: &Reply) -> Problem {
+/// Converts a failure reply of the map group into a problem.
+pub(super) fn failure_problem(reply: &Reply) -> Problem {
     use lane::Refusal::{Busy, DiskFull, NoReplica, NotLeader, TimedOut};
     match reply {
         Reply::OutcomeUnknown(cause) => {
@@ -44,7 +44,8 @@ pub(super) fn unanswered(reply: &Reply) -> Problem {
         }
         Reply::Refused(NoReplica) => Problem::temporary(
             Kind::NoLeader,
-            "this node is not a member of its store any more, and can't reach the map's leader; ask a member; nothing was changed",
+            "this node is no longer a member of its store, and can't reach the map's leader; use a current \
+             member; nothing was changed",
         ),
         Reply::Refused(NotLeader { .. }) => Problem::temporary(
             Kind::NoLeader,
@@ -52,16 +53,16 @@ pub(super) fn unanswered(reply: &Reply) -> Problem {
              nothing was changed",
         ),
         Reply::Refused(TimedOut) => {
-            Problem::temporary(Kind::TimedOut, "the leader of the map did not answer in time; nothing was changed")
+            Problem::temporary(Kind::TimedOut, "the leader of the map did not respond in time; nothing was changed")
         }
         Reply::Refused(Busy) => {
-            Problem::temporary(Kind::Overloaded, "the map has more waiting than it can take; nothing was changed")
+            Problem::temporary(Kind::Overloaded, "the map has too many queued requests; nothing was changed")
         }
         Reply::Refused(DiskFull) => Problem::temporary(
             Kind::DiskFull,
-            "a member that must store the map has no room on its disk; nothing was changed",
+            "the disk of a member that must store the map is full; nothing was changed",
         ),
-        _ => Problem::new(Kind::Internal, "the answer was for another kind of request"),
+        _ => Problem::new(Kind::Internal, "the reply does not match the type of the request"),
     }
 }
 
@@ -90,7 +91,7 @@ pub(super) fn refused(refusal: &Refusal) -> Problem {
     }
 }
 
-/// `partitions` names some, `map_group` says whether the map group is among them, and `groups` counts all.
+/// Adds the affected groups: a sample in `partitions`, the flag `map_group`, and the total in `groups`.
 fn with_groups(problem: Problem, groups: &[GroupId], count: usize) -> Problem {
     let partitions = groups.iter().filter_map(|group| group.partition());
     let partitions: Vec<Value> = partitions.map(|partition| partition.0.into()).collect();

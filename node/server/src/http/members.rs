@@ -1,9 +1,9 @@
 //! Changes of the members and of the number of replicas: `PUT /admin/v1/members`, `PUT /admin/v1/replication-factor`, and one member at
 //! `/admin/v1/members/{id}` and `…/{id}/drain`.
 //!
-//! A node is asked who it is before it becomes a member: a wrong address, a volume of another store or a zone that is
-//! another than the request says would show much later, as replicas that never arrive. A node that was started without a
-//! zone takes the one that it is given: a pod can't know its zone before it is scheduled.
+//! The identity of a node is verified before it becomes a member. Otherwise a wrong address, a volume of another store
+//! or a wrong zone would be noticed much later, when replicas never arrive. A node that was started without a zone gets
+//! the zone in the request, because a pod can't know its zone before it is scheduled.
 
 use std::sync::Arc;
 
@@ -28,20 +28,20 @@ use super::{Response, map_group, query};
 use crate::router::{Identified, Router};
 use annulus_http::route::Route;
 
-/// How many nodes are asked at once who they are.
-const ASKED_AT_ONCE: usize = 64;
+/// Number of nodes whose identity is checked concurrently.
+const CONCURRENT_CHECKS: usize = 64;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Members {
     epoch: Option<u64>,
-    members: Vec<Named>,
+    members: Vec<MemberBody>,
 }
 
-/// A member as a request names it.
+/// A member in a request body.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct MemberBody {
     #[serde(deserialize_with = "parsed")]
     pub(super) id: MemberId,
     pub(super) name: String,
@@ -52,8 +52,8 @@ pub(super) struct Named {
     pub(super) admin_address: String,
 }
 
-impl From<Named> for Desired {
-    fn from(named: Named) -> Self {
+impl From<MemberBody> for Desired {
+    fn from(named: MemberBody) -> Self {
         Self {
             id: named.id,
             name: named.name,
@@ -86,7 +86,7 @@ struct Epoch {
     epoch: u64,
 }
 
-/// Makes the members those that the body names.
+/// Replaces the member list.
 pub(super) async fn put<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
@@ -97,13 +97,13 @@ pub(super) async fn put<R: Router>(
     headers.operator_fence()?;
     let limit = edge.resources.limits.max_admin_body_bytes;
     let (body, _reservation) = edge.resources.read_body(body, limit).await?;
-    let asked: Members = from_json(&body)?;
-    let desired: Vec<Desired> = asked.members.into_iter().map(Desired::from).collect();
+    let request: Members = from_json(&body)?;
+    let desired: Vec<Desired> = request.members.into_iter().map(Desired::from).collect();
     check_desired(&desired)
         .map_err(|error| Problem::new(Kind::InvalidMembers, format!("{error}; nothing was changed")))?;
     identify(edge, &edge.map()?, &desired).await?;
     let Changed { epoch, joined, leaving, updated } =
-        map_group::change(edge, headers, asked.epoch, Command::Members(desired)).await?;
+        map_group::change(edge, headers, request.epoch, Command::Members(desired)).await?;
     let ids = |ids: Vec<MemberId>| ids.into_iter().map(Id).collect();
     let put = Put { epoch, joined: ids(joined), leaving: ids(leaving), updated: ids(updated) };
     Ok(json(serde_json::to_vec(&put).expect("strings and numbers always serialise")))
@@ -135,7 +135,7 @@ pub(super) async fn put_replication_factor<R: Router>(
     Ok(json(serde_json::to_vec(&Epoch { epoch }).expect("numbers always serialise")))
 }
 
-/// Removes a member that holds nothing.
+/// Removes a member that has no replicas.
 pub(super) async fn remove<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
@@ -145,7 +145,7 @@ pub(super) async fn remove<R: Router>(
     changed(edge, headers, Command::Remove(member)).await
 }
 
-/// Has everything move away from a member, or not any more.
+/// Starts or cancels the draining of a member.
 pub(super) async fn drain<R: Router>(
     edge: &Edge<R>,
     parts: &Parts,
@@ -161,8 +161,8 @@ async fn changed<R: Router>(edge: &Edge<R>, headers: &Headers<'_>, command: Comm
     Ok(json(serde_json::to_vec(&Epoch { epoch }).expect("numbers always serialise")))
 }
 
-/// The member that a path names by its id or its name. An id that this member's map does not have goes on to the leader
-/// of the map, whose map is the newest.
+/// Resolves the member id or name in the path. An unknown id is passed to the leader of the map, which has the newest
+/// map.
 fn member<R: Router>(edge: &Edge<R>, route: Route, parts: &Parts) -> Result<MemberId, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let text = query::segment(route.parameter(parts.uri.path()))?;
@@ -171,7 +171,7 @@ fn member<R: Router>(edge: &Edge<R>, route: Route, parts: &Parts) -> Result<Memb
     if let Some(id) = id.filter(|id| map.member(*id).is_some()) {
         return Ok(id);
     }
-    // A member that leaves may have given its name to the one that takes its place.
+    // A leaving member can have the same name as its replacement.
     let named = map.members.iter().filter(|member| member.name == text);
     let found = named.min_by_key(|member| member.state == MemberState::Leaving).map(|member| member.id);
     found.or(id).ok_or_else(|| {
@@ -184,36 +184,37 @@ fn member<R: Router>(edge: &Edge<R>, route: Route, parts: &Parts) -> Result<Memb
     })
 }
 
-/// Asks those that the map does not have yet who they are, and those that have moved. The first that is not what it should
-/// be ends it. A known member that does not answer at its new address may only be starting; one that answers with other
-/// addresses or as somebody else would be cut off.
+/// Verifies the identity of new members, and of members with changed addresses. Stops at the first mismatch.
+///
+/// A known member may be unreachable at its new address, because it may still be starting. It must not report another
+/// id or address, because the change would then disconnect it.
 async fn identify<R: Router>(edge: &Edge<R>, map: &Arc<Map>, desired: &[Desired]) -> Result<(), Problem> {
-    let asked = desired.iter().filter_map(|desired| match map.member(desired.id) {
+    let to_check = desired.iter().filter_map(|desired| match map.member(desired.id) {
         None => Some((desired, false)),
         Some(known) => {
-            let is_where_it_was = known.client_address == desired.client_address
+            let has_same_addresses = known.client_address == desired.client_address
                 && known.peer_address == desired.peer_address
                 && known.admin_address == desired.admin_address;
-            (!is_where_it_was).then_some((desired, true))
+            (!has_same_addresses).then_some((desired, true))
         }
     });
-    let asking = asked.map(|(desired, is_known)| async move {
+    let checks = to_check.map(|(desired, is_known)| async move {
         match edge.router.identify(&desired.admin_address).await {
-            Ok(said) => compare(map, desired, &said, is_known),
+            Ok(identity) => compare(map, desired, &identity, is_known),
             Err(_) if is_known => Ok(()),
             Err(reason) => Err(mismatch(desired, &reason)),
         }
     });
-    stream::iter(asking).buffer_unordered(ASKED_AT_ONCE).try_collect().await
+    stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS).try_collect().await
 }
 
-fn compare(map: &Map, desired: &Desired, said: &Identified, is_known: bool) -> Result<(), Problem> {
-    if let Some(theirs) = said.cluster.filter(|theirs| *theirs != map.cluster) {
+fn compare(map: &Map, desired: &Desired, identity: &Identified, is_known: bool) -> Result<(), Problem> {
+    if let Some(theirs) = identity.cluster.filter(|theirs| *theirs != map.cluster) {
         let reason = format!("it belongs to cluster {theirs}, and this is cluster {}", map.cluster);
         let problem = mismatch(desired, &reason).with("field", "cluster");
         return Err(problem.with("ours", map.cluster.to_string()).with("theirs", theirs.to_string()));
     }
-    if !is_known && said.cluster.is_some() && number_of(said.epoch) < number_of(map.epoch) {
+    if !is_known && identity.cluster.is_some() && number_of(identity.epoch) < number_of(map.epoch) {
         let detail = format!(
             "{} has data from before a recovery; restart it with an empty volume; nothing was changed",
             desired.name
@@ -222,31 +223,31 @@ fn compare(map: &Map, desired: &Desired, said: &Identified, is_known: bool) -> R
             .with("member", desired.id.to_string())
             .with("field", "epoch"));
     }
-    let mut fields = vec![("id", desired.id.to_string(), said.id.to_string())];
+    let mut fields = vec![("id", desired.id.to_string(), identity.id.to_string())];
     if is_known {
-        // What a known member is called is the map's to say. An older version does not tell its addresses.
-        let told = said.peer_address.clone().unwrap_or_else(|| desired.peer_address.clone());
-        fields.push(("peer address", desired.peer_address.clone(), told));
+        // The map decides the name of a known member. Older releases do not report their addresses.
+        let peer_address = identity.peer_address.clone().unwrap_or_else(|| desired.peer_address.clone());
+        fields.push(("peer address", desired.peer_address.clone(), peer_address));
     } else {
-        fields.push(("name", desired.name.clone(), said.name.clone()));
-        if !said.zone.is_empty() {
-            fields.push(("zone", desired.zone.clone(), said.zone.clone()));
+        fields.push(("name", desired.name.clone(), identity.name.clone()));
+        if !identity.zone.is_empty() {
+            fields.push(("zone", desired.zone.clone(), identity.zone.clone()));
         }
     }
-    match fields.into_iter().find(|(_, asked, says)| asked != says) {
+    match fields.into_iter().find(|(_, requested, actual)| requested != actual) {
         None => Ok(()),
-        Some((field, asked, says)) => {
-            let says: String = says.chars().take(255).collect();
-            let reason = format!("it says that its {field} is `{says}`, and the request names `{asked}`");
-            Err(mismatch(desired, &reason).with("field", field).with("asked", asked).with("says", says))
+        Some((field, requested, actual)) => {
+            let actual: String = actual.chars().take(255).collect();
+            let reason = format!("its {field} is `{actual}`, but the request has `{requested}`");
+            Err(mismatch(desired, &reason).with("field", field).with("asked", requested).with("says", actual))
         }
     }
 }
 
 fn mismatch(desired: &Desired, reason: &str) -> Problem {
     let detail = format!(
-        "the member `{}` ({}) was asked at {} who it is: {reason}; start it, or correct the request; nothing was \
-         changed",
+        "the member `{}` ({}) could not be verified at {}: {reason}; start it, or correct the request; nothing \
+         was changed",
         desired.name, desired.id, desired.admin_address
     );
     Problem::new(Kind::MemberMismatch, detail)

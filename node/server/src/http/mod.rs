@@ -1,13 +1,14 @@
-//! The HTTP edge: bytes of clients in, operations for groups out, and back.
+//! The HTTP API of a member. Converts requests into operations for groups, and replies into responses.
 //!
 //! ```text
 //! socket ─▶ annulus-http ─▶ edge (route) ─▶ gate (caller) ─▶ kv · scan · lock · txn · ring · admin … ─▶ Router
 //! ```
 //!
-//! Everything a client says is parsed here, once, into types that can't be wrong; every limit is checked here, and what is
-//! refused is a [`problem`] that names the limit or the field. The edge never looks into a partition, never retries a
-//! write, and never holds more than its `limits` allow. It stays on the thread that serves it: it waits for no
-//! other thread, and the few counters that threads share are atomics.
+//! All client input is parsed and validated here, once. A rejected request gets a [`problem`] that names the limit or
+//! the field.
+//!
+//! This module never reads a partition directly, never retries a write, and never uses more than its `limits` allow. A
+//! request stays on its I/O thread, which never blocks on another thread. The few shared counters are atomics.
 
 mod admin;
 mod base64_field;
@@ -71,9 +72,9 @@ impl Port {
     }
 }
 
-/// Says the epoch of the map that the answer was made with; 0 before bootstrap.
+/// Epoch of the map at the time of the response, or 0 before bootstrap.
 pub(crate) const EPOCH_HEADER: http::HeaderName = http::HeaderName::from_static("annulus-epoch");
-/// Tells a client that the member which answered does not lead the key's partition, and who does as far as it knows.
+/// The last known leader of the key's partition. Only set if that is not the responding member.
 pub(crate) const LEADER_HEADER: http::HeaderName = http::HeaderName::from_static("annulus-leader");
-/// Remaining time of a key that expires, as the parameter `ttl` takes it.
+/// Remaining time of a key that expires, in the format of the `ttl` parameter.
 pub(crate) const TTL_HEADER: http::HeaderName = http::HeaderName::from_static("annulus-ttl");

@@ -1,5 +1,4 @@
-//! `GET /openapi.json`: the description of the API. It is a file beside this one, and the tests below hold it to the
-//! routes and to the problems that there are.
+//! `GET /openapi.json`: the API description. The tests check `openapi.json` against the routes and problem types.
 
 use bytes::Bytes;
 
@@ -8,8 +7,8 @@ use annulus_http::response::content;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
 
-/// The description.
-pub(super) fn answer() -> Response {
+/// Returns the embedded `openapi.json`.
+pub(super) fn handle() -> Response {
     content("application/json", Bytes::from_static(DESCRIPTION.as_bytes()))
 }
 
@@ -29,7 +28,7 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_described_and_every_description_is_a_route() {
+    fn described_routes_match_served_routes() {
         let mut served = BTreeSet::new();
         let declarations = Route::ALL.iter().map(|route| route.declaration());
         for route in
@@ -48,16 +47,16 @@ mod tests {
     }
 
     #[test]
-    fn every_problem_is_described_and_every_described_problem_is_one() {
+    fn described_problems_match_problem_kinds() {
         let types = &description()["components"]["schemas"]["Problem"]["properties"]["type"]["enum"];
         let described: BTreeSet<_> =
             types.as_array().unwrap().iter().map(|slug| slug.as_str().unwrap().to_owned()).collect();
-        let there_are: BTreeSet<_> = Kind::ALL
+        let defined: BTreeSet<_> = Kind::ALL
             .iter()
             .filter(|kind| !kind.is_only_from_sidecars())
             .map(|kind| format!("{TYPE_PREFIX}{}", kind.slug()))
             .collect();
-        assert_eq!(described, there_are);
+        assert_eq!(described, defined);
     }
 
     #[test]
@@ -89,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_somewhere_and_everything_is_referred_to() {
+    fn all_references_resolve_and_all_components_are_used() {
         fn collect(value: &Value, found: &mut BTreeSet<String>) {
             match value {
                 Value::Object(fields) => {

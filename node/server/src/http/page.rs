@@ -1,4 +1,4 @@
-//! The JSON of a page, written in parts while the client reads it. Memory for the text does not depend on the size of the values.
+//! Streams a page as JSON in parts. The memory for the text does not depend on the size of the values.
 
 use std::io;
 
@@ -17,7 +17,7 @@ use super::problem::{Kind, Problem};
 
 /// Size of a part, in bytes.
 const PART_BYTES: usize = 64 * 1024;
-/// Most bytes of a value that are written at once. A multiple of 3, so that the pieces of a base64 text need no padding.
+/// Maximum bytes of a value that are written at once. A multiple of 3, so that the pieces of a base64 text need no padding.
 const PIECE_BYTES: usize = 24 * 1024;
 
 /// A page of names with their content, and the memory that it uses.
@@ -178,8 +178,8 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_the_same_after_it_was_written_in_pieces() {
-        // Characters of 1 to 4 bytes, so that each place of a piece's end is inside one of them for some beginning.
+    fn a_value_written_in_pieces_round_trips() {
+        // Characters of 1 to 4 bytes at several offsets, so that a piece would end inside a character.
         let text = "я€𝄞\"\\\n\u{1}a".repeat(20_000);
         for skipped in 0..4 {
             let text = format!("{}{text}", "x".repeat(skipped));

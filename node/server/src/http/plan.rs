@@ -1,4 +1,4 @@
-//! `GET /admin/v1/plan`: what is about to happen to the ring, what each step waits for, and how the members are.
+//! `GET /admin/v1/plan`: the pending moves, the gates that block them, and the state of the members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
-use annulus_core::map::plan::{self, GateKind, Heard, Planned, Step};
+use annulus_core::map::plan::{self, GateKind, MemberStatus, Planned, Step};
 use annulus_core::partition::Consistency;
 use annulus_http::response::content;
 use bytes::Bytes;
@@ -59,7 +59,7 @@ struct Member<'a> {
     zone: &'a str,
     weight: u32,
     state: &'static str,
-    /// How many groups it holds a replica of or is about to, the map group included: it can be removed at 0.
+    /// Current and incoming replicas, including the map group. The member can be removed at 0.
     replicas: usize,
     leads: u32,
     epoch: Option<u64>,
@@ -69,20 +69,20 @@ struct Member<'a> {
     admin_address: &'a str,
 }
 
-/// Answers with the plan of the map group's leader.
-pub(super) async fn answer<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
+/// Returns the plan of the map group's leader.
+pub(super) async fn handle<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
     let [] = query::parameters(query, [])?;
-    let plan = match map_group::ask(edge, Operation::ReadPlan).await? {
+    let plan = match map_group::submit(edge, Operation::ReadPlan).await? {
         Reply::Plan(plan) => plan,
-        reply => return Err(map_group::unanswered(&reply)),
+        reply => return Err(map_group::failure_problem(&reply)),
     };
     let map = map_of(edge, plan.epoch).await?;
     Ok(content("application/json", edge.resources.memory.hold(Bytes::from(body(&plan, &map)))?))
 }
 
-/// The plan as JSON; `map` is that of its epoch, or a newer one.
+/// Encodes a plan as JSON. `map` must have the plan's epoch or a newer one.
 pub fn body(plan: &plan::Plan, map: &Map) -> Vec<u8> {
-    serde_json::to_vec(&tell(plan, map)).expect("strings and numbers always serialise")
+    serde_json::to_vec(&plan_json(plan, map)).expect("strings and numbers always serialise")
 }
 
 /// The map of this epoch, or a newer one: this member's own, or the leader's if this member is behind.
@@ -91,20 +91,20 @@ async fn map_of<R: Router>(edge: &Edge<R>, epoch: u64) -> Result<Arc<Map>, Probl
     if ours.epoch >= epoch {
         return Ok(ours);
     }
-    match map_group::ask(edge, Operation::ReadMap { consistency: Consistency::Linearizable }).await? {
+    match map_group::submit(edge, Operation::ReadMap { consistency: Consistency::Linearizable }).await? {
         Reply::Map(map) => Map::decode(map).map(Arc::new).map_err(|error| {
             Problem::new(Kind::Internal, format!("the map of the map group's leader can't be read: {error}"))
         }),
-        reply => Err(map_group::unanswered(&reply)),
+        reply => Err(map_group::failure_problem(&reply)),
     }
 }
 
-fn tell<'a>(plan: &plan::Plan, map: &'a Map) -> Plan<'a> {
-    let heard: BTreeMap<MemberId, &Heard> = plan.members.iter().map(|heard| (heard.member, heard)).collect();
+fn plan_json<'a>(plan: &plan::Plan, map: &'a Map) -> Plan<'a> {
+    let report: BTreeMap<MemberId, &MemberStatus> = plan.members.iter().map(|report| (report.member, report)).collect();
     let replicas = replicas(map);
     let members = map.members.iter().map(|member| {
-        let heard = heard.get(&member.id);
-        let heard_ms = heard.and_then(|heard| heard.ago_ms);
+        let report = report.get(&member.id);
+        let heard_ms = report.and_then(|report| report.ago_ms);
         Member {
             id: Id(member.id),
             name: &member.name,
@@ -112,8 +112,8 @@ fn tell<'a>(plan: &plan::Plan, map: &'a Map) -> Plan<'a> {
             weight: member.weight,
             state: state_name(member.state),
             replicas: replicas.get(&member.id).copied().unwrap_or_default(),
-            leads: heard.map_or(0, |heard| heard.leads),
-            epoch: heard.filter(|_| heard_ms.is_some()).map(|heard| heard.epoch),
+            leads: report.map_or(0, |report| report.leads),
+            epoch: report.filter(|_| heard_ms.is_some()).map(|report| report.epoch),
             heard_ms,
             client_address: &member.client_address,
             peer_address: &member.peer_address,
@@ -130,25 +130,25 @@ fn tell<'a>(plan: &plan::Plan, map: &'a Map) -> Plan<'a> {
         bytes_left: plan.bytes_left,
         bytes_per_second: plan.bytes_per_second,
         seconds_left: plan.seconds_left(),
-        moves: plan.moves.iter().map(|planned| tell_move(planned, map)).collect(),
+        moves: plan.moves.iter().map(|planned| move_json(planned, map)).collect(),
         members: members.collect(),
     }
 }
 
-/// How many groups each member is to have a replica of, in one pass over the groups.
+/// Counts the current and incoming replicas of each member, in one pass over the groups.
 fn replicas(map: &Map) -> BTreeMap<MemberId, usize> {
     let mut counts = BTreeMap::new();
     for group in map.groups() {
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
-        let comes = map.moves.get(&group).and_then(|moving| moving.add);
-        for id in voters.iter().copied().chain(comes) {
+        let incoming = map.moves.get(&group).and_then(|moving| moving.add);
+        for id in voters.iter().copied().chain(incoming) {
             *counts.entry(id).or_default() += 1;
         }
     }
     counts
 }
 
-fn tell_move(planned: &Planned, map: &Map) -> Move {
+fn move_json(planned: &Planned, map: &Map) -> Move {
     let step = match planned.step {
         Step::Waiting => "waiting",
         Step::Adding => "adding",
@@ -163,13 +163,13 @@ fn tell_move(planned: &Planned, map: &Map) -> Move {
         from: planned.from.map(Id),
         to: planned.to.map(Id),
         step,
-        gate: planned.gate.map(|gate| tell_gate(planned.group, gate, map)),
+        gate: planned.gate.map(|gate| gate_json(planned.group, gate, map)),
         bytes: planned.bytes,
         bytes_sent: planned.sent,
     }
 }
 
-fn tell_gate(group: GroupId, gate: plan::Gate, map: &Map) -> Gate {
+fn gate_json(group: GroupId, gate: plan::Gate, map: &Map) -> Gate {
     let member = gate.member.map_or_else(
         || "a member".to_owned(),
         |id| map.member(id).map_or_else(|| id.to_string(), |member| member.name.clone()),
@@ -179,16 +179,18 @@ fn tell_gate(group: GroupId, gate: plan::Gate, map: &Map) -> Gate {
     let (name, message) = match gate.kind {
         GateKind::MoveSlots => ("move-slots", "the maximum number of moves is running".to_owned()),
         GateKind::MemberUnreachable => {
-            ("member-unreachable", format!("{member}, which is to receive a replica, was not heard of lately"))
+            ("member-unreachable", format!("{member} must receive a replica, but has not reported recently"))
         }
-        GateKind::NoLeader => ("no-leader", format!("{group} has no leader, or it was not heard of lately")),
+        GateKind::NoLeader => ("no-leader", format!("{group} has no leader, or its leader has not reported recently")),
         GateKind::NoQuorum => {
             ("no-quorum", format!("too few replicas would be left, because {member} does not respond"))
         }
-        GateKind::CatchingUp => ("catching-up", format!("{member} has not got all of {group} yet")),
-        GateKind::LeaderMoving => ("leader-moving", format!("{member} leads {group}, and hands over first")),
+        GateKind::CatchingUp => ("catching-up", format!("{member} has not received all data of {group} yet")),
+        GateKind::LeaderMoving => {
+            ("leader-moving", format!("{member} leads {group}, and must transfer the leadership first"))
+        }
         GateKind::NotKnownYet => {
-            ("not-known-yet", "the leader of the map is new, and has not heard of everybody yet".to_owned())
+            ("not-known-yet", "the leader of the map is new, and not all members have reported to it yet".to_owned())
         }
     };
     Gate { name, member: gate.member.map(Id), message }

@@ -61,7 +61,7 @@ pub(super) async fn put<R: Router>(
         check_members(edge, from, to).await?;
     }
     let replace = Replace { fence: Some(fence), base, record: Record::new(base + 1, document) };
-    match map_group::ask(edge, Operation::ReplacePolicy(replace)).await? {
+    match map_group::submit(edge, Operation::ReplacePolicy(replace)).await? {
         Reply::PolicyReplaced(Outcome::Replaced) => {
             // If this fails, the member applies the policy a moment later, like the others.
             let _ = follow::refresh(&edge.resources.security, &*edge.router).await;
@@ -74,7 +74,7 @@ pub(super) async fn put<R: Router>(
         Reply::OutcomeUnknown(cause) => {
             Err(Problem::new(Kind::OutcomeUnknown, format!("{cause}; read the policy again")).because(cause.name()))
         }
-        reply => Err(map_group::unanswered(&reply)),
+        reply => Err(map_group::failure_problem(&reply)),
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn put<R: Router>(
 async fn current<R: Router>(edge: &Edge<R>) -> Result<Arc<InEffect>, Problem> {
     let security = &edge.resources.security;
     if edge.map()?.level >= POLICY_LEVEL {
-        follow::refresh(security, &*edge.router).await.map_err(|reply| map_group::unanswered(&reply))?;
+        follow::refresh(security, &*edge.router).await.map_err(|reply| map_group::failure_problem(&reply))?;
     }
     Ok(security.in_effect())
 }

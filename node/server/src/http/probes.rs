@@ -11,12 +11,12 @@ use super::problem::{Kind, Problem};
 use crate::metrics::CONTENT_TYPE;
 use crate::router::Router;
 
-/// The process answers, so it lives.
+/// Liveness probe. Always succeeds.
 pub(super) fn health() -> Response {
     content("text/plain; charset=utf-8", Bytes::from_static(b"ok\n"))
 }
 
-/// Whether the member is in the ring and caught up, or each reason why it is not.
+/// Readiness probe. Succeeds if the member is in the ring and has caught up, and otherwise lists the reasons.
 pub(super) fn ready<R: Router>(edge: &Edge<R>, caller: &Caller) -> Result<Response, Problem> {
     let reasons = edge.router.status().not_ready;
     if reasons.is_empty() {
@@ -28,7 +28,7 @@ pub(super) fn ready<R: Router>(edge: &Edge<R>, caller: &Caller) -> Result<Respon
     Err(Problem::temporary(Kind::NotReady, reasons.join("; ")).with("reasons", reasons))
 }
 
-/// Everything that is counted.
+/// Returns all metrics in the OpenMetrics format.
 pub(super) fn metrics<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
     let text = edge.resources.metrics.encode();
     text.map(|text| content(CONTENT_TYPE, Bytes::from(text)))

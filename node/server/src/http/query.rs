@@ -1,4 +1,5 @@
-//! Keys and parameters out of a request target. Nothing here normalises a path: `..`, `%2F` and `%00` are bytes of keys.
+//! Parses keys and parameters from a request target. Paths are never normalised: `..`, `%2F` and `%00` are part of the
+//! key.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::lock;
 use super::problem::{Kind, Problem};
 use crate::units;
 
-/// The key that the rest of a path stands for.
+/// Decodes the rest of a path as a key.
 pub(super) fn key(path: &str) -> Result<Key, Problem> {
     Key::new(path_bytes(path)?).map_err(invalid_key)
 }
@@ -25,7 +26,7 @@ pub(super) fn invalid_key(error: KeyError) -> Problem {
     Problem::new(kind, error.to_string()).with("limit", MAX_KEY_BYTES)
 }
 
-/// The lock that a segment of a path stands for.
+/// Decodes a path segment as a lock name.
 pub(super) fn lock_name(segment: &str) -> Result<Name, Problem> {
     Name::new(path_bytes(segment)?).map_err(lock::invalid_name)
 }
@@ -34,23 +35,23 @@ fn path_bytes(path: &str) -> Result<Bytes, Problem> {
     percent_decoded(path).map_err(|fault| Problem::new(Kind::InvalidPercentEncoding, fault))
 }
 
-/// The bytes that percent-encoded text stands for, or what is wrong with it.
+/// Decodes percent-encoded text.
 pub(super) fn percent_decoded(text: &str) -> Result<Bytes, String> {
     if text.contains('%') { decode(text, false).map(Bytes::from) } else { Ok(Bytes::copy_from_slice(text.as_bytes())) }
 }
 
-/// The text that a segment of a path stands for.
+/// Decodes a path segment as UTF-8 text.
 pub(super) fn segment(segment: &str) -> Result<Cow<'_, str>, Problem> {
     let refuse = |fault: String| Problem::new(Kind::InvalidPercentEncoding, fault);
     if !segment.contains('%') {
         return Ok(Cow::Borrowed(segment));
     }
     let text = String::from_utf8(decode(segment, false).map_err(refuse)?);
-    text.map(Cow::Owned).map_err(|_| refuse(format!("`{segment}` does not stand for UTF-8")))
+    text.map(Cow::Owned).map_err(|_| refuse(format!("`{segment}` does not decode to UTF-8")))
 }
 
-/// The values of the parameters named in `known`, in their order. Any other parameter is refused, and so is one that
-/// stands there twice: a misspelt condition must never be taken for none.
+/// Returns the values of the `known` parameters, in that order. Rejects unknown and repeated parameters, so that a
+/// misspelt condition is never ignored.
 pub(super) fn parameters<'a, const N: usize>(
     query: Option<&'a str>,
     known: [&'static str; N],
@@ -59,12 +60,12 @@ pub(super) fn parameters<'a, const N: usize>(
     for pair in query.unwrap_or("").split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let Some(at) = known.iter().position(|known| *known == name) else {
-            let there_are = if N == 0 { "this path takes none".to_owned() } else { known.join(", ") };
-            let detail = format!("`{name}` is not a parameter here; known: {there_are}");
+            let allowed = if N == 0 { "this path takes none".to_owned() } else { known.join(", ") };
+            let detail = format!("`{name}` is not a parameter here; known: {allowed}");
             return Err(Problem::new(Kind::UnknownParameter, detail).with("parameter", name));
         };
         if values[at].replace(value).is_some() {
-            return Err(invalid(known[at], "it stands there twice"));
+            return Err(invalid(known[at], "it is given twice"));
         }
     }
     Ok(values)
@@ -75,7 +76,7 @@ pub(super) fn invalid(parameter: &'static str, fault: impl std::fmt::Display) ->
     Problem::new(Kind::InvalidParameter, format!("`{parameter}`: {fault}")).with("parameter", parameter)
 }
 
-/// The bytes that a parameter's value stands for, as HTML forms write them: `+` is a space.
+/// Decodes a form-encoded value, in which `+` is a space.
 pub(super) fn bytes(parameter: &'static str, value: &str) -> Result<Vec<u8>, Problem> {
     decode(value, true).map_err(|fault| invalid(parameter, fault))
 }
@@ -88,7 +89,7 @@ fn text<'a>(parameter: &'static str, value: &'a str) -> Result<Cow<'a, str>, Pro
     Ok(Cow::Owned(text))
 }
 
-/// What a write does with the expiry time of its key.
+/// The effect of a write on the expiry time of its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ttl {
     /// The key expires after this long, in milliseconds; `None`: never.
@@ -133,9 +134,11 @@ pub(super) fn epoch(value: &str) -> Result<u64, Problem> {
     whole_number(value).ok_or_else(|| invalid("epoch", "it must be the whole number of an epoch"))
 }
 
-/// `token=7`, which must be there.
+/// Parses the required parameter `token=7`.
 pub(super) fn token(value: Option<&str>) -> Result<u64, Problem> {
-    value.and_then(whole_number).ok_or_else(|| invalid("token", "it must be there, the whole number that was granted"))
+    value
+        .and_then(whole_number)
+        .ok_or_else(|| invalid("token", "it is required, and must be the number that was granted with the lock"))
 }
 
 /// `consistency=linearizable|quorum|stale`.
@@ -148,7 +151,7 @@ pub(super) fn consistency(value: Option<&str>) -> Result<Consistency, Problem> {
     }
 }
 
-/// `limit=100`: how many keys a page holds at most.
+/// `limit=100`: the maximum number of items in a page.
 pub(super) fn limit(value: Option<&str>) -> Result<usize, Problem> {
     let Some(value) = value else { return Ok(100) };
     let plain = value.bytes().all(|byte| byte.is_ascii_digit());
@@ -204,14 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_the_rest_of_the_path_decoded_and_never_normalised() {
+    fn keys_are_decoded_but_not_normalised() {
         assert_eq!(key_bytes("a/b"), Ok(b"a/b".to_vec()));
         assert_eq!(key_bytes("../a//./b/"), Ok(b"../a//./b/".to_vec()));
         assert_eq!(key_bytes("a%2Fb%00%ff%C3%A9+"), Ok(b"a/b\0\xff\xc3\xa9+".to_vec()));
     }
 
     #[test]
-    fn a_key_that_is_empty_too_long_or_wrongly_encoded_is_refused() {
+    fn empty_long_and_badly_encoded_keys_are_rejected() {
         assert_eq!(key_bytes(""), Err(Kind::EmptyKey));
         assert_eq!(key_bytes(&"k".repeat(4096)).map(|key| key.len()), Ok(4096));
         assert_eq!(key_bytes(&"k".repeat(4097)), Err(Kind::KeyTooLong));
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_lock_is_a_segment_decoded() {
+    fn lock_names_and_tokens_are_parsed() {
         let name =
             |segment: &str| lock_name(segment).map(|name| name.bytes().to_vec()).map_err(|problem| problem.kind());
         assert_eq!(name("jobs%2Fnightly%00%ff+"), Ok(b"jobs/nightly\0\xff+".to_vec()));
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_known_and_stand_there_once() {
+    fn unknown_and_repeated_parameters_are_rejected() {
         assert_eq!(parameters(None, ["a"]).unwrap(), [None]);
         assert_eq!(parameters(Some("b=2&a=1"), ["a", "b"]).unwrap(), [Some("1"), Some("2")]);
         assert_eq!(parameters(Some("&a&"), ["a"]).unwrap(), [Some("")]);

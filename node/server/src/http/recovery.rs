@@ -1,4 +1,4 @@
-//! `/admin/v1/recovery`: shows what is left after the loss of a majority, and continues the store with it.
+//! `/admin/v1/recovery`: lists the copies that survived the loss of a majority, and recovers the store from them.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -70,7 +70,7 @@ pub(super) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut In
     Ok(content("application/json", Bytes::from(result.to_string())))
 }
 
-/// Takes a step that the coordinator has sent.
+/// Executes a step that the coordinator has sent.
 pub(super) async fn step<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;

@@ -1,14 +1,13 @@
-//! `POST /v1/renewals`: many locks to be held for longer, by one request of whoever holds them all.
+//! `POST /v1/renewals`: renews many locks in one request.
 //!
 //! ```text
 //! POST ─▶ parse ─┬─▶ Router ─▶ renewed ──────────────┐
-//!                ├─▶ Router ─▶ not held: its problem ┼─▶ 200, one answer for each, in their order
+//!                ├─▶ Router ─▶ not held: its problem ┼─▶ 200, one result for each, in their order
 //!                └─▶ Router ─▶ …                     ┘
 //! ```
 //!
-//! Each lock is an operation of its own, as if it had been asked for alone, and nothing is atomic over several. So a body
-//! that can't be read is refused as a whole, and what the store says of one lock stands beside that one. They are all asked
-//! at once, and one time is over for all of them.
+//! Each renewal is a separate operation, and nothing is atomic across locks. An invalid body is rejected as a whole,
+//! but a failed renewal is reported in its own result. All renewals run concurrently with the same timeout.
 
 use std::time::Duration;
 
@@ -35,12 +34,12 @@ use crate::security::audit::Event;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Body {
-    locks: BoundedList<Wanted, MAX_RENEWALS>,
+    locks: BoundedList<RenewalBody, MAX_RENEWALS>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct RenewalBody {
     name: Option<String>,
     name_base64: Option<String>,
     token: u64,
@@ -56,12 +55,12 @@ struct Renewal {
 }
 
 #[derive(Serialize)]
-struct Answered<'a> {
-    locks: Vec<Shown<'a>>,
+struct ResponseBody<'a> {
+    locks: Vec<ResultJson<'a>>,
 }
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct ResultJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,12 +72,12 @@ struct Shown<'a> {
     valid_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<Value>,
-    /// Who leads the lock's partition, if it is not the member that answers.
+    /// Leader of the lock's partition, if that is another member.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
 }
 
-/// Answers a request for many locks.
+/// Renews all locks in the body.
 pub(super) async fn post<R: Router>(
     edge: &Edge<R>,
     caller: &Caller,
@@ -89,15 +88,15 @@ pub(super) async fn post<R: Router>(
 ) -> Result<Response, Problem> {
     let timeout = lock::timeout(edge, parts)?;
     headers.no_condition()?;
-    // Held until it is answered: the names are kept until then.
+    // The reservation is held until the response, because the names stay in memory until then.
     let (body, _reservation) = edge.resources.read_body(body, MAX_RENEWALS_BODY_BYTES).await?;
-    let asked = read(&body)?;
+    let renewals = read(&body)?;
     drop(body);
     let map = edge.map()?;
     let audit_forbidden = |problem: &Problem| {
         edge.resources.security.audit.rejected(Event { status: Some(403), ..*event }, problem.detail());
     };
-    let shown = join_all(asked.iter().map(|renewal| {
+    let results = join_all(renewals.iter().map(|renewal| {
         let group = map.partition_of(renewal.name.bytes()).group();
         async move {
             let leader = edge.router.other_leader(group).map(|leader| leader.to_string());
@@ -111,24 +110,25 @@ pub(super) async fn post<R: Router>(
             if let Err(problem) = &renewed {
                 edge.resources.metrics.http.problems.report(problem);
             }
-            show(renewal, renewed, leader)
+            result_json(renewal, renewed, leader)
         }
     }));
-    let written = serde_json::to_vec(&Answered { locks: shown.await }).expect("strings and numbers always serialise");
+    let written =
+        serde_json::to_vec(&ResponseBody { locks: results.await }).expect("strings and numbers always serialise");
     let written = Bytes::from(written);
     // The locks are renewed, so the response is sent even if its memory can't be reserved.
     let held = edge.resources.memory.hold(written.clone()).unwrap_or(written);
     Ok(content("application/json", held))
 }
 
-fn show(renewal: &Renewal, renewed: Result<Duration, Problem>, leader: Option<String>) -> Shown<'_> {
+fn result_json(renewal: &Renewal, renewed: Result<Duration, Problem>, leader: Option<String>) -> ResultJson<'_> {
     let (name, name_base64) = text_or_base64(renewal.name.bytes());
     let token = renewal.token;
     let (ttl_ms, valid_ms, problem) = match renewed {
         Ok(valid) => (Some(renewal.ttl_ms), Some(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX)), None),
         Err(problem) => (None, None, Some(problem.to_value())),
     };
-    Shown { name, name_base64, token, ttl_ms, valid_ms, problem, leader }
+    ResultJson { name, name_base64, token, ttl_ms, valid_ms, problem, leader }
 }
 
 fn read(body: &[u8]) -> Result<Vec<Renewal>, Problem> {
@@ -139,19 +139,19 @@ fn read(body: &[u8]) -> Result<Vec<Renewal>, Problem> {
         return Err(problem.with("limit", MAX_RENEWALS).with("found", locks.count));
     }
     let numbered = locks.items.into_iter().enumerate();
-    numbered.map(|(at, wanted)| renewal(&format!("locks[{at}]"), wanted)).collect()
+    numbered.map(|(at, entry)| renewal(&format!("locks[{at}]"), entry)).collect()
 }
 
-fn renewal(place: &str, wanted: Wanted) -> Result<Renewal, Problem> {
-    let wrong = |detail: String| Problem::new(Kind::InvalidJson, detail).with("place", place);
-    let name = match (wanted.name, wanted.name_base64) {
+fn renewal(place: &str, entry: RenewalBody) -> Result<Renewal, Problem> {
+    let invalid = |detail: String| Problem::new(Kind::InvalidJson, detail).with("place", place);
+    let name = match (entry.name, entry.name_base64) {
         (Some(text), None) => Bytes::from(text),
-        (None, Some(base64)) => base64_field::decode(&format!("{place}.name_base64"), &base64).map_err(wrong)?,
-        _ => return Err(wrong(format!("`{place}` must have exactly one of `name` and `name_base64`"))),
+        (None, Some(base64)) => base64_field::decode(&format!("{place}.name_base64"), &base64).map_err(invalid)?,
+        _ => return Err(invalid(format!("`{place}` must have exactly one of `name` and `name_base64`"))),
     };
     let name = Name::new(name).map_err(|error| lock::invalid_name(error).with("place", place))?;
-    let ttl_ms = lock::ttl_ms(&wanted.ttl_ms).map_err(|problem| problem.with("place", place))?;
-    Ok(Renewal { name, token: wanted.token, ttl_ms })
+    let ttl_ms = lock::ttl_ms(&entry.ttl_ms).map_err(|problem| problem.with("place", place))?;
+    Ok(Renewal { name, token: entry.token, ttl_ms })
 }
 
 #[cfg(test)]
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_of_the_longest_names_as_may_be_fit_into_a_body() {
+    fn the_largest_request_fits_the_body_limit() {
         let longest = "\\u0001".repeat(MAX_NAME_BYTES);
         let lock = format!(r#"{{"name":"{longest}","token":{},"ttl_ms":86400000}}"#, u64::MAX);
         let body = format!(r#"{{"locks":[{}]}}"#, vec![lock; MAX_RENEWALS].join(","));

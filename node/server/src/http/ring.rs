@@ -1,4 +1,4 @@
-//! `GET /v1/ring`: who the members are, which partitions they hold, who leads, and what moves.
+//! `GET /v1/ring`: the members, the replicas and leader of each partition, and the moves in progress.
 
 use annulus_core::id::{MemberId, PartitionId};
 use annulus_core::map::{Map, MemberState};
@@ -24,7 +24,7 @@ struct Ring<'a> {
     /// Only in the current ring.
     #[serde(skip_serializing_if = "Option::is_none")]
     max_value_bytes: Option<usize>,
-    /// Of the member that answers; only in the current ring.
+    /// Disk of the responding member. Only in the current ring.
     #[serde(skip_serializing_if = "Option::is_none")]
     disk: Option<Disk>,
 }
@@ -36,9 +36,9 @@ struct Disk {
     total_bytes: u64,
 }
 
-/// What a member adds about itself.
+/// Fields about the responding member.
 #[derive(Default)]
-struct Own {
+struct LocalInfo {
     max_value_bytes: Option<usize>,
     disk: Option<Disk>,
 }
@@ -77,7 +77,7 @@ struct Move {
     cancelled: bool,
 }
 
-/// A member's id as it is written.
+/// A member id that is serialized as text.
 pub(super) struct Id(pub(super) MemberId);
 
 impl Serialize for Id {
@@ -90,7 +90,7 @@ fn ids<S: Serializer>(ids: &[MemberId], serializer: S) -> Result<S::Ok, S::Error
     serializer.collect_seq(ids.iter().map(|id| Id(*id)))
 }
 
-/// Where a member is in its life.
+/// Returns the JSON name of a member state.
 pub(super) fn state_name(state: MemberState) -> &'static str {
     match state {
         MemberState::Joining => "joining",
@@ -100,36 +100,39 @@ pub(super) fn state_name(state: MemberState) -> &'static str {
     }
 }
 
-/// Answers with the ring as this member knows it.
-pub(super) fn answer<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
+/// Returns this member's view of the ring.
+pub(super) fn handle<R: Router>(edge: &Edge<R>) -> Result<Response, Problem> {
     let map = edge.map()?;
     let NodeStatus { disk, is_given_up, .. } = edge.router.status();
     if is_given_up {
         return Err(Problem::temporary(Kind::NoLeader, Rejection::GivenUp.to_string()));
     }
-    let own = Own {
+    let local = LocalInfo {
         max_value_bytes: Some(edge.resources.limits.max_value_bytes),
         disk: disk.map(|disk| Disk { free_bytes: disk.free_bytes, total_bytes: disk.total_bytes }),
     };
-    let json = to_json(&map, |partition| edge.router.leadership(&map, partition.group()), own);
+    let json = to_json(&map, |partition| edge.router.leadership(&map, partition.group()), local);
     Ok(content("application/json", edge.resources.memory.hold(Bytes::from(json))?))
 }
 
-/// Answers with the ring that a map says, led by these.
-pub(super) fn tell<R: Router>(
+/// Returns the ring of the given map and leaders.
+pub(super) fn respond_with<R: Router>(
     edge: &Edge<R>,
     map: &Map,
     leadership: impl Fn(PartitionId) -> Leadership,
 ) -> Result<Response, Problem> {
-    Ok(content("application/json", edge.resources.memory.hold(Bytes::from(to_json(map, leadership, Own::default())))?))
+    Ok(content(
+        "application/json",
+        edge.resources.memory.hold(Bytes::from(to_json(map, leadership, LocalInfo::default())))?,
+    ))
 }
 
-/// The ring of a map as JSON. Partitions without a `leader` have none.
+/// Encodes the ring of a map as JSON. A partition for which `leader` returns `None` is marked as leaderless.
 pub fn body(map: &Map, leader: impl Fn(PartitionId) -> Option<MemberId>) -> Vec<u8> {
-    to_json(map, |partition| leader(partition).map_or(Leadership::Leaderless, Leadership::Led), Own::default())
+    to_json(map, |partition| leader(partition).map_or(Leadership::Leaderless, Leadership::Led), LocalInfo::default())
 }
 
-fn to_json(map: &Map, leadership: impl Fn(PartitionId) -> Leadership, own: Own) -> Vec<u8> {
+fn to_json(map: &Map, leadership: impl Fn(PartitionId) -> Leadership, local: LocalInfo) -> Vec<u8> {
     let members = map.members.iter().map(|member| Member {
         id: Id(member.id),
         name: &member.name,
@@ -142,7 +145,8 @@ fn to_json(map: &Map, leadership: impl Fn(PartitionId) -> Leadership, own: Own) 
     });
     let assignments = (0..map.partitions()).zip(&map.assignments).map(|(partition, assignment)| {
         let (leader, leaderless) = match leadership(PartitionId(partition)) {
-            // What this member knows about leaders may be older than the map, or newer: clients find no address for those.
+            // The known leader may be older or newer than the map. Clients would find no address for one outside the
+            // map.
             Leadership::Led(id) if map.member(id).is_some() => (Some(Id(id)), None),
             Leadership::Leaderless => (None, Some(true)),
             Leadership::Led(_) | Leadership::Unknown => (None, Some(false)),
@@ -164,8 +168,8 @@ fn to_json(map: &Map, leadership: impl Fn(PartitionId) -> Leadership, own: Own) 
         members: members.collect(),
         assignments: assignments.collect(),
         moves: moves.collect(),
-        max_value_bytes: own.max_value_bytes,
-        disk: own.disk,
+        max_value_bytes: local.max_value_bytes,
+        disk: local.disk,
     };
     serde_json::to_vec(&ring).expect("strings and numbers always serialise")
 }
@@ -193,7 +197,7 @@ mod tests {
         let led = |id| Leadership::Led(MemberId::new(id).unwrap());
         // Member 9 is not in this map.
         let known = [led(1), led(9), Leadership::Leaderless, Leadership::Unknown];
-        let ring = to_json(&map, |partition| known[partition.0 as usize], Own::default());
+        let ring = to_json(&map, |partition| known[partition.0 as usize], LocalInfo::default());
         let ring: serde_json::Value = serde_json::from_slice(&ring).unwrap();
         let shown: Vec<_> =
             (0..4).map(|at| (&ring["assignments"][at]["leader"], &ring["assignments"][at]["leaderless"])).collect();

@@ -17,20 +17,20 @@ use sha2::{Digest, Sha256};
 
 use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
-use super::listing::{self, Asked, Of, Part};
+use super::listing::{self, ListKind, ListRequest, Part};
 use super::page::{self, LongValue, write_fields};
 use super::problem::{Kind, Problem};
 use super::{Response, kv, query};
 use crate::router::Router;
 
-pub(super) const KEYS: Of<Item> = Of {
+pub(super) const KEYS: ListKind<Item> = ListKind {
     cursors: "annulus cursor",
     most: MAX_SCAN_KEYS,
     largest: |limits, values| if values { limits.max_value_bytes } else { 0 },
     operation: |scan, consistency| Operation::Scan { scan, consistency },
     part: |reply| match reply {
         Reply::Scan(Page { items, more, txns }) => Ok(Part { items, more, txns }),
-        reply => Err(kv::unanswered(&reply)),
+        reply => Err(kv::failure_problem(&reply)),
     },
     one: |name, consistency| {
         let key = Key::new(name).map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
@@ -38,13 +38,13 @@ pub(super) const KEYS: Of<Item> = Of {
     },
     found: |reply| match reply {
         Reply::Get(item) => Ok(item),
-        reply => Err(kv::unanswered(&reply)),
+        reply => Err(kv::failure_problem(&reply)),
     },
     bytes: |item| item.value.len(),
 };
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct KeyJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,12 +55,12 @@ struct Shown<'a> {
     ttl_ms: Option<u64>,
 }
 
-/// Answers a request for a page of keys.
-pub(super) async fn answer<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &Parts) -> Result<Response, Problem> {
+/// Returns a page of keys, or 304 if it has not changed.
+pub(super) async fn handle<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &Parts) -> Result<Response, Problem> {
     let names = ["prefix", "limit", "cursor", "start", "values", "consistency", "timeout"];
     let [prefix, limit, cursor, start, values, consistency, timeout] = query::parameters(parts.uri.query(), names)?;
     let values = query::flag("values", values)?;
-    let mut asked = Asked::read(edge, caller, Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
+    let mut request = ListRequest::read(edge, caller, Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
     if let Some(start) = start {
         if cursor.is_some() {
             return Err(query::invalid("start", "it can't be used with `cursor`, which has a start of its own"));
@@ -69,29 +69,29 @@ pub(super) async fn answer<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &P
         if start.len() > MAX_KEY_BYTES {
             return Err(query::invalid("start", format_args!("a key has at most {MAX_KEY_BYTES} bytes")));
         }
-        asked.start_at(&start);
+        request.start_at(&start);
     }
     let known = parts.headers.get_all(IF_NONE_MATCH);
     if known.iter().next().is_some() && values {
         // Usually nothing has changed. Then the values need not be read.
-        let tag = tag(&listing::page(edge, &KEYS, &asked).await?);
+        let tag = tag(&listing::page(edge, &KEYS, &request).await?);
         if is_known(&known, &tag) {
             return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
         }
     }
-    asked.values = values;
-    let page = listing::page(edge, &KEYS, &asked).await?;
+    request.values = values;
+    let page = listing::page(edge, &KEYS, &request).await?;
     let tag = tag(&page);
     if is_known(&known, &tag) {
         return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
     }
     let response = page.respond(if values {
         |part, key, item| {
-            write_fields(part, &show(key, item))?;
+            write_fields(part, &key_json(key, item))?;
             Ok(Some(LongValue::begin(part, item.value.clone())))
         }
     } else {
-        |part, key, item| write_fields(part, &show(key, item)).map(|()| None)
+        |part, key, item| write_fields(part, &key_json(key, item)).map(|()| None)
     })?;
     Ok(with_tag(response, tag))
 }
@@ -121,7 +121,7 @@ fn is_known(known: &GetAll<'_, HeaderValue>, tag: &str) -> bool {
     tags.map(<[u8]>::trim_ascii).any(|known| known.strip_prefix(b"W/").unwrap_or(known).starts_with(opaque))
 }
 
-fn show<'a>(key: &'a [u8], item: &Item) -> Shown<'a> {
+fn key_json<'a>(key: &'a [u8], item: &Item) -> KeyJson<'a> {
     let (key, key_base64) = text_or_base64(key);
-    Shown { key, key_base64, version: item.version, ttl_ms: item.ttl_ms }
+    KeyJson { key, key_base64, version: item.version, ttl_ms: item.ttl_ms }
 }

@@ -1,11 +1,11 @@
-//! `POST /v1/touch`: new remaining times for several keys. Neither values nor versions change.
+//! `POST /v1/touch`: sets the time to live of several keys. Neither values nor versions change.
 //!
 //! ```text
 //! POST ─▶ parse ─┬─▶ Router ─▶ done ───────────────────┐
 //!                └─▶ Router ─▶ no such key: its problem ┴─▶ 200, a result for each key, in their order
 //! ```
 //!
-//! Each key is an operation of its own. Nothing is atomic over several keys, and repeating the request does no harm.
+//! Each key is a separate operation, and nothing is atomic across keys. The request is safe to retry.
 
 use std::time::Duration;
 
@@ -35,20 +35,20 @@ use crate::router::Router;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Body {
-    keys: BoundedList<Wanted, MAX_TOUCHED>,
+    keys: BoundedList<TouchBody, MAX_TOUCHED>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct TouchBody {
     key: Option<String>,
     key_base64: Option<String>,
-    /// The field must be there, because `null` removes the expiry time.
-    #[serde(default, deserialize_with = "there")]
+    /// Required, because `null` removes the expiry time.
+    #[serde(default, deserialize_with = "present")]
     ttl_ms: Option<Option<Number>>,
 }
 
-fn there<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<Number>>, D::Error> {
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<Number>>, D::Error> {
     Option::deserialize(from).map(Some)
 }
 
@@ -60,28 +60,28 @@ struct Touched {
 }
 
 #[derive(Serialize)]
-struct Answered<'a> {
-    keys: Vec<Shown<'a>>,
+struct ResponseBody<'a> {
+    keys: Vec<KeyJson<'a>>,
 }
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct KeyJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     #[serde(flatten)]
-    result: ShownResult,
+    result: ResultJson,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum ShownResult {
+enum ResultJson {
     Done { version: u64, ttl_ms: Option<u64> },
     Failed { problem: Value },
 }
 
-/// Answers a request for new remaining times.
+/// Sets the time to live of all keys in the body.
 pub(super) async fn post<R: Router>(
     edge: &Edge<R>,
     caller: &Caller,
@@ -101,17 +101,18 @@ pub(super) async fn post<R: Router>(
     }
     edge.check_level(3, "`POST /v1/touch`")?;
     let map = edge.map()?;
-    let shown = join_all(touched.iter().map(|touched| {
+    let results = join_all(touched.iter().map(|touched| {
         let group = map.partition_of(touched.key.bytes()).group();
         async move {
             let result = touch(edge, group, touched, timeout).await;
             if let Err(problem) = &result {
                 edge.resources.metrics.http.problems.report(problem);
             }
-            show(&touched.key, result)
+            key_json(&touched.key, result)
         }
     }));
-    let written = serde_json::to_vec(&Answered { keys: shown.await }).expect("strings and numbers always serialise");
+    let written =
+        serde_json::to_vec(&ResponseBody { keys: results.await }).expect("strings and numbers always serialise");
     let written = Bytes::from(written);
     // The keys are changed, so the response is sent even if its memory can't be reserved.
     let held = edge.resources.memory.hold(written.clone()).unwrap_or(written);
@@ -139,13 +140,13 @@ async fn touch<R: Router>(
     }
 }
 
-fn show(key: &Key, result: Result<(u64, Option<u64>), Problem>) -> Shown<'_> {
+fn key_json(key: &Key, result: Result<(u64, Option<u64>), Problem>) -> KeyJson<'_> {
     let (key, key_base64) = text_or_base64(key.bytes());
     let result = match result {
-        Ok((version, ttl_ms)) => ShownResult::Done { version, ttl_ms },
-        Err(problem) => ShownResult::Failed { problem: problem.to_value() },
+        Ok((version, ttl_ms)) => ResultJson::Done { version, ttl_ms },
+        Err(problem) => ResultJson::Failed { problem: problem.to_value() },
     };
-    Shown { key, key_base64, result }
+    KeyJson { key, key_base64, result }
 }
 
 fn read(body: &[u8]) -> Result<Vec<Touched>, Problem> {
@@ -155,23 +156,23 @@ fn read(body: &[u8]) -> Result<Vec<Touched>, Problem> {
         let problem = Problem::new(Kind::InvalidJson, detail).with("field", "keys");
         return Err(problem.with("limit", MAX_TOUCHED).with("found", keys.count));
     }
-    keys.items.into_iter().enumerate().map(|(at, wanted)| touched(&format!("keys[{at}]"), wanted)).collect()
+    keys.items.into_iter().enumerate().map(|(at, entry)| touched(&format!("keys[{at}]"), entry)).collect()
 }
 
-fn touched(place: &str, wanted: Wanted) -> Result<Touched, Problem> {
-    let wrong = |detail: String| Problem::new(Kind::InvalidJson, detail).with("place", place);
-    let key = match (wanted.key, wanted.key_base64) {
+fn touched(place: &str, entry: TouchBody) -> Result<Touched, Problem> {
+    let invalid = |detail: String| Problem::new(Kind::InvalidJson, detail).with("place", place);
+    let key = match (entry.key, entry.key_base64) {
         (Some(text), None) => Bytes::from(text),
-        (None, Some(base64)) => base64_field::decode(&format!("{place}.key_base64"), &base64).map_err(wrong)?,
-        _ => return Err(wrong(format!("`{place}` must have exactly one of `key` and `key_base64`"))),
+        (None, Some(base64)) => base64_field::decode(&format!("{place}.key_base64"), &base64).map_err(invalid)?,
+        _ => return Err(invalid(format!("`{place}` must have exactly one of `key` and `key_base64`"))),
     };
     let key = Key::new(key).map_err(|error| query::invalid_key(error).with("place", place))?;
-    let Some(asked) = wanted.ttl_ms else {
-        return Err(wrong(format!(
-            "`{place}` must have `ttl_ms`: a time in milliseconds, or null for a key that stays"
+    let Some(number) = entry.ttl_ms else {
+        return Err(invalid(format!(
+            "`{place}` must have `ttl_ms`: a time in milliseconds, or null for a key that never expires"
         )));
     };
-    let ttl_ms = asked.map(|asked| ttl_ms(&format!("{place}.ttl_ms"), &asked)).transpose();
+    let ttl_ms = number.map(|number| ttl_ms(&format!("{place}.ttl_ms"), &number)).transpose();
     Ok(Touched { key, ttl_ms: ttl_ms.map_err(|problem| problem.with("place", place))? })
 }
 
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_of_the_longest_keys_as_may_be_fit_into_a_body() {
+    fn the_largest_request_fits_the_body_limit() {
         let longest = "\\u0001".repeat(MAX_KEY_BYTES);
         let key = format!(r#"{{"key":"{longest}","ttl_ms":315360000000}}"#);
         let body = format!(r#"{{"keys":[{}]}}"#, vec![key; MAX_TOUCHED].join(","));
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_remaining_time_is_named_or_null() {
+    fn ttl_is_required_and_may_be_null() {
         let read =
             |body: &str| read(body.as_bytes()).map(|touched| touched[0].ttl_ms).map_err(|problem| problem.kind());
         assert_eq!(read(r#"{"keys":[{"key":"a","ttl_ms":5}]}"#), Ok(Some(5)));

@@ -1,7 +1,7 @@
-//! `POST /v1/txn`: several keys at once.
+//! `POST /v1/txn`: atomic transactions over several keys. See docs/transactions.md#commit-protocol.
 //!
 //! ```text
-//! POST ─▶ parse ─▶ fence ─┬─ only reads, no `id` ─▶ snapshot ─┬─ at rest ─────▶ 200
+//! POST ─▶ parse ─▶ fence ─┬─ only reads, no `id` ─▶ snapshot ─┬─ stable ──────▶ 200
 //!                         │                                   └─ changing ─┐
 //!                         └─▶ Transactions::run ◀──────────────────────────┘
 //!                                  ├─ committed ──▶ 200, whatever else happens from here
@@ -9,7 +9,7 @@
 //!                                  └─ unknown ────▶ 504 with its id
 //! ```
 //!
-//! A client that goes away leaves its transaction to go on. It never asks twice: who wants to try again does so under the
+//! A transaction continues after its client disconnects. The handler never submits it twice. A client retries with the
 //! same `id`.
 
 use std::time::{Duration, SystemTime};
@@ -32,18 +32,18 @@ use super::fence::{self, Claim};
 use super::headers::{FENCE, Headers};
 use super::problem::{Kind, Problem};
 use super::txn_body;
-use super::txn_view::{self, Shown};
+use super::txn_view::{self, ResultJson};
 use super::{Response, kv, query};
 use crate::router::Router;
 
 #[derive(Serialize)]
-struct Answered<'a> {
+struct ResponseBody<'a> {
     id: &'a str,
     committed: bool,
-    results: Option<Vec<Shown<'a>>>,
+    results: Option<Vec<ResultJson<'a>>>,
 }
 
-/// Answers a request for a transaction.
+/// Runs the transaction in the body.
 pub(super) async fn post<R: Router + 'static>(
     edge: &Edge<R>,
     caller: &Caller,
@@ -53,10 +53,10 @@ pub(super) async fn post<R: Router + 'static>(
 ) -> Result<Response, Problem> {
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let timeout = edge.timeout(timeout)?;
-    headers.nothing_for_a_transaction()?;
+    headers.check_for_transaction()?;
     let claim = Claim::of(caller, headers)?;
     let map = edge.map()?;
-    // Held until it is answered: until then keys and values are somewhere in this process.
+    // The reservation is held until the response, because keys and values stay in memory until then.
     let (body, mut reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     let deadline = Instant::now() + timeout;
     let mut transaction = txn_body::read(&body, edge.resources.limits.max_value_bytes)?;
@@ -72,17 +72,17 @@ pub(super) async fn post<R: Router + 'static>(
         edge.check_level(3, "`increment`")?;
     }
     transaction.fence = fence_of(edge, &transaction, claim, deadline).await?;
-    // Of what has an id of its own it is known what came of it; a snapshot leaves nothing behind.
+    // The outcome of a transaction with a client's id must be recorded, and a snapshot records nothing.
     let only_reads = transaction.only_reads().filter(|_| transaction.name.is_made_up());
     if let Some(keys) = only_reads
-        && let Some(answer) = snapshot(edge, &map, &transaction, keys, deadline).await?
+        && let Some(response) = snapshot(edge, &map, &transaction, keys, deadline).await?
     {
-        return Ok(answer);
+        return Ok(response);
     }
     run(edge, &map, transaction, deadline).await
 }
 
-/// The fence under which its writes are done.
+/// Returns the fence for the writes of the transaction.
 async fn fence_of<R: Router>(
     edge: &Edge<R>,
     transaction: &Transaction,
@@ -97,7 +97,7 @@ async fn fence_of<R: Router>(
     fence::of_write(edge, claim, !transaction.name.is_made_up(), deadline).await
 }
 
-/// What the keys were at one moment; `None` if that could not be found out without a hold on them.
+/// Reads the keys at one point in time. Returns `None` if that is not possible without holds.
 async fn snapshot<R: Router + 'static>(
     edge: &Edge<R>,
     map: &Map,
@@ -107,18 +107,18 @@ async fn snapshot<R: Router + 'static>(
 ) -> Result<Option<Response>, Problem> {
     match edge.transactions.snapshot(map, keys, fence::left(deadline)).await {
         Seen::Items(items) => {
-            // Nobody else says so: a transaction would have been refused.
+            // Apply the same limit as for a transaction. The snapshot does not check the total.
             let bytes = |item: &Option<Item>| item.as_ref().map_or(0, |item| item.value.len());
             if items.iter().map(bytes).sum::<usize>() > MAX_READ_BYTES {
                 return Err(reads_too_much());
             }
-            let dones: Vec<_> = items.into_iter().map(Done::Got).collect();
-            let written = write(transaction, true, Some(&dones));
+            let outputs: Vec<_> = items.into_iter().map(Done::Got).collect();
+            let written = write(transaction, true, Some(&outputs));
             Ok(Some(content("application/json", edge.resources.memory.hold(written)?)))
         }
         Seen::Changing => Ok(None),
         Seen::ReadsTooMuch => Err(reads_too_much()),
-        Seen::Refused(refusal) => Err(unanswered(&Reply::Refused(refusal))),
+        Seen::Refused(refusal) => Err(failure_problem(&Reply::Refused(refusal))),
     }
 }
 
@@ -128,14 +128,14 @@ async fn run<R: Router + 'static>(
     transaction: Transaction,
     deadline: Instant,
 ) -> Result<Response, Problem> {
-    // Only that the numbers of two that meet differ by about their age matters, so a clock that is off does no harm.
+    // The priority only orders conflicting transactions roughly by age, so a wrong clock does no harm.
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let priority = u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX);
     let outcome = edge.transactions.run(map, transaction.clone(), priority, fence::left(deadline)).await;
     match outcome.answer {
         Answer::Committed { then, results } => {
             let written = write(&transaction, then, results.as_deref());
-            // It is done, so it is told even when there is no room left for answers.
+            // The transaction is committed, so the response is sent even if its memory can't be reserved.
             let held = edge.resources.memory.hold(written.clone()).unwrap_or(written);
             Ok(content("application/json", held))
         }
@@ -146,16 +146,16 @@ async fn run<R: Router + 'static>(
 
 fn write(transaction: &Transaction, then: bool, results: Option<&[Done]>) -> Bytes {
     let actions = if then { &transaction.then } else { &transaction.otherwise };
-    let results = results.filter(|dones| dones.len() == actions.len());
-    let results = results.map(|dones| {
-        let keyed = dones.iter().zip(actions);
-        keyed.map(|(done, action)| txn_view::show(done, Some(action.key()))).collect()
+    let results = results.filter(|outputs| outputs.len() == actions.len());
+    let results = results.map(|outputs| {
+        let keyed = outputs.iter().zip(actions);
+        keyed.map(|(done, action)| txn_view::result_json(done, Some(action.key()))).collect()
     });
-    let answered = Answered { id: txn_view::id(&transaction.name), committed: then, results };
-    Bytes::from(serde_json::to_vec(&answered).expect("strings and numbers always serialise"))
+    let response = ResponseBody { id: txn_view::id(&transaction.name), committed: then, results };
+    Bytes::from(serde_json::to_vec(&response).expect("strings and numbers always serialise"))
 }
 
-/// The problem behind a transaction that has done nothing.
+/// Returns the problem for a transaction that failed without changing anything.
 fn failed(failure: Failure, fence: Option<&Fence>) -> Problem {
     match failure {
         Failure::NameConflict => {
@@ -163,7 +163,7 @@ fn failed(failure: Failure, fence: Option<&Fence>) -> Problem {
         }
         Failure::StaleFence { newest } => match fence {
             Some(fence) => fence::refused(fence, newest),
-            None => Problem::new(Kind::Internal, "a partition has refused a fence that there is not"),
+            None => Problem::new(Kind::Internal, "a partition rejected a fence, but the transaction has none"),
         },
         Failure::TooManyFences => fence::too_many(),
         Failure::TooManyOpen => {
@@ -179,15 +179,16 @@ fn failed(failure: Failure, fence: Option<&Fence>) -> Problem {
         ),
         Failure::Conflict => Problem::temporary(
             Kind::TxnConflict,
-            "other transactions, or partitions that did not answer, were in its way until its time was over; nothing was \
-             changed",
+            "the transaction timed out because of conflicts with other transactions, or because partitions did \
+             not respond; nothing was changed",
         ),
-        Failure::Refused(refusal) => unanswered(&Reply::Refused(refusal)),
+        Failure::Refused(refusal) => failure_problem(&Reply::Refused(refusal)),
     }
 }
 
 fn reads_too_much() -> Problem {
-    let detail = format!("what it reads has more than {MAX_READ_BYTES} bytes; read less at once; nothing was changed");
+    let detail =
+        format!("the transaction reads more than {MAX_READ_BYTES} bytes; read less at once; nothing was changed");
     Problem::new(Kind::TxnReadsTooMuch, detail).with("limit", MAX_READ_BYTES)
 }
 
@@ -199,7 +200,7 @@ fn unknown(name: &Name, cause: UnknownCause) -> Problem {
     Problem::new(Kind::OutcomeUnknown, detail).because(cause.name()).with("id", id)
 }
 
-/// The problem behind a reply that is not the answer to what was asked for a transaction.
-pub(super) fn unanswered(reply: &Reply) -> Problem {
-    kv::no_answer(reply, "transaction's keys", "ask again")
+/// Converts a failure reply to a transaction request into a problem.
+pub(super) fn failure_problem(reply: &Reply) -> Problem {
+    kv::partition_problem(reply, "transaction's keys", "retry")
 }

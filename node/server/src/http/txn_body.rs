@@ -1,6 +1,6 @@
-//! The body of `POST /v1/txn`, read into a transaction that can't be wrong.
+//! Parses and validates the body of `POST /v1/txn`.
 //!
-//! What is refused is named with its place, such as `then[2]` or `if[0].key`.
+//! Errors name the invalid item, such as `then[2]` or `if[0].key`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ use super::problem::{Kind, Problem};
 struct Body {
     id: Option<String>,
     #[serde(default, rename = "if")]
-    conditions: BoundedList<Wanted, MAX_OPERATIONS>,
+    conditions: BoundedList<ConditionBody, MAX_OPERATIONS>,
     #[serde(default)]
     then: BoundedList<Step, MAX_OPERATIONS>,
     #[serde(default, rename = "else")]
@@ -35,7 +35,7 @@ struct Body {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct ConditionBody {
     key: Option<String>,
     key_base64: Option<String>,
     version: Option<Number>,
@@ -52,8 +52,8 @@ struct Wanted {
 struct Step {
     put: Option<Put>,
     increment: Option<Increment>,
-    delete: Option<Named>,
-    get: Option<Named>,
+    delete: Option<KeyBody>,
+    get: Option<KeyBody>,
 }
 
 #[derive(Deserialize)]
@@ -77,12 +77,12 @@ struct Increment {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Named {
+struct KeyBody {
     key: Option<String>,
     key_base64: Option<String>,
 }
 
-/// Where something stands in the body.
+/// The position of an item in the body, such as `then[2]`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Place {
     list: &'static str,
@@ -95,7 +95,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// Reads a body. The transaction has no fence yet; without an `id` it gets a name that nobody else has.
+/// Parses a body. The transaction has no fence yet. Without an `id`, it gets a random name.
 pub(super) fn read(body: &[u8], max_value_bytes: usize) -> Result<Transaction, Problem> {
     let Body { id, conditions, then, otherwise } = from_json(body)?;
     let count = conditions.count + then.count + otherwise.count;
@@ -111,10 +111,14 @@ pub(super) fn read(body: &[u8], max_value_bytes: usize) -> Result<Transaction, P
     Ok(transaction)
 }
 
-/// The name that a client gives: none that could be one that was made up.
+/// Validates a client's id, which must not look like a generated one.
 fn name(id: String) -> Result<Name, Problem> {
     let name = Name::new(Bytes::from(id)).map_err(|error| invalid_id(&error))?;
-    if name.is_made_up() { Err(invalid_id(&"one that a client chooses does not begin with `~`")) } else { Ok(name) }
+    if name.is_made_up() {
+        Err(invalid_id(&"it must not begin with `~`, which is reserved for generated ids"))
+    } else {
+        Ok(name)
+    }
 }
 
 /// The problem with a transaction's id.
@@ -126,7 +130,7 @@ fn invalid(error: &Invalid) -> Problem {
     let detail = error.to_string();
     let (limit, found) = match error {
         Invalid::Empty => {
-            return Problem::new(Kind::InvalidJson, format!("the transaction asks for nothing: {detail}"));
+            return Problem::new(Kind::InvalidJson, format!("the transaction is empty: {detail}"));
         }
         Invalid::KeyTwice { branch, first, second } => {
             return twice("key", Place { list: branch, at: *first }, Place { list: branch, at: *second });
@@ -139,28 +143,28 @@ fn invalid(error: &Invalid) -> Problem {
 }
 
 fn twice(what: &str, first: Place, second: Place) -> Problem {
-    let detail = format!("`{first}` and `{second}` name the same {what}; each {what} stands once in a list");
+    let detail = format!("`{first}` and `{second}` name the same {what}; each {what} may appear only once in a list");
     Problem::new(Kind::TxnKeyTwice, detail).with("places", vec![first.to_string(), second.to_string()])
 }
 
-/// Something at a place is not as it must be.
-fn wrong(place: Place, detail: String) -> Problem {
+/// Returns the problem for an invalid item.
+fn invalid_item(place: Place, detail: String) -> Problem {
     Problem::new(Kind::InvalidJson, detail).with("place", place.to_string())
 }
 
-fn read_conditions(wanted: Vec<Wanted>) -> Result<(Vec<Condition>, Vec<LockHeld>), Problem> {
+fn read_conditions(entry: Vec<ConditionBody>) -> Result<(Vec<Condition>, Vec<LockHeld>), Problem> {
     let (mut conditions, mut locks) = (Vec::new(), Vec::new());
     let (mut keys_at, mut locks_at) = (BTreeMap::new(), BTreeMap::new());
-    for (at, wanted) in wanted.into_iter().enumerate() {
+    for (at, entry) in entry.into_iter().enumerate() {
         let place = Place { list: "if", at };
-        if wanted.lock.is_some() || wanted.lock_base64.is_some() {
-            let held = read_lock(place, wanted)?;
+        if entry.lock.is_some() || entry.lock_base64.is_some() {
+            let held = read_lock(place, entry)?;
             if let Some(first) = locks_at.insert(held.lock.bytes().clone(), place) {
                 return Err(twice("lock", first, place));
             }
             locks.push(held);
         } else {
-            let condition = read_condition(place, wanted)?;
+            let condition = read_condition(place, entry)?;
             if let Some(first) = keys_at.insert(condition.key.clone(), place) {
                 return Err(twice("key", first, place));
             }
@@ -170,8 +174,8 @@ fn read_conditions(wanted: Vec<Wanted>) -> Result<(Vec<Condition>, Vec<LockHeld>
     Ok((conditions, locks))
 }
 
-fn read_lock(place: Place, wanted: Wanted) -> Result<LockHeld, Problem> {
-    let Wanted { key, key_base64, version, exists, value, value_base64, lock, lock_base64, token } = wanted;
+fn read_lock(place: Place, entry: ConditionBody) -> Result<LockHeld, Problem> {
+    let ConditionBody { key, key_base64, version, exists, value, value_base64, lock, lock_base64, token } = entry;
     let texts = [key, key_base64, value, value_base64];
     let Some(token) = token else { return Err(not_one_check(place)) };
     if texts.iter().any(Option::is_some) || version.is_some() || exists.is_some() {
@@ -182,14 +186,14 @@ fn read_lock(place: Place, wanted: Wanted) -> Result<LockHeld, Problem> {
     Ok(LockHeld { lock, token: whole(place, "token", &token)? })
 }
 
-fn read_condition(place: Place, wanted: Wanted) -> Result<Condition, Problem> {
-    let Wanted { key, key_base64, version, exists, value, value_base64, token, .. } = wanted;
+fn read_condition(place: Place, entry: ConditionBody) -> Result<Condition, Problem> {
+    let ConditionBody { key, key_base64, version, exists, value, value_base64, token, .. } = entry;
     let value = if value.is_some() || value_base64.is_some() { Some((value, value_base64)) } else { None };
     let has_key = key.is_some() || key_base64.is_some();
     let check = match (version, exists, value, token) {
         _ if !has_key => return Err(not_one_check(place)),
         (Some(version), None, None, None) => match whole(place, "version", &version)? {
-            // Version 0 stands for a key that does not exist, as in `If-Match`.
+            // Version 0 means a key that does not exist, as in `If-Match`.
             0 => Check::Exists(false),
             version => Check::Version(version),
         },
@@ -204,7 +208,7 @@ fn not_one_check(place: Place) -> Problem {
     let detail = format!(
         "`{place}` must have a `key` and exactly one of `version`, `exists` and `value`, or a `lock` and its `token`"
     );
-    wrong(place, detail)
+    invalid_item(place, detail)
 }
 
 fn read_branch(list: &'static str, steps: Vec<Step>, max_value_bytes: usize) -> Result<Vec<Action>, Problem> {
@@ -219,23 +223,26 @@ fn read_step(place: Place, step: Step, max_value_bytes: usize) -> Result<Action,
             key: read_key(place, "increment.", key, key_base64)?,
             by: read_by(place, by.as_ref())?,
         }),
-        (None, None, Some(Named { key, key_base64 }), None) => {
+        (None, None, Some(KeyBody { key, key_base64 }), None) => {
             Ok(Action::Delete { key: read_key(place, "delete.", key, key_base64)? })
         }
-        (None, None, None, Some(Named { key, key_base64 })) => {
+        (None, None, None, Some(KeyBody { key, key_base64 })) => {
             Ok(Action::Get { key: read_key(place, "get.", key, key_base64)? })
         }
-        _ => Err(wrong(place, format!("`{place}` must have exactly one of `put`, `increment`, `delete` and `get`"))),
+        _ => Err(invalid_item(
+            place,
+            format!("`{place}` must have exactly one of `put`, `increment`, `delete` and `get`"),
+        )),
     }
 }
 
-/// What an increment adds: 1 unless it says otherwise.
+/// Parses the amount of an increment. The default is 1.
 fn read_by(place: Place, by: Option<&Number>) -> Result<i64, Problem> {
     let Some(by) = by else { return Ok(1) };
     by.as_i64().ok_or_else(|| {
         let detail =
             format!("`{place}.increment.by` is {by}; it must be a whole number from {} to {}", i64::MIN, i64::MAX);
-        wrong(place, detail)
+        invalid_item(place, detail)
     })
 }
 
@@ -250,7 +257,7 @@ fn read_put(place: Place, put: Put, max_value_bytes: usize) -> Result<Action, Pr
     }
     match (ttl_ms, ttl) {
         (ttl_ms, None) => {
-            let ttl_ms = ttl_ms.map(|asked| self::ttl_ms(&format!("{place}.put.ttl_ms"), &asked)).transpose();
+            let ttl_ms = ttl_ms.map(|number| self::ttl_ms(&format!("{place}.put.ttl_ms"), &number)).transpose();
             let ttl_ms = ttl_ms.map_err(|problem| problem.with("place", place.to_string()))?;
             Ok(Action::Put { key, value, ttl_ms })
         }
@@ -259,15 +266,15 @@ fn read_put(place: Place, put: Put, max_value_bytes: usize) -> Result<Action, Pr
             let detail = format!(
                 "`{place}.put`: `ttl` must be \"keep\", without `ttl_ms`; `ttl_ms` takes a time in milliseconds"
             );
-            Err(wrong(place, detail))
+            Err(invalid_item(place, detail))
         }
     }
 }
 
-/// The remaining time of a key, in its bounds. `field` is its place in the body.
-pub(super) fn ttl_ms(field: &str, asked: &Number) -> Result<u64, Problem> {
-    asked.as_u64().filter(|ttl_ms| (1..=MAX_TTL_MS).contains(ttl_ms)).ok_or_else(|| {
-        let detail = format!("`{field}` is {asked}; it must be a whole number of milliseconds from 1 to {MAX_TTL_MS}");
+/// Validates a time to live. `field` is its path in the body.
+pub(super) fn ttl_ms(field: &str, number: &Number) -> Result<u64, Problem> {
+    number.as_u64().filter(|ttl_ms| (1..=MAX_TTL_MS).contains(ttl_ms)).ok_or_else(|| {
+        let detail = format!("`{field}` is {number}; it must be a whole number of milliseconds from 1 to {MAX_TTL_MS}");
         Problem::new(Kind::InvalidTtl, detail).with("minimum_ms", 1).with("maximum_ms", MAX_TTL_MS)
     })
 }
@@ -285,19 +292,18 @@ fn read_key(place: Place, before: &str, text: Option<String>, base64: Option<Str
     })
 }
 
-/// The bytes that stand as text, or in base64 under another name.
+/// Reads bytes from exactly one of a text field and its `_base64` variant.
 fn bytes(place: Place, field: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, Problem> {
     match (text, base64) {
         (Some(text), None) => Ok(Bytes::from(text)),
-        (None, Some(base64)) => {
-            base64_field::decode(&format!("{place}.{field}_base64"), &base64).map_err(|detail| wrong(place, detail))
-        }
-        _ => Err(wrong(place, format!("`{place}` must have exactly one of `{field}` and `{field}_base64`"))),
+        (None, Some(base64)) => base64_field::decode(&format!("{place}.{field}_base64"), &base64)
+            .map_err(|detail| invalid_item(place, detail)),
+        _ => Err(invalid_item(place, format!("`{place}` must have exactly one of `{field}` and `{field}_base64`"))),
     }
 }
 
 fn whole(place: Place, field: &str, number: &Number) -> Result<u64, Problem> {
     number.as_u64().ok_or_else(|| {
-        wrong(place, format!("`{place}.{field}` is {number}; it must be a whole number from 0 to {}", u64::MAX))
+        invalid_item(place, format!("`{place}.{field}` is {number}; it must be a whole number from 0 to {}", u64::MAX))
     })
 }

@@ -1,8 +1,7 @@
-//! Transactions as they are shown: what became of one at `GET /v1/txn/{id}`, those that are open at `GET /v1/txns`, and
-//! results.
+//! JSON views of transactions: the outcome at `GET /v1/txn/{id}`, open transactions at `GET /v1/txns`, and results.
 //!
-//! Nobody knows beforehand which partitions a transaction has touched, so all are asked. Whoever asks about one wants it
-//! settled, so an attempt that is found open is given a second to end by itself and is then brought to its end.
+//! The partitions of a transaction are not known in advance, so a lookup queries all of them. The client needs a final
+//! outcome, so the lookup recovers any attempt that has been open for a second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,18 +29,18 @@ use super::{Response, fence, query, txn, txn_body};
 use crate::router::Router;
 use annulus_http::route::Route;
 
-/// How many partitions are asked at once.
+/// Number of partitions that are queried concurrently.
 const CONCURRENCY: usize = 32;
-/// How long one that is open has before it is looked at again: at first, and at most.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(320);
-/// So often it is looked again for the results of one that is known to be committed: they come with the end of it.
-const MOST_LOOKS_FOR_RESULTS: u32 = 3;
+/// Initial and maximum backoff between lookups of an open transaction.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(320);
+/// Maximum number of retries for the results of a committed transaction. They are stored only when it finishes.
+const MAX_RESULT_RETRIES: u32 = 3;
 
-/// What came of an operation. Of kept results the keys are not known.
+/// The result of one operation. Stored results do not include their keys.
 #[derive(Serialize)]
 #[serde(untagged)]
-pub(super) enum Shown<'a> {
+pub(super) enum ResultJson<'a> {
     Put {
         version: u64,
     },
@@ -55,7 +54,7 @@ pub(super) enum Shown<'a> {
     },
     Got {
         #[serde(flatten)]
-        key: ShownKey<'a>,
+        key: KeyJson<'a>,
         version: u64,
         #[serde(skip_serializing_if = "Option::is_none")]
         value: Option<&'a str>,
@@ -64,74 +63,76 @@ pub(super) enum Shown<'a> {
     },
     Absent {
         #[serde(flatten)]
-        key: ShownKey<'a>,
+        key: KeyJson<'a>,
         version: (),
         value: (),
     },
 }
 
 #[derive(Serialize)]
-pub(super) struct ShownKey<'a> {
+pub(super) struct KeyJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
 }
 
-/// One result, as it is shown.
-pub(super) fn show<'a>(done: &'a Done, key: Option<&'a Key>) -> Shown<'a> {
+/// Converts a result into its JSON form.
+pub(super) fn result_json<'a>(done: &'a Done, key: Option<&'a Key>) -> ResultJson<'a> {
     let (text, key_base64) = key.map_or((None, None), |key| text_or_base64(key.bytes()));
-    let key = ShownKey { key: text, key_base64 };
+    let key = KeyJson { key: text, key_base64 };
     match done {
-        Done::Put(version) => Shown::Put { version: *version },
-        Done::Incremented { version, number } => Shown::Incremented { version: *version, value: number.to_string() },
-        Done::Deleted(deleted) => Shown::Deleted { deleted: *deleted },
+        Done::Put(version) => ResultJson::Put { version: *version },
+        Done::Incremented { version, number } => {
+            ResultJson::Incremented { version: *version, value: number.to_string() }
+        }
+        Done::Deleted(deleted) => ResultJson::Deleted { deleted: *deleted },
         Done::Got(Some(item)) => {
             let (value, value_base64) = text_or_base64(&item.value);
-            Shown::Got { key, version: item.version, value, value_base64 }
+            ResultJson::Got { key, version: item.version, value, value_base64 }
         }
-        Done::Got(None) => Shown::Absent { key, version: (), value: () },
+        Done::Got(None) => ResultJson::Absent { key, version: (), value: () },
     }
 }
 
-/// A name, which is ASCII, as it is shown.
+/// Returns the id that the client sees.
 pub(super) fn id(name: &Name) -> &str {
-    std::str::from_utf8(name.id()).expect("a name has letters, digits and a few signs")
+    std::str::from_utf8(name.id()).expect("a name is ASCII")
 }
 
 #[derive(Serialize)]
-struct Fate<'a> {
+struct OutcomeJson<'a> {
     id: &'a str,
     outcome: &'static str,
     /// As `outcome`, but `committed` also if a condition did not hold. Released clients read this field.
     state: &'static str,
     #[serde(flatten)]
-    committed: Option<FateCommitted<'a>>,
+    committed: Option<CommittedJson<'a>>,
 }
 
 #[derive(Serialize)]
-struct FateCommitted<'a> {
+struct CommittedJson<'a> {
     committed: bool,
-    results: Option<Vec<Shown<'a>>>,
+    results: Option<Vec<ResultJson<'a>>>,
 }
 
-/// All that the partitions say of a transaction.
+/// The combined replies of all partitions about one transaction.
 #[derive(Default)]
 struct Found {
-    /// Whether `then` was done.
+    /// Set once committed: whether the `then` branch ran.
     committed: Option<bool>,
     results: Option<Bytes>,
     aborted: bool,
-    /// Attempts that are open, and nobody has said yet what is decided of them.
+    /// Open attempts without a known decision.
     open: BTreeMap<Id, (Pointer, PartitionId, u64)>,
-    /// The answer of a partition that could not be asked.
-    unasked: Option<Reply>,
+    /// The failure reply of a partition, if any.
+    failed_reply: Option<Reply>,
 }
 
 impl Found {
-    fn hear(&mut self, from: PartitionId, reply: Reply, decided: &BTreeMap<Id, Decision>) {
+    fn add_reply(&mut self, from: PartitionId, reply: Reply, decided: &BTreeMap<Id, Decision>) {
         let Reply::KnownTxn(known) = reply else {
-            self.unasked = Some(reply);
+            self.failed_reply = Some(reply);
             return;
         };
         for known in known {
@@ -159,7 +160,7 @@ impl Found {
     }
 }
 
-/// Answers what became of a transaction.
+/// Returns the outcome of a transaction.
 pub(super) async fn get<R: Router + 'static>(
     edge: &Edge<R>,
     caller: &Caller,
@@ -170,22 +171,22 @@ pub(super) async fn get<R: Router + 'static>(
     let name = caller.transaction_name(name);
     let [timeout] = query::parameters(parts.uri.query(), ["timeout"])?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
-    let (mut decided, mut pause, mut looks) = (BTreeMap::new(), FIRST_PAUSE, 0);
+    let (mut decided, mut backoff, mut lookups) = (BTreeMap::new(), MIN_BACKOFF, 0);
     loop {
-        let found = look(edge, &name, deadline, &decided).await?;
-        looks += 1;
-        let is_over = Instant::now() + pause >= deadline;
+        let found = look_up(edge, &name, deadline, &decided).await?;
+        lookups += 1;
+        let is_over = Instant::now() + backoff >= deadline;
         if let Some(then) = found.committed {
-            let is_enough = found.results.is_some() || name.is_made_up() || looks > MOST_LOOKS_FOR_RESULTS;
+            let is_enough = found.results.is_some() || name.is_made_up() || lookups > MAX_RESULT_RETRIES;
             if is_enough || is_over {
                 return committed(edge, &name, then, found.results);
             }
-        } else if let Some(reply) = found.unasked {
-            return Err(txn::unanswered(&reply));
+        } else if let Some(reply) = found.failed_reply {
+            return Err(txn::failure_problem(&reply));
         } else if found.open.is_empty() {
-            return if found.aborted { fate(edge, &name, "aborted") } else { Err(not_found(&name)) };
+            return if found.aborted { uncommitted(edge, &name, "aborted") } else { Err(not_found(&name)) };
         } else if is_over {
-            return fate(edge, &name, "pending");
+            return uncommitted(edge, &name, "pending");
         }
         let abandoned = found.open.into_values().filter(|(.., age_ms)| *age_ms >= ABANDONED_AFTER_MS);
         let recovering = abandoned.map(|(pointer, found_in, _)| async move {
@@ -196,14 +197,14 @@ pub(super) async fn get<R: Router + 'static>(
         let before = decided.len();
         decided.extend(ended.into_iter().filter_map(|(id, decision)| Some((id, decision?))));
         if decided.len() == before {
-            sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }
 
-/// Asks all partitions what they know of a transaction; no more of them as soon as one has said all there is to know.
-async fn look<R: Router>(
+/// Queries all partitions for a transaction. Stops early once the commit and its results are known.
+async fn look_up<R: Router>(
     edge: &Edge<R>,
     name: &Name,
     deadline: Instant,
@@ -211,9 +212,9 @@ async fn look<R: Router>(
 ) -> Result<Found, Problem> {
     let read = || Operation::ReadTxn { name: name.clone(), consistency: Consistency::Linearizable };
     let mut found = Found::default();
-    let mut answers = std::pin::pin!(ask_all(edge, deadline, read)?);
-    while let Some((from, reply)) = answers.next().await {
-        found.hear(from, reply, decided);
+    let mut replies = std::pin::pin!(query_all(edge, deadline, read)?);
+    while let Some((from, reply)) = replies.next().await {
+        found.add_reply(from, reply, decided);
         if found.committed.is_some() && found.results.is_some() {
             break;
         }
@@ -221,35 +222,34 @@ async fn look<R: Router>(
     Ok(found)
 }
 
-/// Asks all partitions the same.
-fn ask_all<R: Router>(
+/// Sends the same operation to all partitions.
+fn query_all<R: Router>(
     edge: &Edge<R>,
     deadline: Instant,
     operation: impl Fn() -> Operation,
 ) -> Result<impl futures_util::Stream<Item = (PartitionId, Reply)>, Problem> {
     let partitions = edge.map()?.partitions();
-    let asking = iter((0..partitions).map(PartitionId)).map(move |partition| {
+    let requests = iter((0..partitions).map(PartitionId)).map(move |partition| {
         let operation = operation();
         async move {
             let reply = edge.router.submit(partition.group(), operation, fence::left(deadline)).await;
             (partition, reply)
         }
     });
-    Ok(asking.buffer_unordered(CONCURRENCY))
+    Ok(requests.buffer_unordered(CONCURRENCY))
 }
 
 fn committed<R: Router>(edge: &Edge<R>, name: &Name, then: bool, results: Option<Bytes>) -> Result<Response, Problem> {
-    let dones = results.map(|results| read_dones(&mut Reader::new(results, "kept results")));
-    let dones =
-        dones.transpose().map_err(|_| Problem::new(Kind::Internal, "the results that were kept are damaged"))?;
-    let results = dones.as_ref().map(|dones| dones.iter().map(|done| show(done, None)).collect());
-    let committed = Some(FateCommitted { committed: then, results });
+    let outputs = results.map(|results| read_dones(&mut Reader::new(results, "kept results")));
+    let outputs = outputs.transpose().map_err(|_| Problem::new(Kind::Internal, "the stored results are damaged"))?;
+    let results = outputs.as_ref().map(|outputs| outputs.iter().map(|done| result_json(done, None)).collect());
+    let committed = Some(CommittedJson { committed: then, results });
     let outcome = if then { "committed" } else { "condition-failed" };
-    written(edge, &Fate { id: id(name), outcome, state: "committed", committed })
+    written(edge, &OutcomeJson { id: id(name), outcome, state: "committed", committed })
 }
 
-fn fate<R: Router>(edge: &Edge<R>, name: &Name, state: &'static str) -> Result<Response, Problem> {
-    written(edge, &Fate { id: id(name), outcome: state, state, committed: None })
+fn uncommitted<R: Router>(edge: &Edge<R>, name: &Name, state: &'static str) -> Result<Response, Problem> {
+    written(edge, &OutcomeJson { id: id(name), outcome: state, state, committed: None })
 }
 
 fn written<R: Router>(edge: &Edge<R>, shown: &impl Serialize) -> Result<Response, Problem> {
@@ -259,18 +259,18 @@ fn written<R: Router>(edge: &Edge<R>, shown: &impl Serialize) -> Result<Response
 
 fn not_found(name: &Name) -> Problem {
     let minutes = if name.is_made_up() { MADE_UP_KEPT_MS } else { KEPT_MS } / 60_000;
-    let detail = format!("no such transaction is known: it has not happened, or is longer ago than {minutes} minutes");
+    let detail = format!("no such transaction is known: it never ran, or it ended more than {minutes} minutes ago");
     Problem::new(Kind::TxnNotFound, detail)
 }
 
 #[derive(Serialize)]
 struct Page<'a> {
-    items: Vec<ShownOpen<'a>>,
+    items: Vec<OpenJson<'a>>,
     more: bool,
 }
 
 #[derive(Serialize)]
-struct ShownOpen<'a> {
+struct OpenJson<'a> {
     id: &'a str,
     attempt: u32,
     partition: u32,
@@ -281,16 +281,16 @@ struct ShownOpen<'a> {
     participants: Vec<u32>,
 }
 
-/// Answers with the transactions that are open, the oldest first.
+/// Lists the open transactions, oldest first.
 pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Option<&str>) -> Result<Response, Problem> {
     let [limit, timeout] = query::parameters(query, ["limit", "timeout"])?;
     let limit = query::limit(limit)?;
     let deadline = Instant::now() + edge.timeout(timeout)?;
     let (mut open, mut more) = (Vec::new(), false);
     let read = || Operation::ListTxns { consistency: Consistency::Linearizable };
-    let mut answers = std::pin::pin!(ask_all(edge, deadline, read)?);
-    while let Some((from, reply)) = answers.next().await {
-        let Reply::Txns(views) = reply else { return Err(txn::unanswered(&reply)) };
+    let mut replies = std::pin::pin!(query_all(edge, deadline, read)?);
+    while let Some((from, reply)) = replies.next().await {
+        let Reply::Txns(views) = reply else { return Err(txn::failure_problem(&reply)) };
         let visible = views.into_iter().filter(|view| caller.sees_transaction(&view.pointer.id.name));
         open.extend(visible.map(|view| (from, view)));
         open.sort_by(|(from, view), (other_from, other)| {
@@ -299,17 +299,17 @@ pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Opti
         more |= open.len() > limit;
         open.truncate(limit);
     }
-    let items = open.iter().map(|(partition, view)| show_open(*partition, view)).collect();
+    let items = open.iter().map(|(partition, view)| open_json(*partition, view)).collect();
     written(edge, &Page { items, more })
 }
 
-fn show_open(partition: PartitionId, view: &View) -> ShownOpen<'_> {
+fn open_json(partition: PartitionId, view: &View) -> OpenJson<'_> {
     let state = match view.decision {
         None => "prepared",
         Some(Decision::Then | Decision::Otherwise) => "committed",
         Some(Decision::Abort) => "aborted",
     };
-    ShownOpen {
+    OpenJson {
         id: id(&view.pointer.id.name),
         attempt: view.pointer.id.attempt,
         partition: partition.0,

@@ -1,10 +1,11 @@
-//! Corrects addresses in the map after members were started with others.
+//! Updates the map after members have restarted with other addresses.
 //!
 //! ```text
-//!  a member is reached, and not at its address in the map ──still so at the next look──▶ the map gets the addresses that it advertises
+//!  a member is reached at another address than in the map ──twice in a row──▶ the map gets its advertised addresses
 //! ```
 //!
-//! An operator states the addresses itself, so a map that an operator has changed is never corrected. Nor is an address that works.
+//! The operator sets addresses itself, so a map that an operator has changed is never corrected. An address that works
+//! is never changed.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,10 +23,10 @@ use crate::router::Router;
 use crate::runtime::Shared;
 
 /// Time between two checks. An operator that has moved a member can set its addresses before the next one.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Time until the next look after a change, which another member may have made at the same time.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// How long the map group may take.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time until the next check after a change. Another member may have changed the map at the same time.
+const RECHECK_DELAY: Duration = Duration::from_millis(500);
+/// Timeout of a request to the map group.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The new addresses of members.
@@ -33,30 +34,30 @@ type Moved = BTreeMap<MemberId, Advertised>;
 
 /// Corrects the map for as long as the node runs.
 pub(super) async fn correct<R: Router>(router: Rc<R>, shared: Arc<Shared>, addresses: Addresses) {
-    let (mut seen, mut pause) = (Moved::new(), LOOK_EVERY);
+    let (mut seen, mut pause) = (Moved::new(), CHECK_INTERVAL);
     loop {
         sleep(pause).await;
-        pause = LOOK_EVERY;
+        pause = CHECK_INTERVAL;
         let Some(map) = shared.map().filter(|map| map.fence == 0) else { continue };
         let moved = map.members.iter().filter_map(|member| {
             let advertised = addresses.moved(member.id, &member.peer_address)?;
             Some((member.id, advertised))
         });
         let moved: Moved = moved.collect();
-        let lasting = moved.clone().into_iter().filter(|(member, advertised)| seen.get(member) == Some(advertised));
-        let lasting: Moved = lasting.collect();
+        let confirmed = moved.clone().into_iter().filter(|(member, advertised)| seen.get(member) == Some(advertised));
+        let confirmed: Moved = confirmed.collect();
         seen = moved;
-        if lasting.is_empty() {
+        if confirmed.is_empty() {
             continue;
         }
-        let command = Command::Members(corrected(&map, (shared.member, addresses.own()), lasting));
+        let command = Command::Members(corrected(&map, (shared.member, addresses.own()), confirmed));
         let intent = Intent { fence: 0, epoch: Some(map.epoch), command };
         match router.submit(GroupId::MAP, Operation::ChangeMap(intent), TIMEOUT).await {
             Reply::Changed(Ok(changed)) => {
                 tracing::info!(epoch = changed.epoch, "the map has the new addresses of members that have moved");
-                pause = LOOK_AGAIN;
+                pause = RECHECK_DELAY;
             }
-            Reply::Changed(Err(Refusal::MapChanged { .. })) => pause = LOOK_AGAIN,
+            Reply::Changed(Err(Refusal::MapChanged { .. })) => pause = RECHECK_DELAY,
             reply => tracing::debug!(?reply, "the new addresses of members are not in the map yet"),
         }
     }
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_have_moved_get_their_new_addresses_and_the_others_keep_theirs() {
+    fn only_moved_members_get_new_addresses() {
         let hosts = hosts("not-in-the-map", &[(2, "10.0.0.9")], &map());
         assert_eq!(hosts, ["10.0.0.1", "10.0.0.9", "10.0.0.3"]);
     }
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_leaves_is_not_stated_again() {
+    fn a_leaving_member_is_not_added_again() {
         let mut map = map();
         map.members[2].state = MemberState::Leaving;
         assert_eq!(hosts("a", &[(2, "new-2"), (3, "new-3")], &map), ["10.0.0.1", "new-2"]);

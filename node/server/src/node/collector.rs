@@ -1,4 +1,4 @@
-//! Metrics of lanes and links, read from their gauges when somebody asks.
+//! Metrics of lanes, links and the disk. They are read on each scrape.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
-use super::membership::About;
+use super::membership::MemberInfo;
 use crate::runtime::{LaneGauges, Links, Shared};
 
 /// Reads the gauges of lanes and links.
@@ -17,53 +17,55 @@ use crate::runtime::{LaneGauges, Links, Shared};
 pub(super) struct NodeCollector {
     pub(super) shared: Arc<Shared>,
     pub(super) links: Links,
-    pub(super) about: About,
+    pub(super) info: MemberInfo,
 }
 
-type Figure = (&'static str, &'static str, fn(&LaneGauges) -> u64);
+type LaneMetric = (&'static str, &'static str, fn(&LaneGauges) -> u64);
 
-const GAUGES: [Figure; 11] = [
+const GAUGES: [LaneMetric; 11] = [
     ("lane_replicas", "Groups that this lane holds a replica of", |lane| lane.replicas.load(Ordering::Relaxed) as u64),
-    ("lane_moves_in", "Groups whose replica in this lane is still to get what the others have", |lane| {
+    ("lane_moves_in", "Replicas in this lane that are still catching up", |lane| {
         lane.moves_in.load(Ordering::Relaxed) as u64
     }),
     (
         "lane_move_rate_bytes_per_second",
-        "How fast snapshots may be sent now, by how long clients' writes take",
+        "Current rate limit for sending snapshots, adapted to the latency of client writes",
         |lane| lane.move_rate.load(Ordering::Relaxed),
     ),
     ("lane_leaders", "Groups that this lane leads", |lane| lane.leaders.load(Ordering::Relaxed) as u64),
     ("lane_settled", "Groups that have a leader and are not behind its term", |lane| {
         lane.settled.load(Ordering::Relaxed) as u64
     }),
-    ("locks", "Locks that are held, of groups that this lane leads", |lane| lane.locks.load(Ordering::Relaxed)),
-    ("lock_waiters", "How many wait for locks of groups that this lane leads", |lane| {
+    ("locks", "Held locks in groups that this lane leads", |lane| lane.locks.load(Ordering::Relaxed)),
+    ("lock_waiters", "Requests that wait for locks in groups that this lane leads", |lane| {
         lane.lock_waiters.load(Ordering::Relaxed)
     }),
     ("txns_open", "Transactions that are open in partitions that this lane leads", |lane| {
         lane.open_txns.load(Ordering::Relaxed)
     }),
-    ("txns_oldest_open_seconds", "For how long the oldest of the open transactions has been", |lane| {
+    ("txns_oldest_open_seconds", "Age of the oldest open transaction", |lane| {
         lane.oldest_txn_seconds.load(Ordering::Relaxed)
     }),
-    ("lane_overlay_bytes", "What the lane has applied since its last checkpoint began", |lane| {
+    ("lane_overlay_bytes", "Size of the changes that the lane has applied since its last checkpoint started", |lane| {
         lane.overlay_bytes.load(Ordering::Relaxed) as u64
     }),
     (
         "lane_log_bytes",
-        "Memory of log entries: what is not in the state yet, and what followers may still need",
+        "Memory of log entries that are not in the state yet, or that followers may still need",
         |lane| lane.log_bytes.load(Ordering::Relaxed) as u64,
     ),
 ];
 
-const COUNTERS: [Figure; 4] = [
-    ("lane_written_rounds", "Rounds that had something to make durable", |lane| {
+const COUNTERS: [LaneMetric; 4] = [
+    ("lane_written_rounds", "Rounds that wrote to the write-ahead log", |lane| {
         lane.written_rounds.load(Ordering::Relaxed)
     }),
     ("lane_syncs", "Syncs of the write-ahead log", |lane| lane.syncs.load(Ordering::Relaxed)),
-    ("lane_snapshots_overtaken", "Snapshots begun anew because the log after them could not be kept", |lane| {
-        lane.snapshots_overtaken.load(Ordering::Relaxed)
-    }),
+    (
+        "lane_snapshots_overtaken",
+        "Snapshots that were restarted because the log after them could not be kept",
+        |lane| lane.snapshots_overtaken.load(Ordering::Relaxed),
+    ),
     ("lane_checkpoints", "Checkpoints that have become durable", |lane| lane.checkpoints.load(Ordering::Relaxed)),
 ];
 
@@ -95,18 +97,18 @@ impl Collector for NodeCollector {
 }
 
 impl NodeCollector {
-    /// Who the member is, and the room that it has.
+    /// Encodes the identity of the member and its disk space.
     fn encode_member(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let gauge = |value| ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
         let kind = gauge(0_u64).metric_type();
-        let labels = self.about.labels(self.shared.map().as_deref(), self.shared.member);
+        let labels = self.info.labels(self.shared.map().as_deref(), self.shared.member);
         let mut family = encoder.encode_descriptor("member", "This member, always 1", None, kind)?;
         gauge(1).encode(family.encode_family(&labels)?)?;
-        let Some(disk) = self.about.disk() else { return Ok(()) };
+        let Some(disk) = self.info.disk() else { return Ok(()) };
         let figures = [
-            ("disk_free", "Bytes that may still be written to the disk of the volume", disk.free_bytes),
-            ("disk_total", "Bytes that the disk of the volume has in all", disk.total_bytes),
-            ("data", "Bytes that the files of the volume take", disk.data_bytes),
+            ("disk_free", "Available space on the disk of the volume", disk.free_bytes),
+            ("disk_total", "Total size of the disk of the volume", disk.total_bytes),
+            ("data", "Disk space used by the files of the volume", disk.data_bytes),
         ];
         for (name, help, bytes) in figures {
             let figure = gauge(bytes);

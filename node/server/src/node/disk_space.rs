@@ -1,30 +1,34 @@
-//! How much room there is on the disk that the volume is on, and how much of it the volume's own files take. Asked of the system
-//! each time, and cheap: there are a few files for each lane.
+//! Measures the free disk space and the size of the volume's files. Nothing is cached, because each lane has only a few
+//! files.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::router::DiskSpace;
 
-/// Folders within folders that are looked into: those of lanes, and what is in them.
+/// Maximum depth of folders to visit. It covers the lanes and their subfolders.
 const DEPTH: u32 = 4;
-/// In what the system counts the room that a file takes.
+/// Unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// The room on the disk that this directory is on; `None` when the system does not tell.
+/// Returns the space on the disk of this directory, or `None` if the system does not report it.
 pub(super) fn disk_space(data: &Path) -> Option<DiskSpace> {
-    let told = rustix::fs::statvfs(data).ok()?;
-    // Like `df`: what only the administrator may use does not count.
-    let blocks = told.f_blocks.saturating_sub(told.f_bfree).saturating_add(told.f_bavail);
-    let bytes = |blocks: u64| blocks.saturating_mul(told.f_frsize);
-    Some(DiskSpace { free_bytes: bytes(told.f_bavail), total_bytes: bytes(blocks), data_bytes: taken(data, DEPTH) })
+    let stats = rustix::fs::statvfs(data).ok()?;
+    // Like `df`, exclude blocks that are reserved for root.
+    let blocks = stats.f_blocks.saturating_sub(stats.f_bfree).saturating_add(stats.f_bavail);
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+    Some(DiskSpace {
+        free_bytes: bytes(stats.f_bavail),
+        total_bytes: bytes(blocks),
+        data_bytes: disk_usage(data, DEPTH),
+    })
 }
 
-/// What files take under a folder. One that goes meanwhile takes nothing.
-fn taken(folder: &Path, depth: u32) -> u64 {
+/// Returns the disk usage of a folder. Files that are deleted during the scan count as 0.
+fn disk_usage(folder: &Path, depth: u32) -> u64 {
     let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
     let bytes = entries.filter_map(Result::ok).map(|entry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() && depth > 0 => taken(&entry.path(), depth - 1),
+        Ok(metadata) if metadata.is_dir() && depth > 0 => disk_usage(&entry.path(), depth - 1),
         Ok(metadata) => metadata.blocks().saturating_mul(BLOCK_BYTES),
         Err(_) => 0,
     });
@@ -36,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_of_a_directory_has_room_and_that_of_none_is_not_told() {
+    fn space_is_reported_only_for_an_existing_directory() {
         let folder = tempfile::tempdir().unwrap();
         let space = disk_space(folder.path()).unwrap();
         assert!(space.total_bytes > 1 << 20 && space.free_bytes <= space.total_bytes, "{space:?}");

@@ -1,4 +1,4 @@
-//! I/O threads beside the first: each has a runtime of its own and serves clients from the same port.
+//! Additional I/O threads. Each has its own runtime, and all serve the same client port.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::http::{self, Port, Resources};
 use crate::router::{NodeParts, NodeRouter};
 use crate::runtime::{IoLanes, ReplyQueue, Waiters};
 
-/// What a thread serves, once the rest of the node is there.
+/// The listener and shared state that a thread receives once the node has started.
 pub(super) struct Work {
     pub(super) listener: std::net::TcpListener,
     pub(super) parts: NodeParts,
@@ -27,12 +27,12 @@ pub(super) struct IoThread {
 }
 
 impl IoThread {
-    /// Starts the thread with this number; answers with the way to it.
+    /// Starts a thread, and returns it with its reply queue.
     pub(super) async fn spawn(number: u16) -> std::io::Result<(Self, ReplyQueue)> {
         let (work, receiver) = oneshot::channel();
         let (queue_sender, queue) = oneshot::channel();
         let handle = thread::Builder::new().name(format!("io-{number}")).spawn(move || {
-            // Whoever started this thread waits for its queue, and then gives it its work.
+            // The caller waits for the queue, and then sends the `Work`.
             let runtime = match local_runtime() {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(queue_sender.send(Err(error))),
@@ -45,19 +45,19 @@ impl IoThread {
                 }
             });
         })?;
-        let queue = queue.await.map_err(|_| std::io::Error::other("an I/O thread ended at once"))??;
+        let queue = queue.await.map_err(|_| std::io::Error::other("an I/O thread exited during its start"))??;
         Ok((Self { work, handle }, queue))
     }
 
-    /// Lets the thread serve; returns what to wait for when the node stops.
+    /// Starts serving. Returns the handle to join at shutdown.
     pub(super) fn serve(self, work: Work) -> JoinHandle<()> {
-        // It waits for this.
+        // The thread is waiting for this message.
         let _ = self.work.send(work);
         self.handle
     }
 }
 
-/// The runtime of an I/O thread: its tasks never leave it.
+/// Builds the single-threaded runtime of an I/O thread.
 pub(super) fn local_runtime() -> std::io::Result<LocalRuntime> {
     Builder::new_current_thread().enable_all().build_local(LocalOptions::default())
 }
@@ -67,6 +67,6 @@ async fn serve(work: Work, waiters: Waiters) {
     let router = Rc::new(NodeRouter { parts: work.parts, waiters, lanes });
     match TcpListener::from_std(work.listener) {
         Ok(listener) => http::serve(listener, Port::Client, router, work.resources, work.stop).await,
-        Err(error) => tracing::error!(%error, "an I/O thread can't listen; the others serve on"),
+        Err(error) => tracing::error!(%error, "an I/O thread can't listen; the other threads keep serving"),
     }
 }

@@ -1,5 +1,6 @@
-//! The member's copy of the newest map, beside its identity: where it finds the others after a restart. A second file says whether
-//! the member may follow that map, or is paused for a recovery. A third one has its copy of the policy.
+//! Three small files on the volume. `map` is the newest map, which the member needs to find its peers after a restart.
+//! `recovery` records whether the member may follow that map, or is paused for a recovery. `policy` is the copy of the
+//! policy.
 //!
 //! ```text
 //! file := magic[8], crc32:u32 of the content, content
@@ -17,53 +18,40 @@ const RECOVERY: File = File { name: "recovery", magic: b"ANNUREC\0" };
 const POLICY: File = File { name: "policy", magic: b"ANNUPOL\0" };
 const HEADER_BYTES: usize = 12;
 
-/// Why the copy of the map can't be used.
+/// An error while reading or writing one of these files.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file can't be read or written.
     #[error("cannot {operation} `{file}`")]
-    Io {
-        /// What was tried.
-        operation: &'static str,
-        /// The file.
-        file: String,
-        /// Why it failed.
-        source: std::io::Error,
-    },
+    Io { operation: &'static str, file: String, source: std::io::Error },
     /// The file was written by a newer version.
     #[error("`{file}`: start a newer node on this volume")]
     NewerFormat {
-        /// The file.
         file: String,
-        /// Both versions.
+        /// Has the found and the supported version.
         source: codec::Error,
     },
-    /// The file is not what was written.
+    /// The file is corrupt.
     #[error("`{file}` is damaged. Do not edit it: keep a copy, and let this member rejoin with an empty volume")]
-    Damaged {
-        /// The file.
-        file: String,
-        /// What is wrong with it.
-        source: codec::Error,
-    },
+    Damaged { file: String, source: codec::Error },
 }
 
-/// Reads the copy; `None` when there is none.
+/// Reads the map. Returns `None` if the file does not exist.
 pub fn read(disk: &dyn Disk) -> Result<Option<Map>, Error> {
     MAP.read(disk, Map::decode)
 }
 
-/// Puts a map in the copy's place, durably.
+/// Replaces the map atomically and durably.
 pub fn write(disk: &dyn Disk, map: &Map) -> Result<(), Error> {
     MAP.write(disk, &map.encode())
 }
 
-/// Reads the member's part in a recovery.
+/// Reads the member's recovery phase.
 pub fn read_phase(disk: &dyn Disk) -> Result<Phase, Error> {
     Ok(RECOVERY.read(disk, |bytes| Phase::read(&mut Reader::new(bytes, "phase of a recovery")))?.unwrap_or_default())
 }
 
-/// Stores the member's part in a recovery, durably.
+/// Stores the member's recovery phase durably.
 pub fn write_phase(disk: &dyn Disk, phase: Phase) -> Result<(), Error> {
     let mut writer = Writer::default();
     phase.write(&mut writer);
@@ -113,13 +101,13 @@ impl File {
     fn write(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), Error> {
         let io = |operation| move |source| Error::Io { operation, file: disk.path(self.name), source };
         let unfinished = format!("{}.new", self.name);
-        let file = disk.create(&unfinished).map_err(io("create the next"))?;
+        let file = disk.create(&unfinished).map_err(io("create the new copy of"))?;
         let mut bytes = self.magic.to_vec();
         bytes.extend(crc32fast::hash(content).to_le_bytes());
         bytes.extend(content);
-        file.set_len(0).map_err(io("empty the next"))?;
-        file.write_at(0, &bytes).map_err(io("write the next"))?;
-        file.sync_data().map_err(io("sync the next"))?;
+        file.set_len(0).map_err(io("truncate the new copy of"))?;
+        file.write_at(0, &bytes).map_err(io("write the new copy of"))?;
+        file.sync_data().map_err(io("sync the new copy of"))?;
         disk.rename(&unfinished, self.name).map_err(io("replace"))?;
         disk.sync_directory("").map_err(io("sync the directory of"))
     }

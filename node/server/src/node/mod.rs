@@ -1,4 +1,4 @@
-//! A member as a process: opens its volume, starts its threads, serves until it is told to stop.
+//! The lifecycle of a member: opens the volume, starts the threads, and serves until the stop signal.
 //!
 //! ```text
 //!  run ─▶ volume (lock, identity, map) ─▶ lanes ─▶ links ─▶ I/O threads: clients, admin, peers

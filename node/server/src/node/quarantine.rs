@@ -1,13 +1,24 @@
-//! What becomes of a volume that must not be voted from any more: it is set aside whole, and the member begins anew with
-//! an identity of its own, as a new member that waits to be added in the old one's place.
+//! Quarantine of a damaged volume. All its data is moved aside, and the process starts as a new member with a new id.
+//! It then waits to be added in place of the old member.
 //!
 //! ```text
 //!  damage found ─▶ marker `damaged` with the reason ─▶ the process ends
-//!  next start   ─▶ marker there? ─▶ everything into `quarantine-N` ─▶ an empty volume
+//!  next start   ─▶ marker exists ─▶ everything into `quarantine-N` ─▶ an empty volume
 //! ```
 //!
-//! Nothing is ever deleted here: what was set aside may be what somebody needs after a disaster. It is done at the start of
-//! a process, before anything is open, and only when the configuration says so.
+//! Nothing is ever deleted here, because the data may be needed after a disaster. The move happens at startup, before
+//! any data is opened, and only with `on_damage: quarantine`. With the default, `stop`, the member does not start.
+//!
+//! # Why a lost volume is a new member
+//!
+//! A voter that has forgotten an acknowledged write can elect a leader that lacks this write. So a volume that is
+//! empty, damaged or behind its acknowledgements never returns under its old id. With a new id, it is a member that has
+//! never voted or acknowledged anything. `PUT /admin/v1/members` with the same name and the new id replaces the old
+//! member. The solver reassigns its replicas, mostly to the new member.
+//!
+//! Rejoining as a learner under the old id would not be simpler. Every group would first have to agree that the old
+//! voter is gone, which is the same membership change. The cost of this design is that one damaged lane discards the
+//! whole volume.
 
 use std::fs;
 use std::io;
@@ -15,14 +26,14 @@ use std::path::{Path, PathBuf};
 
 use crate::storage::RESERVE;
 
-/// The file that says that the volume is to be set aside, and why.
+/// File that marks the volume for quarantine. It contains the reason.
 const MARKER: &str = "damaged";
-/// What the folders begin with that volumes were set aside in.
+/// Prefix of the folders with quarantined data.
 const FOLDER: &str = "quarantine-";
-/// What a file system has made in its root for its own use, and keeps to itself: it is not the volume's, and can't be moved.
-const FILE_SYSTEMS_OWN: &str = "lost+found";
+/// This folder belongs to the file system, and can't be moved.
+const LOST_AND_FOUND: &str = "lost+found";
 
-/// Says that the volume is not to be used any more.
+/// Marks the volume as damaged. An earlier reason is kept.
 pub(super) fn mark(data: &Path, reason: &str) -> io::Result<()> {
     let marker = data.join(MARKER);
     if marker.exists() {
@@ -32,18 +43,17 @@ pub(super) fn mark(data: &Path, reason: &str) -> io::Result<()> {
     fs::File::open(&marker)?.sync_all()
 }
 
-/// Why the volume is not to be used any more, if it is not.
+/// Returns the reason if the volume is marked as damaged.
 pub(super) fn marked(data: &Path) -> Option<String> {
     fs::read_to_string(data.join(MARKER)).ok().map(|reason| reason.trim().to_owned())
 }
 
-/// Sets the volume aside; returns where to. The marker goes last, so that a crash in between is made good by doing it again.
+/// Moves all data into a new folder, and returns that folder. The marker moves last, so that the next start continues
+/// after a crash.
 pub(super) fn set_aside(data: &Path) -> io::Result<PathBuf> {
     let names: Vec<String> = fs::read_dir(data)?
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
-        .filter(|name| {
-            ![MARKER, "lock", RESERVE, FILE_SYSTEMS_OWN].contains(&name.as_str()) && !name.starts_with(FOLDER)
-        })
+        .filter(|name| ![MARKER, "lock", RESERVE, LOST_AND_FOUND].contains(&name.as_str()) && !name.starts_with(FOLDER))
         .collect();
     let folder = (1..).map(|number| data.join(format!("{FOLDER}{number}"))).find(|folder| !folder.exists());
     let folder = folder.expect("there are more numbers than folders");
@@ -63,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marked_volume_is_set_aside_whole_and_the_next_one_beside_it() {
+    fn each_quarantine_moves_all_data_into_a_new_folder() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path();
         assert_eq!(marked(data), None);
@@ -83,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_file_system_keeps_for_itself_stays_where_it_is() {
+    fn lost_and_found_is_not_moved() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path();
         let own = data.join("lost+found");

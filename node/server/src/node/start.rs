@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use super::collector::NodeCollector;
 use super::io::{IoThread, Work, local_runtime};
-use super::membership::{About, Membership};
+use super::membership::{MemberInfo, Membership};
 use super::{addresses, map_file, quarantine};
 use crate::budgets::Budgets;
 use crate::config::{Config, OnDamage};
@@ -33,131 +33,111 @@ use crate::security::{self, Security};
 use crate::storage::{self, Directory, Disk, Identity, IdentityFile};
 use crate::transactions::{Found, Transactions, recover_abandoned};
 
-/// Most bytes of proposals of one group that are not committed yet; beyond it writes are turned away.
+/// Maximum size of the uncommitted proposals of one group. Further writes are rejected.
 const MAX_UNCOMMITTED_BYTES: u64 = 16 * 1024 * 1024;
-/// For how long a member that stops takes no leadership: longer than any stop takes.
-const STOPPING_LASTS: Duration = Duration::from_secs(3600);
-/// How long what is still being written or looked up may take when everything else has ended.
-const LAST_WRITES: Duration = Duration::from_secs(2);
-/// Files and connections that are not clients': the WAL and the checkpoints, the links, the operator's connections.
-const OWN_FILES: usize = 512;
-/// Most maps from peers that wait to be looked at.
-const MAPS: usize = 16;
-/// Most batches of abandoned transactions that wait to be looked at.
-const ABANDONED: usize = 16;
+/// Time for which a stopping member declines leadership. It is longer than any shutdown.
+const SHUTDOWN_EVICTION: Duration = Duration::from_secs(3600);
+/// Time for blocking tasks (file writes, name lookups) to finish at exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// File descriptors that are reserved for the WAL, checkpoints, links and admin connections.
+const RESERVED_FILES: usize = 512;
+/// Capacity of the queue of received maps.
+const MAP_QUEUE: usize = 16;
+/// Capacity of the queue of abandoned transactions, in batches.
+const ABANDONED_QUEUE: usize = 16;
 
-/// Why a member does not start.
+/// An error that prevents a member from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The volume can't be used.
     #[error("the volume can't be used")]
     Storage(#[from] storage::Error),
     /// The TLS files, the audit log or the policy can't be used.
     #[error(transparent)]
     Security(#[from] security::Error),
-    /// The volume's directory can't be used.
     #[error("the data directory `{path}` can't be used")]
-    Data {
-        /// The directory.
-        path: String,
-        /// Why not.
-        source: std::io::Error,
-    },
+    Data { path: String, source: std::io::Error },
     /// The copy of the map can't be used.
     #[error(transparent)]
     MapFile(#[from] map_file::Error),
-    /// The volume says that it is a member's whose map it does not have.
+    /// The volume belongs to a cluster, but has no map file.
     #[error(
         "the volume in `{path}` belongs to cluster {cluster}, but its copy of the map is gone; let this member rejoin with an empty volume"
     )]
-    MapGone {
-        /// The directory.
-        path: String,
-        /// The cluster.
-        cluster: annulus_core::id::ClusterId,
-    },
+    MapGone { path: String, cluster: annulus_core::id::ClusterId },
     /// The copy of the map is of another cluster.
     #[error(
-        "the volume in `{path}` is of member {member} of cluster {cluster}, but its copy of the map is of cluster {found}; \
-         files of two volumes were mixed: put the right ones back, or let this member rejoin with an empty volume"
+        "the volume in `{path}` belongs to member {member} of cluster {cluster}, but its copy of the map is of \
+         cluster {found}; files of two volumes were mixed: put the right ones back, or let this member rejoin \
+         with an empty volume"
     )]
     OtherMap {
-        /// The directory.
         path: String,
-        /// The member, as the identity says.
+        /// From the identity file.
         member: MemberId,
-        /// The cluster, as the identity says.
+        /// From the identity file.
         cluster: annulus_core::id::ClusterId,
-        /// The cluster, as the map says.
+        /// From the map file.
         found: annulus_core::id::ClusterId,
     },
-    /// The volume is another member's.
     #[error(
-        "the volume in `{path}` is of member `{found}` (id {id}), and this is `{name}`; give each member its own volume"
+        "the volume in `{path}` belongs to member `{found}` (id {id}), and this is `{name}`; give each member its own volume"
     )]
     OtherMember {
-        /// The directory.
         path: String,
-        /// The name it was made with.
+        /// The name in the identity file.
         found: String,
-        /// Its member id.
         id: MemberId,
-        /// The name that was given now.
+        /// The configured name.
         name: String,
     },
-    /// What the disk holds does not fit together.
+    /// The stored state of a replica is inconsistent.
     #[error("the replicas can't be read back")]
     Replica(#[from] annulus_core::replica::Error),
-    /// A port can't be listened on.
     #[error("cannot listen on {address} for {purpose}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// What it is for.
-        purpose: &'static str,
-        /// Why not.
-        source: std::io::Error,
-    },
-    /// A thread or runtime can't be made.
+    Listen { address: SocketAddr, purpose: &'static str, source: std::io::Error },
+    /// A thread or runtime can't be created.
     #[error("cannot start a thread")]
     Thread(#[source] std::io::Error),
 }
 
-/// Runs a member until `stop` ends, then lets open requests end.
+/// Runs a member until `stop` completes, then shuts down gracefully.
 pub fn run(config: Config, stop: impl Future<Output = ()>) -> Result<(), Error> {
     let security = Arc::new(Security::open(&config)?);
     let listeners = Listeners::bind(&config)?;
     let (data, on_damage) = (config.data.clone(), config.on_damage);
-    let ended = Volume::open(&config, &security).and_then(|volume| {
+    let result = Volume::open(&config, &security).and_then(|volume| {
         let runtime = local_runtime().map_err(Error::Thread)?;
-        let ended = runtime.block_on(serve(config, listeners, volume, security, stop));
-        // The look-up of a name may hang for half a minute, and a map that is half written is written again.
-        runtime.shutdown_timeout(LAST_WRITES);
-        ended
+        let result = runtime.block_on(serve(config, listeners, volume, security, stop));
+        // Limit the wait: a name lookup can hang for half a minute, and an unfinished map file is written again.
+        runtime.shutdown_timeout(EXIT_TIMEOUT);
+        result
     });
-    if let Err(error) = &ended
+    if let Err(error) = &result
         && error.is_damage()
     {
-        damaged(&data, on_damage, &error.to_string());
+        handle_damage(&data, on_damage, &error.to_string());
     }
-    ended
+    result
 }
 
-/// The volume must not be used any more. What that means is up to the configuration.
-fn damaged(data: &Path, on_damage: OnDamage, reason: &str) {
+/// Marks a damaged volume for quarantine, if that is configured.
+fn handle_damage(data: &Path, on_damage: OnDamage, reason: &str) {
     if on_damage == OnDamage::Stop {
         return;
     }
     match quarantine::mark(data, reason) {
         Ok(()) => {
-            tracing::error!(reason, "at its next start this member sets its volume aside, and begins anew as another")
+            tracing::error!(
+                reason,
+                "at its next start, this member sets its volume aside and starts empty with a new id"
+            )
         }
         Err(error) => tracing::error!(%error, reason, "the volume can't be marked as damaged"),
     }
 }
 
 impl Error {
-    /// Whether the volume has lost or never had what it should have, so that it must not be voted from.
+    /// Whether the volume is corrupt or has lost data, so that the member must not vote.
     fn is_damage(&self) -> bool {
         match self {
             Self::Storage(error) => error.is_damage(),
@@ -214,7 +194,7 @@ impl Volume {
         if let Some(reason) = quarantine::marked(&config.data).filter(|_| config.on_damage == OnDamage::Quarantine) {
             let folder = quarantine::set_aside(&config.data).map_err(unusable)?;
             let folder = folder.display();
-            tracing::warn!(reason, %folder, "the damaged volume is set aside; this member begins anew, and waits to be added");
+            tracing::warn!(reason, %folder, "the damaged volume is set aside; this member starts empty with a new id, and waits to be added");
         }
         let identity = match IdentityFile::open(Arc::clone(&disk))? {
             Some(identity) => identity,
@@ -224,7 +204,7 @@ impl Volume {
         if known.name != config.name {
             return Err(Error::OtherMember { path, found: known.name, id: known.member, name: config.name.clone() });
         }
-        // A map without a cluster in the identity is of a bootstrap that was cut short: it will be asked for again.
+        // A map without a cluster in the identity is left from an interrupted bootstrap, which will be retried.
         let map = match known.cluster {
             None => None,
             Some(cluster) => {
@@ -267,8 +247,8 @@ fn new_identity(config: &Config) -> Identity {
     Identity::new(member, config.name.clone(), lanes)
 }
 
-/// What the threads of this member share, with the map of the volume.
-fn share(identity: &Identity, map: Option<&Arc<Map>>) -> Arc<Shared> {
+/// Creates the state that all threads share.
+fn new_shared(identity: &Identity, map: Option<&Arc<Map>>) -> Arc<Shared> {
     let shared = Shared::new(identity.member, rand::rng().next_u64(), identity.lanes as usize);
     if let Some(map) = map {
         shared.set_map(Arc::clone(map));
@@ -287,21 +267,21 @@ async fn serve(
     tracing::info!(
         member = %identity.member, name = identity.name, zone = config.zone, lanes = identity.lanes, "starting"
     );
-    let shared = share(&identity, volume.map.as_ref());
+    let shared = new_shared(&identity, volume.map.as_ref());
     shared.set_phase(map_file::read_phase(&*volume.disk)?);
     let (stopping, stop_seen) = watch::channel(false);
     let (waiters, replies, io) = start_io().await?;
     let (links, clock) = (Links::default(), Clock::default());
-    let (map_sender, maps) = mpsc::channel(MAPS);
-    let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED);
-    let ways = (&replies[..], &map_sender, &abandoned_sender);
-    let lanes = spawn_lanes(&config, &volume, &shared, &links, clock, ways)?;
-    let (about, disk) = (About::from(&config), Arc::clone(&volume.disk));
+    let (map_sender, maps) = mpsc::channel(MAP_QUEUE);
+    let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED_QUEUE);
+    let queues = (&replies[..], &map_sender, &abandoned_sender);
+    let lanes = spawn_lanes(&config, &volume, &shared, &links, clock, queues)?;
+    let (info, disk) = (MemberInfo::from(&config), Arc::clone(&volume.disk));
     let membership =
-        Membership::new(volume.disk, volume.identity, about.clone(), Arc::clone(&shared), links.clone(), lanes.clone());
+        Membership::new(volume.disk, volume.identity, info.clone(), Arc::clone(&shared), links.clone(), lanes.clone());
     let lanes: Arc<[LaneHandle]> = lanes.into();
     let local = IoLanes::start(Arc::clone(&lanes));
-    let known = Addresses::new(about.advertised(), config.peers.to_vec());
+    let known = Addresses::new(info.advertised(), config.peers.to_vec());
     let peers = Peers {
         shared: Arc::clone(&shared),
         lanes: local.clone(),
@@ -313,11 +293,11 @@ async fn serve(
         security: Arc::clone(&security),
     };
     let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security };
-    let resources = resources(&config, &parts, about);
+    let resources = resources(&config, &parts, info);
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });
     tokio::task::spawn_local(peers::serve(listener(listeners.peer)?, peers.clone()));
-    tokio::task::spawn_local(parts.membership.clone().take_maps(maps));
-    tokio::task::spawn_local(link_up(parts.membership.clone(), peers));
+    tokio::task::spawn_local(parts.membership.clone().receive_maps(maps));
+    tokio::task::spawn_local(dial_members(parts.membership.clone(), peers));
     tokio::task::spawn_local(addresses::correct(Rc::clone(&router), Arc::clone(&parts.shared), known));
     let (security, changes) = (Arc::clone(&parts.security), parts.shared.map_changes());
     tokio::task::spawn_local(security::follow::run(security, Rc::clone(&router), changes, disk, volume.policy));
@@ -338,7 +318,7 @@ async fn serve(
     };
     tokio::join!(serving, stopped);
     for thread in threads {
-        // A thread that panicked has said so itself.
+        // A panic was already logged by its thread.
         let _ = thread.join();
     }
     tracing::info!("stopped");
@@ -349,8 +329,8 @@ async fn serve(
 async fn hand_over(membership: &Membership, resources: &Resources, delay: Duration) {
     membership.stop();
     resources.leave();
-    let (left, ()) = tokio::join!(membership.evict(STOPPING_LASTS), sleep(delay));
-    tracing::info!(leaders_left = left, "stopping: open requests may end");
+    let (left, ()) = tokio::join!(membership.evict(SHUTDOWN_EVICTION), sleep(delay));
+    tracing::info!(leaders_left = left, "stopping: waiting for open requests");
 }
 
 /// Serves clients on the other I/O threads, too.
@@ -369,7 +349,7 @@ fn serve_io(
     io.into_iter().map(serve).collect()
 }
 
-/// The waiters of this thread, the other I/O threads, and where each of them all hears of answers.
+/// Starts the other I/O threads. Also returns the waiters of this thread, and the reply queues of all.
 async fn start_io() -> Result<(Waiters, Vec<ReplyQueue>, Vec<IoThread>), Error> {
     let (waiters, first_queue) = Waiters::start(0);
     let (mut replies, mut io) = (vec![first_queue], Vec::new());
@@ -381,15 +361,15 @@ async fn start_io() -> Result<(Waiters, Vec<ReplyQueue>, Vec<IoThread>), Error> 
     Ok((waiters, replies, io))
 }
 
-/// Dials the other members, as soon as it is known who they are, and those that join later.
-async fn link_up(membership: Membership, peers: Peers) {
+/// Starts a link to each other member in the map, including members that join later.
+async fn dial_members(membership: Membership, peers: Peers) {
     membership.joined().await;
     let mut maps = membership.map_changes();
     loop {
         let map = maps.borrow_and_update().clone();
         let members = map.iter().flat_map(|map| &map.members).map(|member| member.id);
         for member in members.filter(|id| *id != peers.shared.member && peers.links.to(*id).is_none()) {
-            // Ends by itself when the map does not name the member any more.
+            // The task exits when the member is removed from the map.
             tokio::task::spawn_local(peers::dial(peers.clone(), member));
         }
         if maps.changed().await.is_err() {
@@ -407,9 +387,9 @@ fn io_threads() -> u16 {
     u16::try_from(cores / 2).unwrap_or(u16::MAX).max(1)
 }
 
-fn resources(config: &Config, parts: &NodeParts, about: About) -> Arc<Resources> {
+fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Arc<Resources> {
     let metrics = Arc::new(Metrics::new());
-    let collector = NodeCollector { shared: Arc::clone(&parts.shared), links: parts.links.clone(), about };
+    let collector = NodeCollector { shared: Arc::clone(&parts.shared), links: parts.links.clone(), info };
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
     metrics.register(|registry| registry.register_collector(Box::new(Arc::clone(&parts.security))));
     let mut limits = Limits::from(config);
@@ -417,16 +397,15 @@ fn resources(config: &Config, parts: &NodeParts, about: About) -> Arc<Resources>
     Resources::new(limits, metrics, Arc::clone(&parts.security))
 }
 
-/// Lets the process have as many files open as the system allows, and says how many connections of clients that leaves room
-/// for: with none left for a file of its own, the member would have to stop.
+/// Raises the limit on open files, and returns the number of client connections that fit. The member would have to stop
+/// if clients used all its file descriptors.
 fn connections_that_fit(wanted: usize) -> usize {
-    let fit = open_files::raise_limit().saturating_sub(OWN_FILES).max(1);
+    let fit = open_files::raise_limit().saturating_sub(RESERVED_FILES).max(1);
     if fit < wanted {
         tracing::warn!(
             wanted,
             connections = fit,
-            "the system lets this process open so few files that fewer clients can connect than configured; raise the limit \
-             (ulimit -n)"
+            "the limit on open files allows fewer client connections than configured; raise the limit (ulimit -n)"
         );
     }
     wanted.min(fit)
@@ -481,16 +460,16 @@ fn spawn_lanes(
     Ok(lanes)
 }
 
-/// A lane that can't go on must not be served from, nor vote: the process ends, and whoever runs it starts it again.
+/// Exits the process, because a failed lane must neither serve nor vote. A supervisor is expected to restart it.
 fn lane_failed(data: &Path, on_damage: OnDamage, failure: &LaneFailure) -> ! {
     let reason = failure.to_string();
-    tracing::error!(reason, "a lane can't go on; the member stops");
+    tracing::error!(reason, "a lane has failed; the member stops");
     let lost = match failure {
         LaneFailure::Replica(error) => is_damage(error),
         LaneFailure::Storage(error) => error.is_damage(),
     };
     if lost {
-        damaged(data, on_damage, &reason);
+        handle_damage(data, on_damage, &reason);
     }
     std::process::exit(70);
 }

@@ -1,4 +1,4 @@
-//! The side of a link that listens.
+//! The accepting side of a link: checks the hello, and receives frames.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,70 +16,69 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-use super::{LEVEL_TIMEOUT, OlderRelease, Peers, SPEAK_EVERY, send};
+use super::{KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
 use crate::security::Transport;
 use crate::security::audit::Event;
 
 /// Name of this port in the audit log.
 const PORT: &str = "peer";
-/// Most connections from other members at once.
+/// Maximum number of connections from other members.
 const CONNECTIONS: usize = 2048;
-/// A link that brings nothing for so long is given up: whoever waits for an answer on it is told, and asks elsewhere.
-const SILENT_AFTER: Duration = SPEAK_EVERY.saturating_mul(4);
-/// How long the hello may take.
+/// A link without data for this time is closed. Requests that wait on it then fail or are retried elsewhere.
+const READ_TIMEOUT: Duration = KEEPALIVE_INTERVAL.saturating_mul(4);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// A hello comes with a map; nobody who has not said hello may send more.
+/// Size limit of the first frame, which has the hello and a map.
 const MAX_HELLO_BYTES: usize = 4 * 1024 * 1024;
 
-/// Why a link ends.
+/// The reason why an incoming link ended.
 #[derive(Debug, thiserror::Error)]
 enum LinkError {
-    #[error("the connection broke: {0}")]
+    #[error("the connection broke: {}", describe(.0))]
     Io(#[from] std::io::Error),
-    #[error("what came is no frame: {0}")]
+    #[error("received an invalid frame: {0}")]
     Frame(#[from] codec::Error),
-    #[error("nothing came for {waited:?}: the member hangs, or nothing passes between it and this one")]
+    #[error("received nothing for {waited:?}: the member hangs, or the network to it is down")]
     Silent { waited: Duration },
     #[error("the peer port requires TLS with the certificate of a member")]
     Unauthenticated,
-    #[error("no hello came in time")]
-    NoHelloInTime,
+    #[error("timed out waiting for the hello")]
+    HelloTimeout,
     #[error("it was closed before a hello")]
     Unused,
-    #[error("it began with something else than a hello")]
+    #[error("the first message was not a hello")]
     NoHello,
-    #[error("it is of another cluster: {theirs}; this member belongs to {ours}")]
+    #[error("the peer belongs to another cluster: {theirs}; this member belongs to {ours}")]
     OtherCluster { ours: annulus_core::id::ClusterId, theirs: annulus_core::id::ClusterId },
-    #[error("it says that it is this very member, {here}: two processes run with copies of one volume")]
-    Oneself { here: annulus_core::id::MemberId },
-    #[error("it is from {from}, which is no member of this cluster")]
-    Stranger { from: annulus_core::id::MemberId },
-    #[error("it means member {meant}; this is member {here}")]
-    OtherMember { meant: annulus_core::id::MemberId, here: annulus_core::id::MemberId },
+    #[error("the peer has the id of this member, {here}: two processes run with copies of one volume")]
+    SameId { here: annulus_core::id::MemberId },
+    #[error("the peer {from} is not a member of this cluster")]
+    NotAMember { from: annulus_core::id::MemberId },
+    #[error("the peer expects member {expected}; this is member {here}")]
+    OtherMember { expected: annulus_core::id::MemberId, here: annulus_core::id::MemberId },
     #[error(transparent)]
     OlderRelease(#[from] OlderRelease),
 }
 
 impl LinkError {
-    /// Whether the map says that the member that was meant is here.
-    fn is_by_map(&self, peers: &Peers) -> bool {
-        let Self::OtherMember { meant, .. } = self else { return false };
+    /// Whether the map lists the expected member at this member's address.
+    fn is_address_in_map(&self, peers: &Peers) -> bool {
+        let Self::OtherMember { expected, .. } = self else { return false };
         let map = peers.shared.map();
-        let in_map = map.as_ref().and_then(|map| map.member(*meant)).map(|member| &member.peer_address);
+        let in_map = map.as_ref().and_then(|map| map.member(*expected)).map(|member| &member.peer_address);
         in_map == Some(&peers.addresses.own().peer_address)
     }
 }
 
-/// Takes connections from other members for as long as the node runs.
+/// Accepts connections from other members for as long as the node runs.
 pub async fn serve(listener: TcpListener, peers: Peers) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         let Ok((stream, address)) = listener.accept().await else {
-            // Out of descriptors, or a connection that was gone at once: neither passes quicker by asking again.
+            // Out of file descriptors, or the connection was reset. An immediate retry would not help.
             tokio::time::sleep(Duration::from_millis(10)).await;
             continue;
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
             tracing::warn!(%address, "too many peer connections; this one is closed");
             continue;
         };
@@ -91,14 +90,16 @@ pub async fn serve(listener: TcpListener, peers: Peers) {
                     let event = Event { port: PORT, source: Some(address), ..Event::default() };
                     peers.security.audit.rejected(event, &error.to_string());
                 }
-                // A member that has moved is looked for at several addresses.
-                Err(error @ (LinkError::OtherMember { .. } | LinkError::Unused)) if !error.is_by_map(&peers) => {
+                // Peers try several addresses to find a member that has moved.
+                Err(error @ (LinkError::OtherMember { .. } | LinkError::Unused))
+                    if !error.is_address_in_map(&peers) =>
+                {
                     tracing::debug!(%address, %error, "peer connection ended")
                 }
                 Err(error @ LinkError::OlderRelease(_)) => tracing::warn!(%address, %error, "peer connection rejected"),
                 Err(error) => tracing::info!(%address, %error, "peer connection ended"),
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
@@ -108,12 +109,12 @@ async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<
     let handshake = timeout(HELLO_TIMEOUT, peers.security.accept(Stream::Tcp(stream), PORT, Some(source))).await;
     // The audit log has the cause of a failed handshake.
     let (mut stream, opening, transport) =
-        handshake.map_err(|_| LinkError::NoHelloInTime)?.map_err(|_| LinkError::Unused)?;
+        handshake.map_err(|_| LinkError::HelloTimeout)?.map_err(|_| LinkError::Unused)?;
     check_transport(&transport, peers)?;
     let mut buffer = BytesMut::with_capacity(64 * 1024);
     buffer.extend_from_slice(&opening);
     let first = timeout(HELLO_TIMEOUT, read_frame(&mut stream, &mut buffer, MAX_HELLO_BYTES)).await;
-    let mut items = match first.map_err(|_| LinkError::NoHelloInTime)? {
+    let mut items = match first.map_err(|_| LinkError::HelloTimeout)? {
         Err(LinkError::Io(_)) if buffer.is_empty() => return Err(LinkError::Unused),
         first => first?,
     };
@@ -123,8 +124,8 @@ async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<
     let Some(Item::Hello(hello)) = items.next() else { return Err(LinkError::NoHello) };
     let items: Vec<Item> = items.collect();
     let checked = check(&hello, peers, &items).and_then(|()| check_level(peers.level(), supported, since));
-    if let Err(LinkError::Stranger { .. }) = checked {
-        say_goodbye(&mut stream, peers, &hello).await;
+    if let Err(LinkError::NotAMember { .. }) = checked {
+        send_newer_map(&mut stream, peers, &hello).await;
     }
     checked?;
     if transport != Transport::Plain {
@@ -146,7 +147,7 @@ async fn listen(stream: TcpStream, source: SocketAddr, peers: &Peers) -> Result<
             return Ok(());
         }
         supported = supported_level(&items).or(supported);
-        // Until this member belongs to the cluster, there is nothing that a message could be for.
+        // Without a map, this member has no replicas that could receive messages.
         let Some(map) = peers.shared.map() else { continue };
         if let Err(error) = check_level(map.level, supported, since).and_then(|()| check_transport(&transport, peers)) {
             break error;
@@ -180,16 +181,16 @@ fn check_level(level: u16, supported: Option<u16>, since: Instant) -> Result<(),
 }
 
 /// Sends a member that was removed, and does not know that yet, the newer map.
-async fn say_goodbye(stream: &mut Stream, peers: &Peers, hello: &Hello) {
+async fn send_newer_map(stream: &mut Stream, peers: &Peers, hello: &Hello) {
     let Some(map) = peers.shared.map().filter(|map| map.epoch > hello.epoch) else { return };
     let mut frame = FrameWriter::default();
     frame.push(&Item::Map(map.encode()));
-    // It may not be there any more to hear it.
+    // The peer may have disconnected.
     let _ = timeout(HELLO_TIMEOUT, stream.write_all(&frame.finish())).await;
     let _ = timeout(HELLO_TIMEOUT, stream.shutdown()).await;
 }
 
-/// Whether a newer map that came with a hello says that whoever speaks is a member.
+/// Whether the hello came with a newer map that contains its sender.
 fn is_introduced(hello: &Hello, ours: &Map, items: &[Item]) -> bool {
     let maps = items.iter().filter_map(|item| match item {
         Item::Map(map) if hello.epoch > ours.epoch => Map::decode(map.clone()).ok(),
@@ -201,31 +202,31 @@ fn is_introduced(hello: &Hello, ours: &Map, items: &[Item]) -> bool {
 
 fn check(hello: &Hello, peers: &Peers, items: &[Item]) -> Result<(), LinkError> {
     if hello.to != peers.shared.member {
-        return Err(LinkError::OtherMember { meant: hello.to, here: peers.shared.member });
+        return Err(LinkError::OtherMember { expected: hello.to, here: peers.shared.member });
     }
     if hello.from == peers.shared.member {
-        return Err(LinkError::Oneself { here: hello.from });
+        return Err(LinkError::SameId { here: hello.from });
     }
     match peers.shared.map() {
         Some(map) if map.cluster != hello.cluster => {
             Err(LinkError::OtherCluster { ours: map.cluster, theirs: hello.cluster })
         }
         Some(map) if map.member(hello.from).is_none() && !is_introduced(hello, &map, items) => {
-            Err(LinkError::Stranger { from: hello.from })
+            Err(LinkError::NotAMember { from: hello.from })
         }
         _ => Ok(()),
     }
 }
 
-async fn read_frame(stream: &mut Stream, buffer: &mut BytesMut, most: usize) -> Result<Vec<Item>, LinkError> {
+async fn read_frame(stream: &mut Stream, buffer: &mut BytesMut, max_bytes: usize) -> Result<Vec<Item>, LinkError> {
     fill(stream, buffer, HEADER_BYTES).await?;
     let header = buffer.split_to(HEADER_BYTES);
     let (length, checksum) = read_header(header[..].try_into().expect("as many bytes as a header has"))?;
-    if length > most {
+    if length > max_bytes {
         return Err(codec::Error::OutOfRange { what: "frame length" }.into());
     }
     fill(stream, buffer, length).await?;
-    // A copy of its own: a value that is kept must not keep the whole of the read buffer.
+    // Copy the payload, so that a stored value does not keep the whole read buffer alive.
     let payload = Bytes::copy_from_slice(&buffer.split_to(length));
     Ok(read_payload(payload, checksum)?)
 }
@@ -233,8 +234,8 @@ async fn read_frame(stream: &mut Stream, buffer: &mut BytesMut, most: usize) -> 
 async fn fill(stream: &mut Stream, buffer: &mut BytesMut, bytes: usize) -> Result<(), LinkError> {
     while buffer.len() < bytes {
         buffer.reserve((bytes - buffer.len()).max(16 * 1024));
-        let read = timeout(SILENT_AFTER, stream.read_buf(buffer)).await;
-        if read.map_err(|_| LinkError::Silent { waited: SILENT_AFTER })?? == 0 {
+        let read = timeout(READ_TIMEOUT, stream.read_buf(buffer)).await;
+        if read.map_err(|_| LinkError::Silent { waited: READ_TIMEOUT })?? == 0 {
             return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
         }
     }

@@ -1,4 +1,4 @@
-//! Addresses of other members beside those in the map.
+//! Alternative addresses of other members.
 //!
 //! The map has the addresses with which members joined. It can only be changed while it has a quorum, and names can lead to old
 //! addresses for some time, because name servers cache them. So a member also tries other addresses:
@@ -9,7 +9,7 @@
 //!  configured `peers` ───────────────────────────────────────────────┘
 //! ```
 //!
-//! Each is only a hint. A link begins with the id of the member that is meant, and any other member rejects it.
+//! Each is only a hint. A link begins with the id of the expected member, and any other member rejects it.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -19,7 +19,7 @@ use annulus_core::frame::Advertised;
 use annulus_core::id::MemberId;
 use tokio::sync::Notify;
 
-/// What this member knows about addresses.
+/// This member's advertised addresses, and the known addresses of the others.
 #[derive(Debug, Clone)]
 pub struct Addresses {
     inner: Arc<Inner>,
@@ -28,12 +28,12 @@ pub struct Addresses {
 #[derive(Debug)]
 struct Inner {
     own: Advertised,
-    /// Addresses at which there may be any member.
+    /// The setting `peers`. Any member may be at any of these addresses.
     configured: Vec<String>,
     contacts: Mutex<HashMap<MemberId, Contact>>,
 }
 
-/// What is known about one member.
+/// The known addresses of one member.
 #[derive(Debug, Default, Clone)]
 struct Contact {
     source: Option<IpAddr>,
@@ -45,7 +45,7 @@ struct Contact {
 }
 
 impl Addresses {
-    /// `configured`: addresses at which there may be any member.
+    /// Creates an empty address book. `configured` is the setting `peers`.
     pub fn new(own: Advertised, configured: Vec<String>) -> Self {
         Self { inner: Arc::new(Inner { own, configured, contacts: Mutex::default() }) }
     }
@@ -55,7 +55,7 @@ impl Addresses {
         &self.inner.own
     }
 
-    /// A member has connected from this address.
+    /// Records the source address of a member's connection.
     pub fn connected_from(&self, member: MemberId, source: SocketAddr) {
         let mut contacts = self.contacts();
         let contact = contacts.entry(member).or_default();
@@ -63,7 +63,7 @@ impl Addresses {
         contact.connected.notify_one();
     }
 
-    /// A member has sent the addresses that it advertises.
+    /// Records the addresses that a member advertises.
     pub fn store_advertised(&self, member: MemberId, advertised: Advertised) {
         let mut contacts = self.contacts();
         let contact = contacts.entry(member).or_default();
@@ -71,12 +71,12 @@ impl Addresses {
         contact.connected.notify_one();
     }
 
-    /// This member has a link to another one at this address, or none.
+    /// Records the address of the current link to a member, or `None` if the link is down.
     pub fn set_link(&self, member: MemberId, address: Option<&str>) {
         self.contacts().entry(member).or_default().link = address.map(str::to_owned);
     }
 
-    /// The addresses that a member advertises, if this member has a link to it and not at the address from the map.
+    /// Returns a member's advertised addresses if it is connected at another address than in the map.
     pub fn moved(&self, member: MemberId, in_map: &str) -> Option<Advertised> {
         let contacts = self.contacts();
         let contact =
@@ -90,8 +90,8 @@ impl Addresses {
         connected.notified().await;
     }
 
-    /// All addresses at which a member may be reached, each once, that of the map first. Not those of this member. `searches`: with
-    /// those at which there may be any member.
+    /// Returns the distinct addresses to try for a member, starting with the one in the map. Excludes this member's own
+    /// address. With `searches`, includes the configured peers.
     pub fn of(&self, member: MemberId, in_map: &str, searches: bool) -> Vec<String> {
         let contact = self.contacts().get(&member).cloned().unwrap_or_default();
         let port = in_map.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_looked_for_where_the_map_says_where_it_came_from_and_at_the_configured_addresses() {
+    fn candidates_are_the_map_advertised_source_and_configured_addresses() {
         let configured = ["10.0.0.1:7270", "10.0.0.2:7270"].map(str::to_owned).to_vec();
         let addresses = Addresses::new(advertised("10.0.0.1"), configured);
         let member = MemberId::new(2).unwrap();
@@ -135,18 +135,18 @@ mod tests {
         addresses.store_advertised(member, advertised("node-2"));
         assert_eq!(of(true), ["node-2:7270", "10.0.0.9:7270", "10.0.0.2:7270"]);
         assert_eq!(addresses.of(MemberId::new(3).unwrap(), "[::1]:7270", false), ["[::1]:7270"]);
-        // The map says that another member is where this one is now.
+        // The map lists another member at this member's current address.
         assert_eq!(addresses.of(MemberId::new(3).unwrap(), "10.0.0.1:7270", true), ["10.0.0.2:7270"]);
     }
 
     #[test]
-    fn a_member_has_moved_if_it_is_reached_elsewhere_than_the_map_says_and_advertises_another_address() {
+    fn a_member_has_moved_if_its_link_and_advertised_address_differ_from_the_map() {
         let addresses = Addresses::new(advertised("a"), Vec::new());
         let member = MemberId::new(2).unwrap();
         addresses.store_advertised(member, advertised("new"));
         assert_eq!(addresses.moved(member, "old:7270"), None, "there is no link");
         addresses.set_link(member, Some("old:7270"));
-        assert_eq!(addresses.moved(member, "old:7270"), None, "it is still there");
+        assert_eq!(addresses.moved(member, "old:7270"), None, "the old address still works");
         addresses.set_link(member, Some("10.0.0.9:7270"));
         assert_eq!(addresses.moved(member, "old:7270"), Some(advertised("new")));
         // A name that leads to an old address for a while is no reason to change the map.

@@ -1,8 +1,8 @@
-//! The side of a link that speaks.
+//! The connecting side of a link: finds a member, sends frames, and reconnects.
 //!
 //! ```text
 //!  address in the map ──connect─┐
-//!  other addresses ──a little later, connect─┴─▶ hello ─▶ accepted by the member that is meant ─▶ frames
+//!  other addresses ──a little later, connect─┴─▶ hello ─▶ accepted by the expected member ─▶ frames
 //! ```
 
 use std::io;
@@ -23,33 +23,32 @@ use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use super::{ADVERTISED_LEVEL, LEVEL_TIMEOUT, OlderRelease, Peers, SPEAK_EVERY, send};
+use super::{ADVERTISED_LEVEL, KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
 use crate::runtime::LinkState;
 use crate::security;
 use annulus_net::names;
 
-/// The pause after a failed attempt: the first, and the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// A link that ends sooner was turned away: trying again at once would only fill two logs.
-const SETTLED_AFTER: Duration = Duration::from_secs(1);
+/// Initial and maximum backoff after a failed attempt.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// A link that ends sooner counts as rejected, and does not reset the backoff. Fast retries would fill both logs.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Time between the attempts at two addresses of a member.
 const STAGGER: Duration = Duration::from_millis(50);
-/// Every so many attempts, the member is also looked for at addresses where there may be any member.
+/// One in this many attempts also tries the configured peers.
 const SEARCH_EVERY: u32 = 8;
-/// How long an attempt waits for another one that has a connection already.
+/// Maximum time that an attempt waits for another one that is already connected.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time within which a member that was not meant closes a connection.
+/// Time within which the wrong member closes a connection.
 const CLOSED_WITHIN: Duration = Duration::from_millis(500);
-/// How long connecting may take, and writing what has piled up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A link on which so long nothing that was sent arrived is given up.
+/// `TCP_USER_TIMEOUT`: a link is closed if sent data is not acknowledged within this time.
 #[cfg(target_os = "linux")]
-const UNHEARD_AFTER: Duration = Duration::from_secs(4);
+const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time for the other member to read the rest of a connection that is replaced. It closes the new one after 2 s of silence.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most frames that are written at once.
+/// Maximum number of frames in one write.
 const BATCH: usize = 64;
 
 /// A connection that a member has accepted as a link.
@@ -66,12 +65,12 @@ impl Accepted {
     }
 }
 
-/// Keeps a link to a member up, and sends what its queue holds, for as long as the map names that member.
+/// Keeps a link to a member connected and sends its queued frames, until the member is removed from the map.
 pub async fn dial(peers: Peers, member: MemberId) {
     let Some((mut frames, state)) = peers.links.add(member) else { return };
     let mut maps = peers.shared.map_changes();
-    let mut pause = FIRST_PAUSE;
-    // Why the member does not respond, as logged last.
+    let mut backoff = MIN_BACKOFF;
+    // The last logged error, to avoid repeating it.
     let mut logged = String::new();
     for attempt in 0_u32.. {
         if peers.shared.phase() == Phase::GivenUp {
@@ -81,7 +80,7 @@ pub async fn dial(peers: Peers, member: MemberId) {
             if peers.shared.map().is_some_and(|map| map.member(member).is_none()) {
                 break;
             }
-            // Another member has taken its place: there is nobody to be reached until the map says otherwise.
+            // Another member has taken its address. Wait for the next map.
             if maps.changed().await.is_err() {
                 break;
             }
@@ -101,34 +100,35 @@ pub async fn dial(peers: Peers, member: MemberId) {
                 tracing::info!(peer = %member, address, tls = accepted.is_tls(), "link up");
                 let error = tokio::select! {
                     error = run_link(accepted, &mut frames, &state, &peers, member) => error,
-                    () = moved_away(&mut maps, &peers, member, &in_map, &address) => io::Error::other("the map says otherwise now"),
+                    () = moved_away(&mut maps, &peers, member, &in_map, &address) => io::Error::other("the member was removed or has a new address in the map"),
                 };
                 state.set_connected(false);
                 peers.addresses.set_link(member, None);
                 drop_queued(&mut frames, &state);
                 peers.lost(member);
-                tracing::warn!(peer = %member, %error, "link down");
-                if since.elapsed() >= SETTLED_AFTER {
-                    pause = FIRST_PAUSE;
+                tracing::warn!(peer = %member, error = %describe(&error), "link down");
+                if since.elapsed() >= STABLE_AFTER {
+                    backoff = MIN_BACKOFF;
                 }
             }
-            Err(Refusal::Rejected(error)) if logged != error.to_string() => {
+            Err(ConnectError::Rejected(error)) if logged != error.to_string() => {
                 logged = error.to_string();
                 tracing::warn!(peer = %member, address = in_map, error = logged, "no link");
             }
             Err(error) => tracing::debug!(peer = %member, %error, "no link yet"),
         }
         tokio::select! {
-            () = sleep(pause) => pause = (pause * 2).min(LONGEST_PAUSE),
-            () = peers.addresses.connected(member) => pause = FIRST_PAUSE,
-            () = moved_away(&mut maps, &peers, member, &in_map, &in_map) => pause = FIRST_PAUSE,
+            () = sleep(backoff) => backoff = (backoff * 2).min(MAX_BACKOFF),
+            () = peers.addresses.connected(member) => backoff = MIN_BACKOFF,
+            () = moved_away(&mut maps, &peers, member, &in_map, &in_map) => backoff = MIN_BACKOFF,
         }
     }
     peers.links.remove(member);
-    tracing::info!(peer = %member, "no member any more: its link is given up");
+    tracing::info!(peer = %member, "closed the link, because one side is no longer a member");
 }
 
-/// Where a member is reached; `None` when it is no member, or leaves and another one is there in its place.
+/// Returns a member's peer address. Returns `None` if it is not in the map, or if it is leaving and another member has
+/// that address.
 fn address(peers: &Peers, member: MemberId) -> Option<String> {
     let map = peers.shared.map()?;
     let known = map.member(member)?;
@@ -139,7 +139,7 @@ fn address(peers: &Peers, member: MemberId) -> Option<String> {
     (!taken).then(|| known.peer_address.clone())
 }
 
-/// Waits until the map has another address for a member than both of these, or none.
+/// Waits until the map has neither of these addresses for the member.
 async fn moved_away(
     maps: &mut watch::Receiver<Option<Arc<Map>>>,
     peers: &Peers,
@@ -155,19 +155,19 @@ async fn moved_away(
     std::future::pending().await
 }
 
-/// Why there is no link.
+/// The reason why a link could not be established.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum ConnectError {
     #[error(transparent)]
     NoConnection(#[from] io::Error),
     /// There was a connection, and the other side did not accept it as a link.
-    #[error("{0}")]
+    #[error("{}", describe(.0))]
     Rejected(io::Error),
 }
 
-/// Connects to a member at the first of its possible addresses that accepts the link. Starts again if the member connects to this one
-/// meanwhile, and so shows another address. `searches`: also at addresses where there may be any member.
-async fn connect(peers: &Peers, member: MemberId, in_map: &str, searches: bool) -> Result<Accepted, Refusal> {
+/// Connects to the first candidate address that accepts the link. Restarts if an incoming connection reveals another
+/// address. With `searches`, also tries the configured peers.
+async fn connect(peers: &Peers, member: MemberId, in_map: &str, searches: bool) -> Result<Accepted, ConnectError> {
     loop {
         let addresses = peers.addresses.of(member, in_map, searches);
         let connecting = connect_to_any(peers, member, in_map, &addresses);
@@ -190,7 +190,7 @@ async fn connect_to_any(
     member: MemberId,
     in_map: &str,
     addresses: &[String],
-) -> Result<Accepted, Refusal> {
+) -> Result<Accepted, ConnectError> {
     // The member must not get two links at once: the end of one would look like that of the other.
     let turn = Mutex::new(());
     let attempt = async |number: u32, address: &String| {
@@ -202,51 +202,52 @@ async fn connect_to_any(
         async move { (address, attempt(number, address).await) }
     });
     let mut attempts: FuturesUnordered<_> = attempts.collect();
-    let mut refused = Refusal::NoConnection(io::Error::other("the map has an old address, and no other one is known"));
+    let mut last_error =
+        ConnectError::NoConnection(io::Error::other("the map has an old address, and no other one is known"));
     while let Some((address, ended)) = attempts.next().await {
         match ended {
             Ok(accepted) => return Ok(accepted),
-            Err(error) if address == in_map => refused = error,
-            Err(error) => tracing::debug!(peer = %member, address, %error, "not found there"),
+            Err(error) if address == in_map => last_error = error,
+            Err(error) => tracing::debug!(peer = %member, address, %error, "the member was not found at this address"),
         }
     }
-    Err(refused)
+    Err(last_error)
 }
 
-/// Connects to an address, and waits until the other side has accepted the link. `is_hint`: there may be another member.
+/// Connects to an address, and waits until the other side has accepted the link. `is_hint`: the address may belong to another member.
 async fn connect_to(
     peers: &Peers,
     member: MemberId,
     address: &str,
     is_hint: bool,
     turn: &Mutex<()>,
-) -> Result<Accepted, Refusal> {
-    // Its name is looked up anew each time: a pod that comes back has another address.
+) -> Result<Accepted, ConnectError> {
+    // Resolve the name each time, because a restarted pod has another address.
     let found = names::resolve(address, CONNECT_TIMEOUT).await?;
-    let mut refused = Refusal::NoConnection(io::Error::other(format!("`{address}` has no address")));
+    let mut last_error = ConnectError::NoConnection(io::Error::other(format!("`{address}` has no address")));
     for ip in &found {
         let within = CONNECT_TIMEOUT / u32::try_from(found.len()).unwrap_or(u32::MAX);
-        refused = match open(ip, within).await {
+        last_error = match open(ip, within).await {
             Ok(stream) => {
                 let _turn = timeout(TURN_TIMEOUT, turn.lock()).await;
                 match greet(peers, member, stream, is_hint).await {
                     Ok((stream, received)) => return Ok(Accepted { stream, received, address: address.to_owned() }),
-                    Err(error) => Refusal::Rejected(annulus_tls::explain(&error).map_or(error, io::Error::other)),
+                    Err(error) => ConnectError::Rejected(annulus_tls::explain(&error).map_or(error, io::Error::other)),
                 }
             }
-            Err(error) => Refusal::NoConnection(error),
+            Err(error) => ConnectError::NoConnection(error),
         };
     }
-    Err(refused)
+    Err(last_error)
 }
 
 async fn open(ip: &SocketAddr, within: Duration) -> io::Result<TcpStream> {
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection to {ip} within {within:?}"));
     let stream = timeout(within, TcpStream::connect(ip)).await.map_err(late)??;
     stream.set_nodelay(true)?;
-    // The machine of a member may be gone without a word, and the member be somewhere else under the same name.
+    // A machine can disappear without closing its connections, while the member restarts elsewhere under the same name.
     #[cfg(target_os = "linux")]
-    socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNHEARD_AFTER))?;
+    socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(ACK_TIMEOUT))?;
     Ok(stream)
 }
 
@@ -265,9 +266,11 @@ async fn greet(peers: &Peers, member: MemberId, stream: TcpStream, is_hint: bool
     Ok((stream, received))
 }
 
-/// The first bytes from the other member. Without them, a paused member would look like one whose release is too old. Releases of format
-/// level 0 send none, so a store of that level does not wait for them, except where there may be another member, which closes the
-/// connection.
+/// Waits for the first bytes from the other member. Without this wait, a paused member would look like one whose
+/// release is too old.
+///
+/// Releases of format level 0 send nothing. So a store of that level waits only at a hinted address, to see whether
+/// another member closes the connection.
 async fn first_response(peers: &Peers, stream: &mut Stream, is_hint: bool) -> io::Result<BytesMut> {
     let mut received = BytesMut::new();
     let waits = if peers.level() > 0 { LEVEL_TIMEOUT } else { CLOSED_WITHIN };
@@ -298,7 +301,7 @@ async fn run_link(
 ) -> io::Error {
     loop {
         let _counted = (!current.is_tls()).then(|| peers.security.count_plain_link());
-        let next = match speak(&mut current, frames, state, peers, member).await {
+        let next = match send_frames(&mut current, frames, state, peers, member).await {
             Ok(next) => next,
             Err(error) => return error,
         };
@@ -313,7 +316,7 @@ async fn run_link(
 async fn replacement(peers: &Peers, member: MemberId, address: &str, is_tls: bool) -> Accepted {
     let mut has_logged = false;
     loop {
-        sleep(SPEAK_EVERY).await;
+        sleep(KEEPALIVE_INTERVAL).await;
         if peers.security.link_tls(peers.level()).is_some() == is_tls {
             continue;
         }
@@ -339,7 +342,7 @@ async fn hand_over(mut old: Stream) -> io::Result<()> {
 }
 
 /// Sends frames until the connection fails or has a replacement. For what the other side sends, see [`Peers::read_responses`].
-async fn speak(
+async fn send_frames(
     current: &mut Accepted,
     frames: &mut mpsc::Receiver<Bytes>,
     state: &Arc<LinkState>,
@@ -354,9 +357,9 @@ async fn speak(
     if state.supported_level() > 0 {
         push(&mut batch, state, FrameWriter::with_level());
     }
-    // Its first tick is at once.
+    // The first tick of `due` completes immediately.
     let mut has_advertised = false;
-    let mut due = interval(SPEAK_EVERY);
+    let mut due = interval(KEEPALIVE_INTERVAL);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -376,7 +379,7 @@ async fn speak(
             }
             count = frames.recv_many(&mut batch, BATCH) => {
                 if count == 0 {
-                    return Err(io::Error::other("the node stops"));
+                    return Err(io::Error::other("the node is stopping"));
                 }
             }
             _ = due.tick() => {
@@ -401,7 +404,7 @@ async fn speak(
         match timeout(WRITE_TIMEOUT, send(stream, &bytes)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(error),
-            Err(_) => return Err(io::Error::other("the other side takes nothing")),
+            Err(_) => return Err(io::Error::other("a write timed out, because the other member does not read")),
         }
     }
 }
@@ -425,7 +428,7 @@ fn closed(peers: &Peers, supported: u16) -> io::Error {
     io::Error::other(format!("the other member closed the connection; its log has the reason{hint}"))
 }
 
-/// What was queued for a link that is gone would come too late on the next.
+/// Discards the frames of a lost link. They would be stale on the next connection.
 fn drop_queued(frames: &mut mpsc::Receiver<Bytes>, state: &LinkState) {
     while let Ok(frame) = frames.try_recv() {
         state.took(frame.len());

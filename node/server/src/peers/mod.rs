@@ -1,19 +1,22 @@
-//! Links between members over TCP: each member dials every other and speaks only on the connections that it dialled.
+//! Links between members over TCP. Each member dials every other member, and sends messages only on the connections
+//! that it dialled.
 //!
 //! ```text
 //!   this member                                              another
-//!   LinkQueue ─frames─▶ dial: Hello, Map, frame, frame … ───▶ accept ─▶ lanes, forwards, answers
+//!   LinkQueue ─frames─▶ dial: Hello, Map, frame, frame … ───▶ accept ─▶ lanes, forwards, replies
 //!   accept ◀──────────────────────────── Hello, Map, frame … ◀ dial
 //! ```
 //!
-//! A frame that can't be sent is lost, as on any network: Raft sends again, and forwarded requests end by the link's loss
-//! or their timeout. A link begins with a hello; whoever is of another cluster, or means another member, is turned away.
-//! Both sides then send the highest format level that they support: the accepting side first, because releases of format level 0
-//! ignore what it sends. If the map has a higher level than a member supports, its connections are rejected.
+//! A frame that can't be sent is dropped, as on any network. Raft retransmits, and forwarded requests fail with the
+//! link or time out.
+//!
+//! A link begins with a hello. It is rejected if it is from another cluster or for another member. Both sides then send
+//! the highest format level that they support. The accepting side sends first, because releases of format level 0
+//! ignore data from that side. If the map has a higher level than a member supports, its connections are rejected.
 //!
 //! When the policy turns TLS on or off, a link moves to a new connection without losing a frame (`dial::hand_over`).
 //!
-//! Every link says something twice a second, if only an empty frame, so that a member that hangs is found out.
+//! Every link sends a keepalive frame twice a second, so that a hung member is detected.
 
 mod accept;
 mod addresses;
@@ -39,8 +42,7 @@ pub use accept::serve;
 pub use addresses::Addresses;
 pub use dial::dial;
 
-/// How often a link says something at least.
-const SPEAK_EVERY: Duration = Duration::from_millis(500);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Time within which the other member must send the format level that it supports, if the store has a level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -58,22 +60,18 @@ struct OlderRelease {
     level: u16,
 }
 
-/// What a link needs of its node.
+/// The parts of a node that links use.
 #[derive(Debug, Clone)]
 pub struct Peers {
-    /// What all threads look at.
     pub shared: Arc<Shared>,
-    /// The lanes, as the thread that the links are on sees them.
+    /// The lanes, for the I/O thread that runs the links.
     pub lanes: IoLanes,
-    /// The ways to the I/O threads, by number.
+    /// Indexed by I/O thread.
     pub replies: Vec<ReplyQueue>,
-    /// The ways to other members.
     pub links: Links,
-    /// The node's clock.
     pub clock: Clock,
-    /// Where the other members are.
     pub addresses: Addresses,
-    /// Maps that others have sent, for the node to look at.
+    /// Queue for maps that other members have sent.
     pub maps: mpsc::Sender<Arc<Map>>,
     /// Certificates and the policy.
     pub security: Arc<Security>,
@@ -85,10 +83,10 @@ impl Peers {
         self.shared.map().map_or(0, |map| map.level)
     }
 
-    /// Hands the items of a frame to whom they are for.
+    /// Dispatches the items of a frame to lanes, waiting requests and the map queue.
     fn deliver(&self, from: MemberId, items: Vec<Item>) {
         let mut batches: Vec<Vec<_>> = vec![Vec::new(); self.lanes.count()];
-        let mut answers: Vec<Vec<(u64, Reply)>> = self.replies.iter().map(|_| Vec::new()).collect();
+        let mut reply_batches: Vec<Vec<(u64, Reply)>> = self.replies.iter().map(|_| Vec::new()).collect();
         for item in items {
             match item {
                 Item::Group(message) => {
@@ -99,32 +97,32 @@ impl Peers {
                 }
                 Item::Forward(forward) => self.forwarded(from, forward),
                 Item::Forwarded { ticket, reply } => {
-                    // What this member asked before it died has nobody who waits for it.
+                    // Ignore replies to requests of an earlier process.
                     let number = ticket.number_in(self.shared.life);
-                    let thread = number.and_then(|number| answers.get_mut(thread_of(number)));
+                    let thread = number.and_then(|number| reply_batches.get_mut(thread_of(number)));
                     if let Some((batch, number)) = thread.zip(number) {
                         batch.push((number, reply));
                     }
                 }
                 Item::Cancel { ticket, group } => {
                     let input = LaneInput::Cancel { group, reply_to: ReplyTo::Peer(from, ticket) };
-                    // No room: the place at the lock goes when its wait is over.
+                    // If the inbox is full, the request leaves the lock's queue when its wait expires.
                     let _ = self.lanes.send(self.shared.lane_of(group), input);
                 }
                 Item::Map(map) => self.offer_map(from, map),
                 Item::Advertised(advertised) => self.addresses.store_advertised(from, advertised),
-                Item::Hello(_) => tracing::warn!(%from, "a second hello on a link is passed over"),
+                Item::Hello(_) => tracing::warn!(%from, "ignoring a second hello on a link"),
                 // `accept` has read it.
                 Item::SupportedLevel(_) | Item::Handover => {}
             }
         }
         for (lane, messages) in batches.into_iter().enumerate() {
             if !messages.is_empty() {
-                // No room: as if lost on the way.
+                // If the inbox is full, the messages are dropped, as by the network.
                 let _ = self.lanes.send(lane, LaneInput::Peer { from, messages });
             }
         }
-        for (queue, batch) in self.replies.iter().zip(answers) {
+        for (queue, batch) in self.replies.iter().zip(reply_batches) {
             if !batch.is_empty() {
                 queue.send(batch);
             }
@@ -148,7 +146,7 @@ impl Peers {
             // When the node is still busy with an earlier map, the next hello brings this one again.
             Ok(map) if self.shared.map().is_some_and(|known| known.epoch >= map.epoch) => {}
             Ok(map) => drop(self.maps.try_send(Arc::new(map))),
-            Err(error) => tracing::warn!(%from, %error, "a map that can't be read is passed over"),
+            Err(error) => tracing::warn!(%from, %error, "ignoring a map that can't be decoded"),
         }
     }
 
@@ -171,10 +169,10 @@ impl Peers {
         }
     }
 
-    /// A link to or from a member is down.
+    /// Notifies lanes and waiting requests that a link to or from a member is down.
     fn lost(&self, member: MemberId) {
         for lane in 0..self.lanes.count() {
-            // No room: the lane will notice by the missing answers.
+            // If the inbox is full, the lane notices the missing replies.
             let _ = self.lanes.send(lane, LaneInput::Unreachable(member));
         }
         for queue in &self.replies {
@@ -183,7 +181,15 @@ impl Peers {
     }
 }
 
-/// Writes all bytes. TLS keeps the last ones until the flush.
+/// Describes an I/O error for the log. For a closed connection, rustls has a long message about `close_notify`.
+fn describe(error: &std::io::Error) -> String {
+    match error.kind() {
+        std::io::ErrorKind::UnexpectedEof => "the other member closed the connection".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+/// Writes all bytes. TLS buffers the last ones until the flush.
 async fn send(stream: &mut Stream, bytes: &[u8]) -> std::io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await

@@ -21,7 +21,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// Returns the response, or a sentence about the node.
+    /// Returns the response, or an error message about the node.
     pub(super) async fn send(
         self,
         tls: Option<&MemberTls>,
@@ -29,7 +29,7 @@ impl Call {
     ) -> Result<(StatusCode, Bytes), String> {
         let timeout = self.timeout;
         let response = tokio::time::timeout(timeout, self.exchange(tls, admin_address)).await;
-        response.map_err(|_| format!("it did not answer within {}ms", timeout.as_millis()))?
+        response.map_err(|_| format!("it did not respond within {}ms", timeout.as_millis()))?
     }
 
     async fn exchange(self, tls: Option<&MemberTls>, admin_address: &str) -> Result<(StatusCode, Bytes), String> {
@@ -40,7 +40,7 @@ impl Call {
             .await
             .map_err(|error| format!("it can't be reached: {error}"))?;
         let stream = crate::security::connect(tls, stream).await.map_err(|error| error.to_string())?;
-        let broken = |error: &dyn std::error::Error| format!("it can't be talked to: {}", with_causes(error));
+        let broken = |error: &dyn std::error::Error| format!("the HTTP request failed: {}", with_causes(error));
         let (mut sender, connection) = http1::Builder::new()
             .max_buf_size(self.max_response_bytes)
             .handshake(TokioIo::new(stream))

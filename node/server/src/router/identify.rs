@@ -1,5 +1,5 @@
-//! Asks a node that is to become a member who it is: one `GET /admin/v1/status`, with every size and time bounded, since
-//! whatever listens at that address may be anything.
+//! Reads the identity of another node with `GET /admin/v1/status`. Size and time are limited, because any program may
+//! listen at that address.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use serde::Deserialize;
 use super::Identified;
 use super::admin_call::Call;
 
-/// How long it has for the whole answer.
+/// Timeout of the whole request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
-/// Most bytes of the answer's head, and of its body.
-const MAX_ANSWER_BYTES: usize = 64 * 1024;
+/// Maximum size of the response head, and of its body.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 const PATH: &str = "/admin/v1/status";
 
-/// Whatever else the status says is left alone: the node may be of a newer version.
+/// Unknown fields are ignored, because the node may run a newer release.
 #[derive(Deserialize)]
 struct Status {
     id: String,
@@ -34,29 +34,33 @@ struct Status {
     security: Option<MemberSecurity>,
 }
 
-/// Who the node at this `host:port` says it is, or what stood in the way.
-pub(crate) async fn ask(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration) -> Result<Identified, String> {
+/// Returns the identity that the node at this `host:port` reports.
+pub(crate) async fn fetch(
+    tls: Option<&MemberTls>,
+    admin_address: &str,
+    timeout: Duration,
+) -> Result<Identified, String> {
     read(status(tls, admin_address, timeout).await?)
 }
 
 /// The security state of a member, read over mutual TLS.
 pub(crate) async fn security(tls: &MemberTls, member: &Member) -> Result<MemberSecurity, String> {
     let status = status(Some(tls), &member.admin_address, TIMEOUT).await?;
-    let is_meant = status.id == member.id.to_string();
-    status.security.filter(|_| is_meant).ok_or_else(|| "another member has its address".to_owned())
+    let is_expected = status.id == member.id.to_string();
+    status.security.filter(|_| is_expected).ok_or_else(|| "another member has its address".to_owned())
 }
 
 async fn status(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration) -> Result<Status, String> {
     let call =
-        Call { method: Method::GET, path: PATH, body: Bytes::new(), timeout, max_response_bytes: MAX_ANSWER_BYTES };
+        Call { method: Method::GET, path: PATH, body: Bytes::new(), timeout, max_response_bytes: MAX_RESPONSE_BYTES };
     match call.send(tls, admin_address).await? {
         (StatusCode::OK, body) => serde_json::from_slice(&body)
-            .map_err(|error| format!("what it answers is not the status of a member: {error}")),
+            .map_err(|error| format!("its response is not the status of a member: {error}")),
         (StatusCode::BAD_REQUEST, body) if String::from_utf8_lossy(&body).contains(Kind::TlsRequired.slug()) => {
             Err("it requires TLS, which this store does not use; its --clients and --tls-members must match the store"
                 .to_owned())
         }
-        (status, _) => Err(format!("it answers `GET {PATH}` with {status}")),
+        (status, _) => Err(format!("it responds to `GET {PATH}` with {status}")),
     }
 }
 
@@ -81,26 +85,26 @@ mod tests {
 
     use super::*;
 
-    /// What is made of this answer; `None`: the node accepts and says nothing.
-    fn asked(answer: Option<Vec<u8>>) -> Result<Identified, String> {
+    /// Runs `fetch` against a server that sends these bytes. With `None`, the server never responds.
+    fn fetch_from(response: Option<Vec<u8>>) -> Result<Identified, String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            let timeout = Duration::from_millis(if answer.is_some() { 10_000 } else { 50 });
+            let timeout = Duration::from_millis(if response.is_some() { 10_000 } else { 50 });
             let serve = async {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut head = [0; 1024];
                 let read = stream.read(&mut head).await.unwrap();
                 assert!(head[..read].starts_with(b"GET /admin/v1/status HTTP/1.1\r\n"));
-                match answer {
-                    // The one who asks may have had enough before the end.
-                    Some(answer) => drop(stream.write_all(&answer).await),
+                match response {
+                    // The client may disconnect before the end.
+                    Some(response) => drop(stream.write_all(&response).await),
                     None => drop(stream.read(&mut head).await),
                 }
             };
-            let (said, ()) = tokio::join!(ask(None, &address, timeout), serve);
-            said
+            let (result, ()) = tokio::join!(fetch(None, &address, timeout), serve);
+            result
         })
     }
 
@@ -109,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_says_who_it_is_and_what_else_it_says_is_left_alone() {
+    fn the_identity_is_parsed_and_unknown_fields_are_ignored() {
         let fresh = r#"{"id":"0000000000000004","name":"node-4","zone":"b","cluster":null,"more":[1]}"#;
         let expected = Identified {
             id: MemberId::new(4).unwrap(),
@@ -119,36 +123,36 @@ mod tests {
             epoch: 0,
             peer_address: None,
         };
-        assert_eq!(asked(ok(fresh)), Ok(expected.clone()));
+        assert_eq!(fetch_from(ok(fresh)), Ok(expected.clone()));
         let taken = fresh.replace("null", "\"07070707-0707-0707-0707-070707070707\"");
-        assert_eq!(asked(ok(&taken)), Ok(Identified { cluster: Some(ClusterId([7; 16])), ..expected }));
+        assert_eq!(fetch_from(ok(&taken)), Ok(Identified { cluster: Some(ClusterId([7; 16])), ..expected }));
     }
 
     #[test]
-    fn what_is_no_member_is_told_apart_by_what_it_does() {
+    fn each_invalid_response_has_its_own_error() {
         let endless = b"HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n".iter().copied();
-        for (answer, expected) in [
-            (None, "did not answer within 50ms"),
+        for (response, expected) in [
+            (None, "did not respond within 50ms"),
             (Some(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n".to_vec()), "with 404 Not Found"),
-            (Some(b"SSH-2.0-OpenSSH\r\n".to_vec()), "can't be talked to"),
-            (Some(Vec::new()), "can't be talked to"),
-            (Some(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n{".to_vec()), "can't be talked to"),
+            (Some(b"SSH-2.0-OpenSSH\r\n".to_vec()), "HTTP request failed"),
+            (Some(Vec::new()), "HTTP request failed"),
+            (Some(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n{".to_vec()), "HTTP request failed"),
             (Some(endless.chain(vec![b' '; 200_000]).collect()), "length limit exceeded"),
             (ok("<html>"), "not the status of a member"),
             (ok(r#"{"id":"4","name":"","zone":"","cluster":null}"#), "`4` is not a member id"),
             (ok(r#"{"id":"0000000000000004","name":"","zone":"","cluster":"x"}"#), "is not a cluster id"),
         ] {
-            let told = asked(answer).unwrap_err();
-            assert!(told.contains(expected), "{told}\n{expected}");
+            let message = fetch_from(response).unwrap_err();
+            assert!(message.contains(expected), "{message}\n{expected}");
         }
     }
 
     #[test]
-    fn an_address_that_nobody_listens_at_or_that_is_none_is_told() {
+    fn unreachable_and_invalid_addresses_are_errors() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for (address, expected) in [("127.0.0.1:1", "can't be reached"), ("a\nb:1", "not `host:port`")] {
-            let told = runtime.block_on(ask(None, address, TIMEOUT)).unwrap_err();
-            assert!(told.contains(expected), "{told}");
+            let message = runtime.block_on(fetch(None, address, TIMEOUT)).unwrap_err();
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Leaders of groups that this member has no replica of, as the leaders report them.
 //!
-//! A report names a leader. No report says that a group has no leader: this follows only if all its voters that can be reached
-//! send reports, and none of them names the group.
+//! Reports only name leaders. A group is known to have no leader only if all its reachable voters send reports, and
+//! none of them claims the group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use annulus_core::map::Report;
 use annulus_core::map::report::REPORT_EVERY;
 use annulus_core::time::Instant;
 
-/// What a member knows about the leader of a group.
+/// A member's view of the leader of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leadership {
     /// The group has this leader.
     Led(MemberId),
     /// The group has no leader that this member can reach.
     Leaderless,
-    /// This member can't tell.
+    /// This member does not have enough information.
     Unknown,
 }
 
@@ -27,9 +27,9 @@ pub enum Leadership {
 pub struct ReportedLeaders {
     /// Age at which a report no longer counts.
     lifetime: Duration,
-    /// When the first report came.
+    /// Time of the first report.
     since: Option<Instant>,
-    /// When each member reported last.
+    /// Time of each member's last report.
     members: BTreeMap<MemberId, Instant>,
     groups: BTreeMap<GroupId, Claim>,
 }
@@ -42,13 +42,13 @@ struct Claim {
 }
 
 impl ReportedLeaders {
-    /// No reports yet. Members report every second, or every `tick` if that is longer.
+    /// Creates an empty table. Members report every second, or every `tick` if that is longer.
     pub fn new(tick: Duration) -> Self {
         let lifetime = 3 * REPORT_EVERY.max(tick);
         Self { lifetime, since: None, members: BTreeMap::new(), groups: BTreeMap::new() }
     }
 
-    /// Takes a report.
+    /// Records a member's report.
     pub fn take(&mut self, now: Instant, from: MemberId, report: &Report) {
         self.since.get_or_insert(now);
         self.members.insert(from, now);
@@ -59,7 +59,7 @@ impl ReportedLeaders {
         }
     }
 
-    /// Who leads a group with these voters. `is_up` returns whether a member can be reached.
+    /// Returns the leadership of a group with these voters. `is_up` returns whether a member can be reached.
     pub fn leadership(
         &self,
         now: Instant,
@@ -75,8 +75,8 @@ impl ReportedLeaders {
         // Each leader has reported by now.
         let is_informed = self.since.is_some_and(|since| !is_recent(since));
         let reports = |voter: &MemberId| self.members.get(voter).is_some_and(|at| is_recent(*at));
-        let are_heard = voters.iter().all(|voter| reports(voter) || !is_up(*voter));
-        if is_informed && are_heard { Leadership::Leaderless } else { Leadership::Unknown }
+        let all_report = voters.iter().all(|voter| reports(voter) || !is_up(*voter));
+        if is_informed && all_report { Leadership::Leaderless } else { Leadership::Unknown }
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_does_not_report_may_be_the_leader_unless_it_can_not_be_reached() {
+    fn a_reachable_voter_without_reports_may_be_the_leader() {
         let mut reported = ReportedLeaders::new(Duration::ZERO);
         reported.take(at(0), id(1), &report(Some(2)));
         assert_eq!(leadership(&reported, 10, &[1]), Leadership::Unknown, "another voter may be elected");

@@ -1,4 +1,4 @@
-//! The node's own router: to a lane of this process, or over a link to the member that leads.
+//! The router of a member. Sends each request to a local lane, or forwards it over a link to the leader.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,29 +13,26 @@ use annulus_core::partition::{Consistency, Outcome, lock};
 use annulus_core::recovery::{self, Phase, Survey};
 use tokio::time::{Instant, sleep};
 
-use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, begun, identify, recovery_call};
+use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, bootstrap_check, identify, recovery_call};
 use crate::node::Membership;
 use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, WaitsFor};
 use crate::security::Security;
 
-/// How long an answer may come late before it is not waited for any more: lanes answer by the deadline themselves.
+/// Extra wait for a reply after the deadline. Lanes enforce the deadline, so this only ends requests whose reply was
+/// lost.
 const GRACE: Duration = Duration::from_millis(250);
-/// The pause before a group without a leader is asked again: the first, and the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(80);
+/// Initial and maximum backoff for a group without a leader.
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(80);
 
-/// What the routers of all I/O threads have in common.
+/// State that the routers of all I/O threads share.
 #[derive(Clone)]
 pub struct NodeParts {
-    /// What all threads look at.
     pub shared: Arc<Shared>,
-    /// The lanes, by number.
+    /// Indexed by lane number.
     pub lanes: Arc<[LaneHandle]>,
-    /// The ways to other members.
     pub links: Links,
-    /// The node's clock.
     pub clock: Clock,
-    /// What cluster this member belongs to.
     pub membership: Membership,
     /// Certificates and the policy.
     pub security: Arc<Security>,
@@ -44,15 +41,13 @@ pub struct NodeParts {
 /// The router of one I/O thread.
 #[derive(Clone)]
 pub struct NodeRouter {
-    /// What it has in common with the others.
     pub parts: NodeParts,
     /// The requests that this thread waits for.
     pub waiters: Waiters,
-    /// The lanes, as this thread sees them.
     pub lanes: IoLanes,
 }
 
-/// Where a request is sent next.
+/// The destination of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
     Here,
@@ -60,7 +55,7 @@ enum Target {
 }
 
 impl NodeRouter {
-    /// Where to send a request for a group: to its leader, or to whoever may know one. `attempt` counts the tries.
+    /// Chooses the group's leader, or else a member that may know it. `attempt` rotates through the replicas.
     fn target(&self, map: &Map, group: GroupId, operation: &Operation, attempt: usize) -> Option<Target> {
         let (replicas, preferred) = map.group(group)?;
         let here = replicas.contains(&self.parts.shared.member);
@@ -70,7 +65,7 @@ impl NodeRouter {
         let target = match self.parts.shared.leader(group) {
             Some(leader) if leader == self.parts.shared.member => Target::Here,
             Some(leader) if self.parts.links.is_up(leader) => Target::Member(leader),
-            // The lane here hears of a new leader first.
+            // The local replica is the first to learn of a new leader.
             _ if here => Target::Here,
             None if attempt == 0 => Target::Member(preferred),
             _ => Target::Member(replicas[attempt % replicas.len()]),
@@ -78,69 +73,69 @@ impl NodeRouter {
         Some(target)
     }
 
-    /// Sends a request once, and waits for what comes of it.
+    /// Sends a request once, and waits for its reply.
     async fn attempt(&self, target: Target, group: GroupId, operation: Operation, deadline: Instant) -> Reply {
         let is_write = operation.is_write();
         let waits_for_lock = operation.waits_for_lock();
         let until = deadline + GRACE;
         let left = deadline.saturating_duration_since(Instant::now());
-        let (waiting, answer) = match target {
+        let (waiting, receiver) = match target {
             Target::Here => {
-                let (waiting, answer) = self.waiters.wait(WaitsFor { is_write, forwarded_to: None, until });
+                let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, forwarded_to: None, until });
                 let deadline = self.parts.clock.now() + left;
                 let reply_to = ReplyTo::Local(waiting.number());
                 let input = LaneInput::Request { group, operation, deadline, reply_to };
                 if self.lanes.send(self.parts.shared.lane_of(group), input).is_err() {
                     return Reply::Refused(Refusal::Busy);
                 }
-                (waiting, answer)
+                (waiting, receiver)
             }
             Target::Member(member) => {
-                let (waiting, answer) = self.waiters.wait(WaitsFor { is_write, forwarded_to: Some(member), until });
+                let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, forwarded_to: Some(member), until });
                 let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
                 let ticket = Ticket { life: self.parts.shared.life, number: waiting.number() };
                 let forward = Forward { ticket, group, timeout_ms, operation };
                 let mut frame = FrameWriter::default();
                 frame.push(&Item::Forward(forward));
                 if !self.parts.links.is_up(member) || !self.parts.links.send(member, frame.finish()) {
-                    // It was not sent, so nothing can come of it.
+                    // The request was not sent, so it is safe to retry.
                     return Reply::Refused(Refusal::NotLeader { leader: None });
                 }
-                (waiting, answer)
+                (waiting, receiver)
             }
         };
         let number = waiting.number();
         let mut cancel = CancelOnDrop { router: self, target, group, number, is_armed: waits_for_lock };
-        let reply = answer.await;
+        let reply = receiver.await;
         cancel.is_armed = false;
         drop(waiting);
-        reply.expect("every request that waits is answered")
+        reply.expect("every waiter gets a reply")
     }
 
-    /// Learns from a refusal who leads. Returns whether it said something that can be followed at once.
+    /// Updates the cached leader from a rejection. Returns whether the hint names a reachable leader.
     fn learn(&self, group: GroupId, target: Target, hint: Option<MemberId>) -> bool {
-        let asked = match target {
+        let responder = match target {
             Target::Here => self.parts.shared.member,
             Target::Member(member) => member,
         };
-        let new = hint.filter(|leader| *leader != asked);
-        // The lane here tells of a leader once, when it hears of it: if another member's answer has put that in doubt since,
-        // only the lane's answer to a request says it again.
+        let new = hint.filter(|leader| *leader != responder);
+        // The local lane announces a leader only once. If a reply from another member has since cleared the cache, only
+        // a hint from the local lane restores it.
         if target != Target::Here || new.is_some() {
-            self.parts.shared.hint_leader(group, asked, new);
+            self.parts.shared.hint_leader(group, responder, new);
         }
         new.is_some_and(|leader| leader == self.parts.shared.member || self.parts.links.is_up(leader))
     }
 
     async fn route(self, group: GroupId, operation: Operation, timeout: Duration) -> Reply {
         let deadline = Instant::now() + timeout;
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = MIN_BACKOFF;
         let mut attempt = 0;
-        // Why the outcome of an earlier attempt is unknown.
+        // Set if an earlier attempt had an unknown outcome.
         let mut unknown = None;
-        // Whoever was removed reaches nobody: no reason to try for as long as there is time.
-        let is_out = |map: Arc<Map>| map.member(self.parts.shared.member).is_none();
-        if self.map().is_none_or(is_out) {
+        // A removed member can't reach the others, so fail without retrying.
+        let is_removed = |map: Arc<Map>| map.member(self.parts.shared.member).is_none();
+        if self.map().is_none_or(is_removed) {
             return Reply::Refused(Refusal::NoReplica);
         }
         loop {
@@ -159,9 +154,9 @@ impl NodeRouter {
                 }
                 // An earlier attempt may have changed something, although this one did not.
                 Reply::Refused(_) | Reply::OutcomeUnknown(_) => return unknown.map_or(reply, Reply::OutcomeUnknown),
-                // A transaction came in between: it is over soon.
+                // A transaction blocks the request. It will finish soon.
                 Reply::Write(Outcome::Blocked) | Reply::Lock(lock::Outcome::Pinned) => {
-                    if Instant::now() + pause >= deadline {
+                    if Instant::now() + backoff >= deadline {
                         return Reply::Refused(Refusal::TimedOut);
                     }
                     true
@@ -176,16 +171,16 @@ impl NodeRouter {
                 }
             };
             attempt += 1;
-            // The first hint is followed at once; if leaders keep pointing at each other, slower and slower.
+            // Follow the first hint immediately. Back off if members keep pointing at each other.
             if known && attempt == 1 {
                 continue;
             }
-            if Instant::now() + pause >= deadline {
+            if Instant::now() + backoff >= deadline {
                 let not_led = Reply::Refused(Refusal::NotLeader { leader: None });
                 return unknown.map_or(not_led, Reply::OutcomeUnknown);
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }
@@ -203,12 +198,12 @@ impl Router for NodeRouter {
         let NodeParts { shared, links, clock, .. } = &self.parts;
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
         if voters.contains(&shared.member) {
-            // The replica here knows its leader, or that it hears none.
+            // The local replica knows whether it has a leader.
             return shared.leader(group).map_or(Leadership::Leaderless, Leadership::Led);
         }
         let reported = shared.reported_leaders().leadership(clock.now(), group, voters, |member| links.is_up(member));
         match shared.leader(group).filter(|leader| reported == Leadership::Unknown && links.is_up(*leader)) {
-            // It has answered requests for this group.
+            // This leader has replied to requests for the group.
             Some(leader) => Leadership::Led(leader),
             None => reported,
         }
@@ -231,19 +226,19 @@ impl Router for NodeRouter {
         let is_first = self.map().is_none() && map.member(here).is_some();
         async move {
             if is_first {
-                begun::check_others(self.parts.security.admin_tls(), &map, here).await?;
+                bootstrap_check::check_others(self.parts.security.admin_tls(), &map, here).await?;
             }
             membership.bootstrap(map).await
         }
     }
 
     fn identify(&self, admin_address: &str) -> impl Future<Output = Result<Identified, String>> {
-        identify::ask(self.parts.security.admin_tls(), admin_address, identify::TIMEOUT)
+        identify::fetch(self.parts.security.admin_tls(), admin_address, identify::TIMEOUT)
     }
 
-    fn evict(&self, lasts: Duration) -> impl Future<Output = usize> {
+    fn evict(&self, duration: Duration) -> impl Future<Output = usize> {
         let membership = self.parts.membership.clone();
-        async move { membership.evict(lasts).await }
+        async move { membership.evict(duration).await }
     }
 
     fn end_eviction(&self) {
@@ -262,7 +257,7 @@ impl Router for NodeRouter {
     }
 }
 
-/// Tells whoever was asked that nobody waits for the answer any more, if the client goes away before it comes.
+/// Cancels a lock wait at the leader if the client disconnects before the reply.
 struct CancelOnDrop<'a> {
     router: &'a NodeRouter,
     target: Target,
@@ -277,7 +272,7 @@ impl Drop for CancelOnDrop<'_> {
             return;
         }
         let NodeParts { shared, links, .. } = &self.router.parts;
-        // When there is no room the place at the lock goes when its wait is over.
+        // If the message is dropped, the request leaves the lock's queue when its wait expires.
         match self.target {
             Target::Here => {
                 let input = LaneInput::Cancel { group: self.group, reply_to: ReplyTo::Local(self.number) };

@@ -1,10 +1,10 @@
-//! The seam between the HTTP edge and the rest of the node.
+//! The interface between the HTTP handlers and the rest of the node.
 //!
-//! The edge turns bytes into an [`Operation`] for one group and hands it to a [`Router`], which knows where the group's
-//! leader is. The edge passes on who leads; it decides nothing by it.
+//! A handler builds an [`Operation`] for one group and passes it to a [`Router`], which finds the group's leader.
+//! Handlers report leaders to clients, but base no decision on them.
 
 mod admin_call;
-mod begun;
+mod bootstrap_check;
 pub(crate) mod identify;
 mod leaders;
 mod local;
@@ -22,41 +22,40 @@ use annulus_core::recovery::{self, Survey};
 pub use leaders::{Leadership, ReportedLeaders};
 pub use local::{NodeParts, NodeRouter};
 
-/// Takes requests to where they are answered. One per I/O thread: its futures stay on the thread that made them.
+/// Routes requests to group leaders. Each I/O thread has one router, and its futures stay on that thread.
 pub trait Router: 'static {
-    /// Takes the operation to the group's leader, here or elsewhere, and answers when `timeout` has passed at the latest,
-    /// or, if the answer was lost on its way, within half a second after that.
+    /// Sends an operation to the group's leader, and returns the reply within `timeout`. If the reply is lost, it takes
+    /// up to half a second longer.
     ///
-    /// The edge drops the future when its client goes away; a write that was handed on may still happen then.
+    /// The future is dropped when the client disconnects. A write that was already sent may still be applied.
     fn submit(&self, group: GroupId, operation: Operation, timeout: Duration) -> impl Future<Output = Reply>;
 
     /// The newest map that this member knows; `None` before bootstrap.
     fn map(&self) -> Option<Arc<Map>>;
 
-    /// Who leads a group of this map: whether that is known, and whether there is a leader.
+    /// Returns this member's view of the leader of a group.
     fn leadership(&self, map: &Map, group: GroupId) -> Leadership;
 
-    /// Who leads a group, as far as this member knows, if it is another one.
+    /// Returns the last known leader of a group, unless that is this member.
     fn other_leader(&self, group: GroupId) -> Option<MemberId>;
 
-    /// How this member is.
+    /// Returns the current status of this member.
     fn status(&self) -> NodeStatus;
 
-    /// Makes `map` the first map of the store, or finds that it already is.
+    /// Creates the store with `map` as its first map. Succeeds if that was already done.
     fn bootstrap(&self, map: Map) -> impl Future<Output = Result<(), BootstrapError>>;
 
-    /// Asks the node at this `host:port` who it is. Answers within two seconds; the error says what stood in the way, for
-    /// people.
+    /// Reads the identity of the node at this `host:port`, within two seconds. The error is a message for users.
     fn identify(&self, admin_address: &str) -> impl Future<Output = Result<Identified, String>>;
 
-    /// Has this member hand its leaders over and take none for so long. Waits up to five seconds for them to go, and says
-    /// how many are left.
-    fn evict(&self, lasts: Duration) -> impl Future<Output = usize>;
+    /// Transfers this member's leaderships, and declines new ones for `duration`. Waits up to five seconds, and returns
+    /// the number that remain.
+    fn evict(&self, duration: Duration) -> impl Future<Output = usize>;
 
-    /// Ends an eviction before its time; nothing when there is none.
+    /// Ends the current eviction early, if there is one.
     fn end_eviction(&self);
 
-    /// Sends a step of a recovery to the member at this admin address, or takes it here if there is no address.
+    /// Sends a step of a recovery to the member at this admin address, or runs it here if there is no address.
     fn recovery_step(
         &self,
         at: Option<&str>,
@@ -67,116 +66,98 @@ pub trait Router: 'static {
     fn is_linked(&self, member: MemberId) -> bool;
 }
 
-/// Who a node says it is.
+/// The identity that a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identified {
-    /// Its identity.
     pub id: MemberId,
-    /// Its name among people.
     pub name: String,
-    /// The zone it runs in; empty when it does not know, or zones are not told apart.
+    /// Empty if the zone is unknown, or zones are not used.
     pub zone: String,
     /// The store that it belongs to; `None` when it belongs to none yet.
     pub cluster: Option<ClusterId>,
     /// Epoch of its map; 0 if it has none.
     pub epoch: u64,
-    /// Where other members reach it; `None`: it does not tell.
+    /// `None` for older releases, which do not report it.
     pub peer_address: Option<String>,
 }
 
-/// How a member is, for its operator.
+/// The status of a member, for `GET /admin/v1/status` and the readiness probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Its identity.
     pub id: MemberId,
-    /// Its name among people.
     pub name: String,
-    /// The zone it runs in: the one that it is configured with, else the one that the map says; empty when there is none.
+    /// The configured zone, or else the zone in the map. May be empty.
     pub zone: String,
-    /// Its share of the partitions relative to others, as it is configured.
+    /// The weight and the addresses are from the configuration, not from the map.
     pub weight: u32,
-    /// Where clients reach it, as it is configured.
     pub client_address: String,
-    /// Where other members reach it, as it is configured.
     pub peer_address: String,
-    /// Where the operator reaches it, as it is configured.
     pub admin_address: String,
     /// The store that it belongs to; `None` before bootstrap.
     pub cluster: Option<ClusterId>,
     /// Epoch of the newest map that it knows; 0 before bootstrap.
     pub epoch: u64,
-    /// Why it is not ready: one sentence for each reason, none when it is.
+    /// One sentence for each reason. Empty if the member is ready.
     pub not_ready: Vec<String>,
     /// Whether its store was recovered without it.
     pub is_given_up: bool,
-    /// How many lanes it has.
     pub lanes: usize,
-    /// How many groups it holds a voting replica of.
+    /// Number of voting replicas.
     pub replicas: usize,
-    /// How many groups it has a replica of that is still to get what the others have.
+    /// Number of replicas that are still catching up.
     pub moves_in: usize,
-    /// How many groups it leads.
+    /// Number of groups that it leads.
     pub leaders: usize,
-    /// Whether it hands its leaders over and takes none.
+    /// Whether it currently declines leadership.
     pub evicted: bool,
-    /// The room on the disk that its volume is on; `None` when the system does not tell.
+    /// `None` if the system does not report it.
     pub disk: Option<DiskSpace>,
-    /// How long the process has been running.
     pub uptime: Duration,
 }
 
-/// The room on the disk that a volume is on.
+/// Size and usage of the disk of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Bytes that may still be written by this process.
+    /// Space that is available to this process.
     pub free_bytes: u64,
-    /// Bytes that there are in all.
     pub total_bytes: u64,
-    /// Bytes that the volume's own files take.
+    /// Space that the volume's files use.
     pub data_bytes: u64,
 }
 
-/// Why a map did not become the first map of the store.
+/// The reason why a bootstrap failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// This member already has a map, and it is another one. The two ids are the same when only the content differs.
-    #[error("this member belongs to cluster {ours}, whose first map is not the one asked for (cluster {theirs})")]
+    /// This member already has a different map. The two ids are equal if only the content differs.
+    #[error("this member belongs to cluster {ours}, whose first map differs from the requested one (cluster {theirs})")]
     Conflict {
         /// The cluster that this member belongs to.
         ours: ClusterId,
-        /// The cluster that was asked for.
+        /// The cluster in the request.
         theirs: ClusterId,
     },
     /// The map does not name this member.
-    #[error("the member asked, {member}, is not among the members named")]
-    NotAMember {
-        /// This member.
-        member: MemberId,
-    },
-    /// The member asked is configured with another zone than the map says.
-    #[error("the member asked, {member}, is configured with zone `{configured}`, and the request names `{asked}`")]
+    #[error("this member, {member}, is not among the members in the request")]
+    NotAMember { member: MemberId },
+    /// This member is configured with another zone than in the map.
+    #[error("this member, {member}, is configured with zone `{configured}`, and the request names `{asked}`")]
     OtherZone {
-        /// This member.
         member: MemberId,
-        /// As it is configured.
         configured: String,
-        /// As the map says.
+        /// The zone in the request.
         asked: String,
     },
     /// Another member that the map names belongs to another store.
-    #[error("the member `{name}` belongs to cluster {theirs} already, and the request begins cluster {asked}")]
+    #[error("the member `{name}` belongs to cluster {theirs} already, and the request would create cluster {asked}")]
     Taken {
         /// The other member's name.
         name: String,
         /// The cluster that it belongs to.
         theirs: ClusterId,
-        /// The cluster that was asked for.
+        /// The cluster in the request.
         asked: ClusterId,
     },
-    /// The map could not be made durable or could not be agreed on in time. It may be asked for again.
+    /// The map could not be stored or agreed on in time. The request can be retried.
     #[error("the map could not be agreed on: {reason}")]
-    Unreachable {
-        /// What stood in the way.
-        reason: String,
-    },
+    Unreachable { reason: String },
 }

@@ -9,7 +9,7 @@ use super::lane::LaneEvent;
 use super::wal::WalCommand;
 use crate::storage::{Checkpointer, Frozen, Segment};
 
-/// How far the thread stands back, on the system's scale from -20 to 19.
+/// Nice value of the thread, from -20 to 19. Higher means lower priority.
 const NICENESS: i32 = 10;
 
 pub(super) struct CheckpointThread {
@@ -23,16 +23,16 @@ pub(super) struct CheckpointThread {
 impl CheckpointThread {
     /// Runs for as long as the process, or until a checkpoint fails: redb can't be used after that, so the lane ends.
     pub(super) fn run(mut self) {
-        // Folding millions of records takes a processor for a while; whoever answers clients goes first. Where the system
-        // does not allow it, it takes its turn like everybody else.
+        // Writing millions of records occupies a CPU for a while, and threads that serve clients should go first. If
+        // this call fails, the thread keeps the normal priority.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         while let Ok((frozen, segment)) = self.frozen.recv() {
-            let (bytes, began) = (frozen.bytes(), Instant::now());
+            let (bytes, started) = (frozen.bytes(), Instant::now());
             match self.checkpointer.write(frozen, segment) {
                 Ok(checkpointed) => {
-                    let millis = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                    let millis = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
                     tracing::debug!(lane = self.lane, bytes, millis, "checkpoint");
-                    // The WAL thread writes the mark and drops the WAL behind it, then tells the lane.
+                    // The WAL thread stores the mark, removes older segments, and then notifies the lane.
                     let _ = self.wal.send(WalCommand::Checkpointed(checkpointed));
                 }
                 Err(error) => {

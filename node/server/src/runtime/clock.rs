@@ -19,18 +19,18 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// The time now. Never 0, which stands for "no time" in a heartbeat's stamp.
+    /// Returns the current time. Never 0, which means "no time" in a heartbeat's stamp.
     pub fn now(&self) -> Instant {
         Instant(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX).max(1))
     }
 
-    /// Milliseconds since 1970, for people: nothing is decided by it.
+    /// Returns the Unix time in milliseconds. It is only for display: no decision depends on it.
     pub fn wall_ms() -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// How long the process has been running.
+    /// Returns the time since the start of the process.
     pub fn uptime(&self) -> std::time::Duration {
         self.start.elapsed()
     }

@@ -1,18 +1,31 @@
-//! Who runs a lane's rounds: whoever has something for it and finds it free.
+//! Decides which thread runs a lane's next round.
 //!
 //! ```text
-//!  I/O thread ──put──▶ inbox ─┐            little to do: that thread runs the round itself, and wakes nobody up
-//!  WAL thread ─────▶ events ──┴─▶ Driver ─ much, or the lane is taken: the lane's own thread does
+//!  I/O thread ──put──▶ inbox ─┐            little work: the calling thread runs the round
+//!  WAL thread ─────▶ events ──┴─▶ Driver ─ much work, or the lane is locked: the lane's own thread runs it
 //! ```
 //!
-//! To wake a thread up and be woken up by it costs more than a small round does, and the less load there is, the fewer
-//! requests share that cost. So small batches are stepped where they are, and large ones are handed over. Whoever runs a round
-//! ticks if a tick is due; the lane's own thread sees to it that one comes in time. That thread alone reads the pieces of
-//! snapshots that are sent, begins checkpoints and drops what they leave behind, and waits for the WAL thread when that has
-//! fallen far behind.
+//! Any thread that runs a round also runs a tick that is due. The lane's own thread makes sure that no tick is late.
 //!
-//! Rounds never run side by side, and no input is left behind: whoever puts something in looks for the lane afterwards, and
-//! whoever has had the lane looks for inputs after he has let go of it.
+//! # Invariants
+//!
+//! - Two rounds of a lane never run at the same time.
+//! - No input is missed. A producer tries to lock the lane after it has queued an input, and a thread checks for inputs
+//!   after it has unlocked the lane.
+//! - No round waits for a socket. Only the lane's own thread and the checkpoint thread wait for space in the WAL's
+//!   queue.
+//! - Only the lane's own thread starts a round while many inputs wait (`inbox`) or a snapshot chunk is due. Only that
+//!   thread reads snapshot chunks, starts checkpoints, and frees their memory.
+//!
+//! # Why small rounds run on the calling thread
+//!
+//! Passing a request to another thread and its reply back takes two wake-ups, which cost more than a small round. Under
+//! high load, many requests share them. With few clients, or with the same load on more members, each request pays for
+//! its own. Running rounds inline saves about 30 % of the CPU time of a get on one member.
+//!
+//! One lane per I/O thread would not help, because a connection carries keys of all partitions. Spinning instead of
+//! sleeping would take a CPU from other processes on the machine. If I/O threads become the bottleneck on a machine
+//! with many cores, lower the limit of 32 small requests in `inbox`.
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock, TryLockError, Weak};
@@ -25,10 +38,10 @@ use super::inbox::{Inbox, InboxFull};
 use super::lane::{LaneEvent, LaneFailure, LaneInput};
 use super::rounds::{RoundThread, Rounds};
 
-/// What is called on the thread that was in a round when the lane could not go on. It ends the process, or this does.
+/// Callback for a fatal lane failure, on the thread that ran the round. If it returns, the process aborts.
 pub type OnFailure = Box<dyn Fn(&LaneFailure) + Send + Sync>;
 
-/// A lane, for all threads that may run its rounds.
+/// A lane, shared by all threads that may run its rounds.
 pub(super) struct Driver {
     rounds: Mutex<Rounds>,
     inbox: Arc<Inbox>,
@@ -51,7 +64,7 @@ impl Driver {
         }
     }
 
-    /// The lane's own thread; ends when nobody has a handle of the lane any more.
+    /// Main loop of the lane's own thread. Returns when the last handle is dropped.
     pub(super) fn run(driver: &Weak<Self>) {
         while let Some(driver) = driver.upgrade() {
             driver.thread.get_or_init(thread::current);
@@ -64,7 +77,7 @@ impl Driver {
         }
     }
 
-    /// Returns how long nothing needs to be done if nothing comes.
+    /// Runs a round, and returns the time for which the thread may sleep.
     fn own_thread_round(&self) -> Duration {
         let mut rounds = self.rounds.lock().expect("a panic in a round ends the process");
         self.run_round(&mut rounds, RoundThread::Own);
@@ -83,7 +96,8 @@ impl Driver {
         self.takes_inputs.store(rounds.takes_inputs(), Ordering::Relaxed);
     }
 
-    /// Runs a round on this thread, if the lane is free and there is little to do; else sees to it that its own thread does.
+    /// Runs a round on this thread if the lane is free and there is little work. Otherwise leaves it to the lane's own
+    /// thread.
     pub(super) fn drive(&self) {
         if !self.has_work() {
             return;
@@ -91,40 +105,39 @@ impl Driver {
         if !self.inbox.is_light() {
             return self.wake();
         }
-        let leave = match self.rounds.try_lock() {
+        let needs_own_thread = match self.rounds.try_lock() {
             Ok(rounds) if rounds.has_long_work() || !rounds.has_room() => true,
             Ok(mut rounds) => {
                 self.run_round(&mut rounds, RoundThread::Other);
                 rounds.has_long_work_soon()
             }
-            // Whoever is in a round looks afterwards whether there is more to do.
+            // The thread that holds the lock checks for more work after its round.
             Err(TryLockError::WouldBlock) => return,
             Err(TryLockError::Poisoned(_)) => panic!("a panic in a round ends the process"),
         };
-        if leave || self.has_work() {
+        if needs_own_thread || self.has_work() {
             self.wake();
         }
     }
 
-    /// Whether a round would find something to do. What was put in before is seen, and so is what was put in by whoever found
-    /// the lane taken until just now.
+    /// Whether a round would have work. Includes inputs from threads that have just found the lane locked.
     fn has_work(&self) -> bool {
-        // Pairs with the fence of the other side: one puts in and looks for the lane, the other lets go of the lane and looks
-        // for inputs. One of them sees what the other has done.
+        // Pairs with the same fence on another thread. One thread queues an input and then tries the lock. The other
+        // unlocks and then checks for inputs. At least one of them sees the other's change.
         fence(Ordering::SeqCst);
         !self.events.is_empty() || self.takes_inputs.load(Ordering::Relaxed) && !self.inbox.is_empty()
     }
 
-    /// Has the lane's thread run a round.
+    /// Wakes the lane's own thread.
     pub(super) fn wake(&self) {
-        // Before the thread is known it is about to begin with a round.
+        // A thread that has not registered yet is about to run its first round.
         if let Some(thread) = self.thread.get() {
             thread.unpark();
         }
     }
 }
 
-/// The way into a lane, for every other thread.
+/// A handle for sending inputs to a lane from any thread.
 #[derive(Clone)]
 pub struct LaneHandle {
     driver: Arc<Driver>,
@@ -141,31 +154,31 @@ impl LaneHandle {
         Self { driver }
     }
 
-    /// Hands an input to the lane, if its inbox has room, and wakes its thread up.
+    /// Queues an input and wakes the lane's thread. Fails if the inbox is full.
     pub fn send(&self, input: LaneInput) -> Result<(), InboxFull> {
         self.put(input)?;
         self.driver.wake();
         Ok(())
     }
 
-    /// Puts an input into the lane's inbox, if it has room. Returns whether it is light; call [`Self::drive`] or
-    /// [`Self::wake`] afterwards.
+    /// Queues an input, and returns whether it is light. The caller must then call [`Self::drive`] or [`Self::wake`].
     pub(super) fn put(&self, input: LaneInput) -> Result<bool, InboxFull> {
         self.driver.inbox.put(input)
     }
 
-    /// Has what was put in stepped: here, if there is little of it.
+    /// Processes the queued inputs, on this thread if they are light.
     pub(super) fn drive(&self) {
         self.driver.drive();
     }
 
-    /// Has what was put in stepped by the lane's own thread.
+    /// Processes the queued inputs on the lane's own thread.
     pub(super) fn wake(&self) {
         self.driver.wake();
     }
 }
 
-/// The way in for the lane's own helpers. It has room for every event that can be under way.
+/// Sends events from the WAL and checkpoint threads to their lane. The queue has capacity for all events that can be in
+/// flight.
 #[derive(Clone)]
 pub(super) struct Events {
     pub(super) queue: Sender<LaneEvent>,
@@ -173,16 +186,16 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Tells the lane, and wakes its thread up.
+    /// Queues an event and wakes the lane's thread.
     pub(super) fn send(&self, event: LaneEvent) {
-        // Nobody hears it when the node is gone.
+        // This fails only after the lane was dropped.
         let _ = self.queue.send(event);
         if let Some(driver) = self.driver.upgrade() {
             driver.wake();
         }
     }
 
-    /// Tells the lane, and runs the round that follows from it here, if the lane is free.
+    /// Queues an event, and runs the next round on this thread if the lane is free.
     pub(super) fn send_and_drive(&self, event: LaneEvent) {
         let _ = self.queue.send(event);
         if let Some(driver) = self.driver.upgrade() {

@@ -1,8 +1,8 @@
-//! What waits for a lane, and how much work that is.
+//! The input queue of a lane, with an estimate of the queued work.
 //!
-//! Whoever puts something in may step it himself if it is little ([`super::driver`]), so the inbox knows the weight of all
-//! that is in it: a message without entries weighs 1, a request for one key 4, and what only the lane's own thread should
-//! step more than others take on.
+//! A producer runs the round itself if there is little work ([`super::driver`]), so the inbox tracks its total weight.
+//! A message without entries weighs 1, and a request for one key weighs 4. Slow inputs exceed the inline limit on their
+//! own.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,31 +13,31 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::lane::LaneInput;
 
-/// Most inputs that wait for a lane.
+/// Maximum number of queued inputs.
 const CAPACITY: usize = 8192;
-/// What weighs more than this is left to the lane's thread: then a wake-up costs each input little, and whoever brought
-/// them has more to do than to step them.
-const WEIGHT_IN_PASSING: usize = 128;
-/// The weight of what may take long, whatever is in it.
-const HEAVY: usize = WEIGHT_IN_PASSING + 1;
+/// Above this weight, the lane's own thread runs the round. The wake-up then costs little per input, and the producer
+/// has other work.
+const MAX_INLINE_WEIGHT: usize = 128;
+/// Weight of an input that may be slow regardless of its size.
+const HEAVY: usize = MAX_INLINE_WEIGHT + 1;
 /// The weight of a scan, which may read some mebibytes.
-const SCAN: usize = ROUND / 2;
-/// A round takes no more when it has this weight, so that none takes long.
-const ROUND: usize = 32 * WEIGHT_IN_PASSING;
+const SCAN: usize = MAX_ROUND_WEIGHT / 2;
+/// A round stops taking inputs at this weight, which bounds its duration.
+const MAX_ROUND_WEIGHT: usize = 32 * MAX_INLINE_WEIGHT;
 /// The weight of a request for one key.
 const REQUEST: usize = 4;
-/// So many bytes that are to be written weigh 1.
-const BYTES: usize = 1024;
+/// Number of written bytes per unit of weight.
+const BYTES_PER_WEIGHT: usize = 1024;
 
-/// What waits for a lane.
+/// A bounded queue of inputs.
 pub(super) struct Inbox {
     sender: Sender<LaneInput>,
     receiver: Receiver<LaneInput>,
-    /// Of all that is in it, and of what is about to be put in.
+    /// Total weight of the queued inputs, including those that are being added.
     weight: AtomicUsize,
 }
 
-/// The lane's inbox has no room: nothing was done.
+/// The lane's inbox is full, and the input was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the lane's inbox is full")]
 pub struct InboxFull;
@@ -48,10 +48,10 @@ impl Inbox {
         Self { sender, receiver, weight: AtomicUsize::new(0) }
     }
 
-    /// Puts an input in, if there is room. Returns whether it is light by itself.
+    /// Queues an input, and returns whether that input is light.
     pub(super) fn put(&self, input: LaneInput) -> Result<bool, InboxFull> {
         let weight = weight(&input);
-        // Before it is in: whoever finds it finds its weight.
+        // Add the weight first, so that a thread that sees the input also sees its weight.
         self.weight.fetch_add(weight, Ordering::Relaxed);
         if self.sender.try_send(input).is_err() {
             self.weight.fetch_sub(weight, Ordering::Relaxed);
@@ -60,10 +60,10 @@ impl Inbox {
         Ok(weight < HEAVY)
     }
 
-    /// Takes the first, as many as one round should step.
+    /// Removes the inputs for one round.
     pub(super) fn take(&self) -> Vec<LaneInput> {
         let (mut inputs, mut taken) = (Vec::new(), 0);
-        while taken < ROUND
+        while taken < MAX_ROUND_WEIGHT
             && let Ok(input) = self.receiver.try_recv()
         {
             taken += weight(&input);
@@ -73,9 +73,9 @@ impl Inbox {
         inputs
     }
 
-    /// Whether what is in it is little enough for whoever comes by.
+    /// Whether the queued work is small enough to run inline.
     pub(super) fn is_light(&self) -> bool {
-        self.weight.load(Ordering::Relaxed) <= WEIGHT_IN_PASSING
+        self.weight.load(Ordering::Relaxed) <= MAX_INLINE_WEIGHT
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -87,8 +87,8 @@ impl Inbox {
     }
 }
 
-/// How much it is to step this. (A read of what is not in memory takes longer than its weight says: it waits for the disk
-/// wherever it is stepped.)
+/// Estimates the cost of an input. The estimate is too low for a read that misses the cache, which blocks its thread on
+/// the disk.
 fn weight(input: &LaneInput) -> usize {
     match input {
         LaneInput::Request {
@@ -98,7 +98,7 @@ fn weight(input: &LaneInput) -> usize {
         LaneInput::Request { operation: Operation::Txn(command), .. } => weight_of_txn(command),
         LaneInput::Request { operation: Operation::GetMany { keys, .. }, .. } => REQUEST * keys.len().max(1),
         LaneInput::Cancel { .. } => REQUEST,
-        LaneInput::Request { operation: Operation::Write(write), .. } => REQUEST + write.size() / BYTES,
+        LaneInput::Request { operation: Operation::Write(write), .. } => REQUEST + write.size() / BYTES_PER_WEIGHT,
         LaneInput::Peer { messages, .. } => messages.iter().map(weight_of_message).sum(),
         LaneInput::Request { operation: Operation::Scan { .. } | Operation::ListLocks { .. }, .. } => SCAN,
         LaneInput::Request { .. }
@@ -115,7 +115,7 @@ fn weight_of_txn(command: &Command) -> usize {
     let of_part = |part: &Part| {
         let operations = part.conditions.len() + part.locks.len() + part.then.len() + part.otherwise.len();
         let values = part.then.iter().chain(&part.otherwise).map(|action| match action {
-            Action::Put { value, .. } | Action::Update { value, .. } => value.len() / BYTES,
+            Action::Put { value, .. } | Action::Update { value, .. } => value.len() / BYTES_PER_WEIGHT,
             _ => 0,
         });
         REQUEST / 2 * (operations + 1) + values.sum::<usize>()
@@ -132,7 +132,7 @@ fn weight_of_message(message: &PeerMessage) -> usize {
     match &message.body {
         Body::Raft { message, .. } => {
             let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
-            1 + bytes / BYTES
+            1 + bytes / BYTES_PER_WEIGHT
         }
         Body::Chunk(_) | Body::ChunkAck { .. } | Body::Report(_) => HEAVY,
     }
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_take_long_is_heavy_by_itself_and_until_it_is_taken() {
+    fn one_slow_input_makes_the_inbox_heavy() {
         let scan = Scan { prefix: Bytes::new(), after: None, limit: 1, values: false, txns: None };
         let scan = Operation::Scan { scan, consistency: Consistency::Stale };
         for heavy in [request(scan), put(1 << 20), LaneInput::Evict(true)] {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_had_no_room_weighs_nothing() {
+    fn rejected_inputs_add_no_weight() {
         let inbox = Inbox::new();
         let member = MemberId::new(1).unwrap();
         let mut refused = 0;

@@ -1,7 +1,7 @@
-//! The lanes as one I/O thread sees them.
+//! Batches the inputs of one I/O thread for the lanes.
 //!
-//! What one look at the sockets has brought is mostly put in first; then the rounds are run, and their answers are written
-//! before the thread looks at its sockets again. (tokio looks in between when there is very much to do. Nothing relies on it.)
+//! The thread usually queues all inputs from one poll of its sockets, runs the rounds, and writes the responses before
+//! it polls again. Under heavy load, tokio polls in between. Correctness does not depend on this order.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,8 +14,8 @@ use super::driver::LaneHandle;
 use super::inbox::InboxFull;
 use super::lane::LaneInput;
 
-/// For how long an I/O thread runs the rounds of its lanes; what is still to do then is left to the lanes' own threads.
-const PATIENCE: Duration = Duration::from_micros(200);
+/// Time that an I/O thread spends on rounds in one pass. The remaining lanes run on their own threads.
+const INLINE_BUDGET: Duration = Duration::from_micros(200);
 
 /// The lanes, for the tasks of one I/O thread.
 #[derive(Debug, Clone)]
@@ -26,13 +26,13 @@ pub struct IoLanes {
 #[derive(Debug)]
 struct Inner {
     lanes: Arc<[LaneHandle]>,
-    /// By lane: whether something was put in since its last round here.
+    /// For each lane, whether this thread has queued an input since it last drove that lane.
     due: Box<[Cell<bool>]>,
     any: Notify,
 }
 
 impl IoLanes {
-    /// For the thread that this is called on, inside its runtime.
+    /// Starts the task that drives the lanes. Must be called inside the runtime of the I/O thread.
     pub fn start(lanes: Arc<[LaneHandle]>) -> Self {
         let due = lanes.iter().map(|_| Cell::new(false)).collect();
         let inner = Rc::new(Inner { lanes, due, any: Notify::new() });
@@ -40,35 +40,35 @@ impl IoLanes {
         Self { inner }
     }
 
-    /// How many there are.
+    /// Returns the number of lanes.
     pub fn count(&self) -> usize {
         self.inner.lanes.len()
     }
 
-    /// Hands an input to a lane, if its inbox has room.
+    /// Queues an input and schedules a round. Fails if the inbox is full.
     pub fn send(&self, lane: usize, input: LaneInput) -> Result<(), InboxFull> {
         let handle = &self.inner.lanes[lane];
         if !handle.put(input)? {
             handle.wake();
         } else if !self.inner.due[lane].replace(true) {
-            // The task comes after all those that were ready before it.
+            // The task runs after all tasks that are ready now.
             self.inner.any.notify_one();
         }
         Ok(())
     }
 }
 
-/// Runs the rounds of the lanes that something was put into.
+/// Runs a round of each lane that has new inputs.
 async fn drive_due(inner: Rc<Inner>) {
     loop {
         inner.any.notified().await;
-        let began = Instant::now();
+        let started = Instant::now();
         for (lane, due) in inner.lanes.iter().zip(&inner.due) {
             if !due.take() {
                 continue;
             }
-            // What one lane takes long for does not keep the others waiting.
-            if began.elapsed() < PATIENCE { lane.drive() } else { lane.wake() }
+            // A slow round of one lane must not delay the other lanes.
+            if started.elapsed() < INLINE_BUDGET { lane.drive() } else { lane.wake() }
         }
     }
 }

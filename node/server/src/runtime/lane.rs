@@ -1,4 +1,4 @@
-//! What a lane is made of, what it is asked, and how its threads are started.
+//! The inputs and dependencies of a lane, and the start of its threads.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -26,44 +26,25 @@ use super::{Clock, Links, ReplyQueue, Shared, space};
 use crate::storage::{Checkpointed, Error as StorageError, IdentityFile, OpenedLane};
 use crate::transactions::Found;
 
-/// With so many rounds whose writes are not durable yet no inputs are taken. (Ticks may still write a little.)
+/// A lane stops taking inputs when this many rounds are not durable yet. Ticks may still write a little.
 pub(super) const ROUNDS_IN_FLIGHT: usize = 64;
 
-/// What a lane is asked.
+/// A message to a lane.
 #[derive(Debug)]
 pub enum LaneInput {
     /// A client's request.
-    Request {
-        /// The group it is for.
-        group: GroupId,
-        /// What is asked.
-        operation: Operation,
-        /// When waiting ends.
-        deadline: Instant,
-        /// Who waits.
-        reply_to: ReplyTo,
-    },
-    /// What one frame from a member holds for this lane.
-    Peer {
-        /// That member.
-        from: MemberId,
-        /// The messages.
-        messages: Vec<PeerMessage>,
-    },
-    /// Nobody waits for the answer to this request any more.
-    Cancel {
-        /// The group that it was for.
-        group: GroupId,
-        /// Who waited.
-        reply_to: ReplyTo,
-    },
+    Request { group: GroupId, operation: Operation, deadline: Instant, reply_to: ReplyTo },
+    /// The messages for this lane from one frame of another member.
+    Peer { from: MemberId, messages: Vec<PeerMessage> },
+    /// The client of a waiting request has disconnected.
+    Cancel { group: GroupId, reply_to: ReplyTo },
     /// The link to this member is down.
     Unreachable(MemberId),
-    /// Make the replicas of the first map; answers when they are durable.
+    /// Create the replicas of the first map, and reply when they are durable.
     Bootstrap(Arc<Map>, oneshot::Sender<()>),
-    /// A newer map: make and drop replicas, and follow it.
+    /// Follow a newer map: create and remove replicas.
     Adopt(Arc<Map>),
-    /// Hand all leaderships over and take none, or not any more.
+    /// `true`: transfer all leaderships and decline new ones. `false`: end that.
     Evict(bool),
     /// A step of a recovery. The lane responds when all its writes are durable.
     Recovery(RecoveryStep, oneshot::Sender<()>),
@@ -84,16 +65,16 @@ pub enum RecoveryStep {
     Resume,
 }
 
-/// Who waits for an answer.
+/// The destination of a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ReplyTo {
-    /// An I/O thread of this node, under this number (which names the thread).
+    /// A local waiter. Its number includes the I/O thread.
     Local(u64),
-    /// Another member, under its name for the request.
+    /// Another member, and its ticket for the forwarded request.
     Peer(MemberId, Ticket),
 }
 
-/// What a lane's own helpers tell it.
+/// A message from the WAL or checkpoint thread to its lane.
 #[derive(Debug)]
 pub(super) enum LaneEvent {
     Persisted(Vec<Durable>),
@@ -102,44 +83,39 @@ pub(super) enum LaneEvent {
     Failed(Box<StorageError>),
 }
 
-/// What a lane is made of.
+/// The settings, storage and channels that a lane starts with.
 pub struct LaneSetup {
-    /// Its number.
+    /// Number of the lane.
     pub lane: u32,
-    /// What the core is told.
     pub settings: Settings,
-    /// What its disk holds.
+    /// State and WAL from the disk.
     pub opened: OpenedLane,
     /// The map, if the member has one.
     pub map: Option<Arc<Map>>,
-    /// The volume's identity.
     pub identity: Arc<IdentityFile>,
-    /// What all threads look at.
     pub shared: Arc<Shared>,
-    /// The node's clock.
     pub clock: Clock,
-    /// The ways to other members.
     pub links: Links,
-    /// The ways to the I/O threads, by number.
+    /// Indexed by I/O thread.
     pub replies: Vec<ReplyQueue>,
-    /// Where new maps are looked at.
+    /// Queue for maps that the map group has applied.
     pub maps: mpsc::Sender<Arc<Map>>,
-    /// Where abandoned transactions are brought to their end.
+    /// Queue for abandoned transactions that need recovery.
     pub abandoned: mpsc::Sender<Vec<Found>>,
     /// The lane that the map group is in; `None` for that lane itself.
     pub map_lane: Option<LaneHandle>,
-    /// Most bytes of snapshots that it sends in a second.
+    /// Rate limit for sending snapshots.
     pub move_bytes_per_second: u64,
-    /// A checkpoint is due when the overlay has this many bytes…
+    /// A checkpoint is due when the overlay reaches this size or `overlay_max_age`.
     pub overlay_max_bytes: usize,
-    /// …or when it is this old.
     pub overlay_max_age: Duration,
 }
 
 /// Recovers the lane and starts its threads.
 pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, replica::Error> {
     let inbox = Arc::new(Inbox::new());
-    // Room for every event that can be under way: the WAL thread never waits for the lane, so the lane may wait for it.
+    // The capacity covers all events in flight. So the WAL thread never blocks on the lane, and the lane may block on
+    // it.
     let (event_sender, events) = bounded(ROUNDS_IN_FLIGHT * 2 + 8);
     let (wal, commands) = bounded(ROUNDS_IN_FLIGHT + 8);
     let (checkpoints, frozen) = bounded(1);
@@ -178,7 +154,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         disk: DiskState::default(),
         wal_waits: false,
         checkpoint_waits: false,
-        haste: checkpointer.haste(),
+        pacing_bypass: checkpointer.pacing_bypass(),
         overlay_max_bytes: setup.overlay_max_bytes,
         overlay_max_age: setup.overlay_max_age,
         shared: setup.shared,
@@ -190,7 +166,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         map_lane: setup.map_lane,
         frames: BTreeMap::new(),
         spent: None,
-        own_thread_looks_at: now,
+        own_thread_wakes_at: now,
     };
     let driver = Arc::new(Driver::new(rounds, on_failure));
     let weak = Arc::downgrade(&driver);
@@ -207,16 +183,14 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
 }
 
 fn start(name: String, body: impl FnOnce() + Send + 'static) {
-    thread::Builder::new().name(name).spawn(body).expect("the system has room for a few threads");
+    thread::Builder::new().name(name).spawn(body).expect("the system can start a few threads");
 }
 
-/// Why a lane can't go on.
+/// A fatal error of a lane.
 #[derive(Debug, thiserror::Error)]
 pub enum LaneFailure {
-    /// The core says so.
-    #[error("the replicas of this member can't go on: {0}")]
+    #[error("the replicas of this member have failed: {0}")]
     Replica(#[from] replica::Error),
-    /// The disk does.
     #[error("the disk of this member can't be used: {}", describe(.0))]
     Storage(Box<StorageError>),
 }

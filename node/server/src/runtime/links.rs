@@ -1,4 +1,4 @@
-//! The way to other members, as lanes and routers see it: a bounded queue of frames for each.
+//! Outgoing queues to other members: one bounded queue of frames for each link.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
@@ -9,27 +9,27 @@ use annulus_core::map::level::MemberLevels;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-/// Most frames that wait for one link.
+/// Maximum number of queued frames per link.
 const QUEUE_FRAMES: usize = 1024;
-/// Most bytes that wait for one link.
+/// Maximum number of queued bytes per link.
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
 
-/// The ways to all other members.
+/// The queues and connection states of the links to all other members.
 #[derive(Debug, Clone, Default)]
 pub struct Links {
     queues: Arc<RwLock<HashMap<MemberId, LinkQueue>>>,
-    /// How many connections each member has open to this one.
-    heard: Arc<RwLock<HashMap<MemberId, usize>>>,
+    /// Number of incoming connections from each member.
+    incoming: Arc<RwLock<HashMap<MemberId, usize>>>,
 }
 
-/// The way to one other member.
+/// The outgoing queue of one link.
 #[derive(Debug, Clone)]
 pub struct LinkQueue {
     frames: mpsc::Sender<Bytes>,
     state: Arc<LinkState>,
 }
 
-/// What is known of a link.
+/// Connection state, format level and queue size of a link.
 #[derive(Debug, Default)]
 pub struct LinkState {
     connected: AtomicBool,
@@ -38,7 +38,7 @@ pub struct LinkState {
 }
 
 impl Links {
-    /// Opens the way to a member. The receiver is the link's own; `None` when there is a way already.
+    /// Creates the queue for a member, and returns its receiving end. Returns `None` if the queue already exists.
     pub fn add(&self, member: MemberId) -> Option<(mpsc::Receiver<Bytes>, Arc<LinkState>)> {
         let mut queues = self.queues.write().unwrap_or_else(PoisonError::into_inner);
         if queues.contains_key(&member) {
@@ -50,36 +50,36 @@ impl Links {
         Some((receiver, state))
     }
 
-    /// Takes the way to a member down.
+    /// Removes the queue for a member.
     pub fn remove(&self, member: MemberId) {
         self.queues.write().unwrap_or_else(PoisonError::into_inner).remove(&member);
     }
 
-    /// The way to a member.
+    /// Returns the queue for a member.
     pub fn to(&self, member: MemberId) -> Option<LinkQueue> {
         self.queues.read().unwrap_or_else(PoisonError::into_inner).get(&member).cloned()
     }
 
-    /// A member has opened a connection to this one.
+    /// Records a new incoming connection from a member.
     pub fn opened_by(&self, member: MemberId) {
-        *self.heard.write().unwrap_or_else(PoisonError::into_inner).entry(member).or_default() += 1;
+        *self.incoming.write().unwrap_or_else(PoisonError::into_inner).entry(member).or_default() += 1;
     }
 
-    /// A member's connection to this one has ended.
+    /// Records the end of an incoming connection from a member.
     pub fn closed_by(&self, member: MemberId) {
-        let mut heard = self.heard.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = heard.get_mut(&member) {
+        let mut incoming = self.incoming.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = incoming.get_mut(&member) {
             *count = count.saturating_sub(1);
         }
     }
 
-    /// Whether a member can be asked something: the link to it is up, and so is the one that its answer comes on.
+    /// Whether a member is connected in both directions, as a request and its reply require.
     pub fn is_up(&self, member: MemberId) -> bool {
-        let heard = self.heard.read().unwrap_or_else(PoisonError::into_inner);
-        heard.get(&member).is_some_and(|count| *count > 0) && self.to(member).is_some_and(|link| link.is_connected())
+        let incoming = self.incoming.read().unwrap_or_else(PoisonError::into_inner);
+        incoming.get(&member).is_some_and(|count| *count > 0) && self.to(member).is_some_and(|link| link.is_connected())
     }
 
-    /// Sends a frame to a member. `false` when there is no way or no room: the frame is lost, as on any network.
+    /// Queues a frame for a member. Drops it and returns `false` if the link is down or its queue is full.
     pub fn send(&self, member: MemberId, frame: Bytes) -> bool {
         let queues = self.queues.read().unwrap_or_else(PoisonError::into_inner);
         queues.get(&member).is_some_and(|queue| queue.send(frame))
@@ -93,10 +93,10 @@ impl Links {
 
     /// All other members, and whether there are connections in both directions.
     pub fn states(&self) -> Vec<(MemberId, bool)> {
-        let heard = self.heard.read().unwrap_or_else(PoisonError::into_inner);
-        let is_heard = |member| heard.get(member).is_some_and(|count| *count > 0);
+        let incoming = self.incoming.read().unwrap_or_else(PoisonError::into_inner);
+        let has_incoming = |member| incoming.get(member).is_some_and(|count| *count > 0);
         let queues = self.queues.read().unwrap_or_else(PoisonError::into_inner);
-        queues.iter().map(|(member, queue)| (*member, queue.is_connected() && is_heard(member))).collect()
+        queues.iter().map(|(member, queue)| (*member, queue.is_connected() && has_incoming(member))).collect()
     }
 }
 
@@ -106,7 +106,7 @@ impl LinkQueue {
         self.state.connected.load(Ordering::Relaxed)
     }
 
-    /// Queues a frame, if the link is up and has room.
+    /// Queues a frame. Returns `false` if the link is down or the queue is full.
     pub fn send(&self, frame: Bytes) -> bool {
         let bytes = frame.len();
         if !self.is_connected() || self.state.queued_bytes.load(Ordering::Relaxed) + bytes > QUEUE_BYTES {
@@ -132,18 +132,18 @@ impl LinkState {
         self.supported_level.store(level, Ordering::Relaxed);
     }
 
-    /// The link has come up or gone down.
+    /// Records that the link went up or down, and resets the supported level.
     pub fn set_connected(&self, connected: bool) {
         self.set_supported_level(0);
         self.connected.store(connected, Ordering::Relaxed);
     }
 
-    /// This much is to be sent.
+    /// Adds to the count of queued bytes.
     pub fn queued(&self, bytes: usize) {
         self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The link has taken this much out of its queue.
+    /// Subtracts from the count of queued bytes.
     pub fn took(&self, bytes: usize) {
         self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! The shell around the core: threads, channels and clocks. It decides nothing; it does what a lane's output says.
+//! Threads, channels and clocks around the core. This module makes no decisions. It executes the output of lanes.
 //!
 //! ```text
 //!  I/O threads (HTTP, peer links) ──LaneInput──▶ Rounds ──Writes, Frozen──▶ WAL thread ──Frozen──▶ checkpoint thread
@@ -7,11 +7,15 @@
 //!        └─────────── replies, a batch a round ─────┘
 //! ```
 //!
-//! A round runs on whichever of these threads the driver lets have the lane: an I/O thread or the WAL thread if there is
-//! little to do (`driver`, `io_lanes`), or else the lane's own.
+//! A small round runs on an I/O thread or the WAL thread, and a large one on the lane's own thread. See `driver`, which
+//! has the invariants of threads.
 //!
-//! Every channel is bounded. A full inbox is an answer (429) to clients and a lost message to peers; what a lane itself
-//! waits for (syncs, checkpoints) comes on a channel of its own, with room for all that can be under way.
+//! # Invariants
+//!
+//! - No queue is unbounded. Requests beyond a limit get 429. Replies and messages between members beyond a limit are
+//!   dropped, and their receivers time out.
+//! - Events that a lane waits for (syncs, checkpoints) are never dropped. They have their own channel, with capacity
+//!   for all that can be in flight.
 
 mod checkpoint;
 mod clock;

@@ -1,5 +1,12 @@
-//! How answers find their way back to the I/O thread that waits for them: a batch a round, so that a round wakes an I/O
-//! thread once, not once for each answer. And how requests end that get none: with the link, or by their time.
+//! Delivers replies to the I/O threads that wait for them.
+//!
+//! Each round sends one batch per thread, so that it wakes the thread only once. A request without a reply ends when
+//! its link is lost or its deadline passes.
+//!
+//! # Why requests have no timers
+//!
+//! tokio writes to an eventfd for every timer that is due before all timers that it knew when it last slept. Under
+//! light load, that is a system call for each request. Instead, one task checks all deadlines every 100 ms.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,37 +18,36 @@ use slab::Slab;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-/// Most batches on their way to one I/O thread.
+/// Maximum number of queued batches per I/O thread.
 const QUEUE: usize = 16 * 1024;
 
-/// How often requests that have waited too long are looked for.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Interval between checks for expired requests.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Answers for one I/O thread, each with the number that it waits under.
+/// Replies for one I/O thread, each with the number of its waiter.
 pub type ReplyBatch = Vec<(u64, Reply)>;
 
-/// What an I/O thread is sent.
+/// A message to an I/O thread.
 #[derive(Debug)]
 pub enum Delivery {
-    /// Answers.
     Replies(ReplyBatch),
-    /// The link to this member is gone: what was forwarded to it gets no answer.
+    /// The link to this member is down, so requests that were forwarded to it get no reply.
     LinkLost(MemberId),
 }
 
-/// The way to one I/O thread, for every other thread.
+/// A handle for sending replies to one I/O thread from any thread.
 #[derive(Debug, Clone)]
 pub struct ReplyQueue(mpsc::Sender<Delivery>);
 
 impl ReplyQueue {
-    /// Sends answers. When the thread is too far behind they are lost, and their requests end by their timeout.
+    /// Sends replies. If the queue is full, they are dropped and their requests time out.
     pub fn send(&self, replies: ReplyBatch) {
         if self.0.try_send(Delivery::Replies(replies)).is_err() {
-            tracing::warn!("an I/O thread is too far behind to take answers");
+            tracing::warn!("an I/O thread is overloaded; replies were dropped");
         }
     }
 
-    /// Says that the link to a member is gone.
+    /// Fails the requests that were forwarded to this member.
     pub fn link_lost(&self, member: MemberId) {
         // If the queue is full the requests end by their timeout.
         let _ = self.0.try_send(Delivery::LinkLost(member));
@@ -49,25 +55,25 @@ impl ReplyQueue {
 }
 
 struct Waiter {
-    /// Tells this use of the slot from earlier ones.
-    turn: u32,
-    answer: oneshot::Sender<Reply>,
+    /// Distinguishes this use of the slot from earlier ones.
+    generation: u32,
+    sender: oneshot::Sender<Reply>,
     waits_for: WaitsFor,
 }
 
-/// What a request waits for.
+/// The properties of a pending request that decide when and how it fails.
 #[derive(Debug, Clone, Copy)]
 pub struct WaitsFor {
     /// Whether it may change something.
     pub is_write: bool,
     /// The member that it was forwarded to; `None`: a lane of this one.
     pub forwarded_to: Option<MemberId>,
-    /// When the answer is given up. Whoever is asked answers by itself before that, unless something was lost.
+    /// Deadline of the wait. The lane replies earlier, unless a message is lost.
     pub until: Instant,
 }
 
 impl WaitsFor {
-    /// The link to whom it was forwarded is lost: a write may have happened, a read may be tried again.
+    /// Returns the reply for a lost link. A write may have been applied, and a read can be retried.
     fn lost(self) -> Reply {
         if self.is_write {
             Reply::OutcomeUnknown(UnknownCause::ConnectionLost)
@@ -76,7 +82,7 @@ impl WaitsFor {
         }
     }
 
-    /// No answer has come.
+    /// Returns the reply for an expired deadline.
     fn timed_out(self) -> Reply {
         if self.is_write { Reply::OutcomeUnknown(UnknownCause::NoReply) } else { Reply::Refused(Refusal::TimedOut) }
     }
@@ -87,52 +93,51 @@ impl WaitsFor {
 pub struct Waiters {
     thread: u16,
     slots: Rc<RefCell<Slots>>,
-    /// Says that somebody waits, to the task that looks for those who have waited too long.
+    /// Wakes the expiry task when a waiter is added.
     waiting: Rc<Notify>,
 }
 
 #[derive(Default)]
 struct Slots {
     waiters: Slab<Waiter>,
-    turn: u32,
+    generation: u32,
 }
 
 impl Waiters {
-    /// For the I/O thread with this number: what it waits for, and the way to it. Must be made on that thread, inside
-    /// its runtime.
+    /// Creates the waiters and the reply queue of an I/O thread. Must be called inside that thread's runtime.
     pub fn start(thread: u16) -> (Self, ReplyQueue) {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let waiters = Self { thread, slots: Rc::default(), waiting: Rc::default() };
         tokio::task::spawn_local(deliver(waiters.clone(), receiver));
-        tokio::task::spawn_local(give_up(waiters.clone()));
+        tokio::task::spawn_local(expire_waiters(waiters.clone()));
         (waiters, ReplyQueue(sender))
     }
 
-    /// A number to wait under, and the answer to come. Dropping the guard gives the number back.
+    /// Registers a waiter. Returns a guard that removes it on drop, and the receiver of the reply.
     pub fn wait(&self, waits_for: WaitsFor) -> (Waiting, oneshot::Receiver<Reply>) {
-        let (answer, receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.waiting.notify_one();
         let mut slots = self.slots.borrow_mut();
-        slots.turn = slots.turn.wrapping_add(1);
-        let turn = slots.turn;
-        let at = slots.waiters.insert(Waiter { turn, answer, waits_for });
-        let number = number(self.thread, turn, at);
+        slots.generation = slots.generation.wrapping_add(1);
+        let generation = slots.generation;
+        let at = slots.waiters.insert(Waiter { generation, sender, waits_for });
+        let number = number(self.thread, generation, at);
         (Waiting { waiters: self.clone(), number }, receiver)
     }
 
     fn take(&self, number: u64) -> Option<Waiter> {
-        let (turn, at) = ((number >> SLOT_BITS) as u32, (number & SLOT_MASK) as usize);
+        let (generation, at) = ((number >> SLOT_BITS) as u32, (number & SLOT_MASK) as usize);
         let mut slots = self.slots.borrow_mut();
-        if slots.waiters.get(at)?.turn != turn {
+        if slots.waiters.get(at)?.generation != generation {
             return None;
         }
         slots.waiters.try_remove(at)
     }
 
-    fn answer(&self, number: u64, reply: Reply) {
+    fn complete(&self, number: u64, reply: Reply) {
         if let Some(waiter) = self.take(number) {
-            // Whoever waited may have gone.
-            let _ = waiter.answer.send(reply);
+            // The receiver may have been dropped.
+            let _ = waiter.sender.send(reply);
         }
     }
 
@@ -140,13 +145,13 @@ impl Waiters {
         self.end(|waits_for| waits_for.forwarded_to == Some(member), WaitsFor::lost);
     }
 
-    /// Answers all requests that wait for something of the kind.
+    /// Fails all requests that match `is_over`.
     fn end(&self, is_over: impl Fn(&WaitsFor) -> bool, reply: fn(WaitsFor) -> Reply) {
         let mut slots = self.slots.borrow_mut();
         let over = slots.waiters.iter().filter(|(_, waiter)| is_over(&waiter.waits_for));
         for at in over.map(|(at, _)| at).collect::<Vec<_>>() {
             let waiter = slots.waiters.remove(at);
-            let _ = waiter.answer.send(reply(waiter.waits_for));
+            let _ = waiter.sender.send(reply(waiter.waits_for));
         }
     }
 }
@@ -155,26 +160,26 @@ const SLOT_BITS: u32 = 22;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 const THREAD_SHIFT: u32 = SLOT_BITS + u32::BITS;
 
-/// `thread:10 turn:32 slot:22`. No request waits for so long that turns begin anew meanwhile.
-fn number(thread: u16, turn: u32, at: usize) -> u64 {
+/// Packs `thread:10 generation:32 slot:22`. No request waits long enough for the counter to wrap.
+fn number(thread: u16, generation: u32, at: usize) -> u64 {
     let at = at as u64;
     assert!(at <= SLOT_MASK, "requests in flight are bounded far below this");
-    u64::from(thread) << THREAD_SHIFT | u64::from(turn) << SLOT_BITS | at
+    u64::from(thread) << THREAD_SHIFT | u64::from(generation) << SLOT_BITS | at
 }
 
-/// The I/O thread that a number belongs to.
+/// Returns the I/O thread of a waiter's number.
 pub fn thread_of(number: u64) -> usize {
     (number >> THREAD_SHIFT) as usize
 }
 
-/// A place among the waiting requests; given back when dropped.
+/// A guard that removes its waiter on drop.
 pub struct Waiting {
     waiters: Waiters,
     number: u64,
 }
 
 impl Waiting {
-    /// The number that the answer must carry.
+    /// Returns the number that the reply must carry.
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -190,20 +195,19 @@ async fn deliver(waiters: Waiters, mut receiver: mpsc::Receiver<Delivery>) {
     while let Some(delivery) = receiver.recv().await {
         match delivery {
             Delivery::Replies(replies) => {
-                replies.into_iter().for_each(|(number, reply)| waiters.answer(number, reply));
+                replies.into_iter().for_each(|(number, reply)| waiters.complete(number, reply));
             }
             Delivery::LinkLost(member) => waiters.link_lost(member),
         }
     }
 }
 
-/// Ends requests that have waited too long. One look now and then for all of them: a timer for each request would cost more
-/// than many a request itself.
-async fn give_up(waiters: Waiters) {
+/// Periodically fails the requests whose deadline has passed.
+async fn expire_waiters(waiters: Waiters) {
     loop {
         waiters.waiting.notified().await;
         while !waiters.slots.borrow().waiters.is_empty() {
-            sleep(LOOK_EVERY).await;
+            sleep(EXPIRY_INTERVAL).await;
             let now = Instant::now();
             waiters.end(|waits_for| waits_for.until <= now, WaitsFor::timed_out);
         }
@@ -232,28 +236,28 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_goes_to_whoever_waits_under_its_number_and_to_no_later_one() {
+    fn a_late_reply_does_not_reach_the_next_user_of_a_slot() {
         on_thread(async |waiters, queue| {
-            let (first, answer) = waiters.wait(waits_for(false, None, Duration::from_secs(5)));
+            let (first, reply) = waiters.wait(waits_for(false, None, Duration::from_secs(5)));
             assert_eq!(thread_of(first.number()), 3);
             let old = first.number();
             drop(first);
-            assert!(answer.await.is_err());
-            // It has the same place, and is another.
-            let (second, answer) = waiters.wait(waits_for(false, None, Duration::from_secs(5)));
+            assert!(reply.await.is_err());
+            // This waiter reuses the slot.
+            let (second, reply) = waiters.wait(waits_for(false, None, Duration::from_secs(5)));
             queue.send(vec![
                 (old, Reply::Get(None)),
                 (second.number(), Reply::OutcomeUnknown(UnknownCause::LeaderLost)),
             ]);
-            assert_eq!(answer.await, Ok(Reply::OutcomeUnknown(UnknownCause::LeaderLost)));
+            assert_eq!(reply.await, Ok(Reply::OutcomeUnknown(UnknownCause::LeaderLost)));
         });
     }
 
     #[test]
-    fn who_is_not_answered_in_time_is_told_so_soon_after_and_not_before() {
+    fn a_waiter_times_out_only_after_its_deadline() {
         on_thread(async |waiters, _queue| {
-            // Time without anybody waiting does not count.
-            sleep(LOOK_EVERY).await;
+            // Let the expiry task become idle first.
+            sleep(EXPIRY_INTERVAL).await;
             let begin = Instant::now();
             let (_read, read) = waiters.wait(waits_for(false, None, Duration::from_millis(50)));
             let (_write, write) = waiters.wait(waits_for(true, Some(7), Duration::from_millis(350)));
@@ -265,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_link_ends_what_went_over_it_and_nothing_else() {
+    fn a_lost_link_fails_only_its_own_requests() {
         on_thread(async |waiters, queue| {
             let long = Duration::from_secs(60);
             let (_read, read) = waiters.wait(waits_for(false, Some(7), long));

@@ -1,4 +1,4 @@
-//! A lane's rounds: drain the inbox, step the core, do what the output says.
+//! The rounds of a lane: drain the inbox, step the core, and execute its output.
 //!
 //! ```text
 //!  events (persisted, checkpointed, …) ─▶ step first
@@ -6,8 +6,8 @@
 //!  clock ─────────────────────────────────────▶ tick, if one is due        replies to I/O threads
 //! ```
 //!
-//! They run on whichever thread has the lane (`super::driver`). After a round on the lane's own thread come the pieces of
-//! snapshots that are due.
+//! A round runs on the thread that has locked the lane (`super::driver`). On the lane's own thread, it also sends the
+//! snapshot chunks that are due.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -31,26 +31,26 @@ use super::lane::{LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, RecoveryS
 use super::replies::thread_of;
 use super::wal::WalCommand;
 use super::{Clock, LaneGauges, Links, ReplyBatch, ReplyQueue, Shared};
-use crate::storage::{Disk, Frozen, Haste, LaneSpace, LaneState};
+use crate::storage::{Disk, Frozen, LaneSpace, LaneState, PacingBypass};
 use crate::transactions::Found;
 
-/// While snapshots are sent the lane's own thread looks by itself whether more may be, but not more often than this.
+/// Minimum sleep of the lane's own thread between checks for due snapshot chunks.
 const STREAM_PAUSE: Duration = Duration::from_millis(2);
-/// On a full disk, overlays are written down at this age: that frees the space of what was deleted.
+/// Maximum age of an overlay on a full disk. A checkpoint frees the space of deleted keys.
 const FULL_DISK_MAX_AGE: Duration = Duration::from_secs(1);
-/// A frame is sent off when it has this many bytes; the rest of the round goes into another.
+/// A frame is sent when it reaches this size, and the round continues with a new one.
 const FRAME_BYTES: usize = 1024 * 1024;
 
-/// A lane and all that its rounds touch. Whoever has it runs the next round.
+/// A lane and all state that its rounds use. The driver keeps it behind a mutex.
 pub(super) struct Rounds {
     pub(super) number: u32,
     pub(super) lane: Lane<LaneState>,
     pub(super) inbox: Arc<Inbox>,
     pub(super) events: Receiver<LaneEvent>,
     pub(super) wal: Sender<WalCommand>,
-    /// Who waits for which request.
+    /// Destinations of the pending requests, indexed by request id.
     pub(super) waiting: Slab<ReplyTo>,
-    /// The requests among them that wait for locks: whoever waits may go away.
+    /// Pending lock waits, which their clients can cancel.
     pub(super) cancellable: HashMap<ReplyTo, RequestId>,
     /// The last round that has written something.
     pub(super) written: u64,
@@ -58,23 +58,23 @@ pub(super) struct Rounds {
     pub(super) sync_waiters: VecDeque<(u64, oneshot::Sender<()>)>,
     pub(super) next_tick: Instant,
     pub(super) tick: Duration,
-    /// Since when the active overlay holds something.
+    /// Time since which the active overlay is not empty.
     pub(super) overlay_since: Instant,
     pub(super) checkpointing: bool,
     /// As of the last round.
     pub(super) checkpoint_due: bool,
-    /// The overlay has got three quarters full while the one before was written down: the next checkpoint follows at once.
+    /// The overlay became three quarters full during the last checkpoint, so the next checkpoint starts immediately.
     pub(super) behind: bool,
     /// The last checkpoint has deleted something, and only the next one frees its space.
     pub(super) frees_space: bool,
     pub(super) space: LaneSpace,
-    /// How full the disk is, as of the last round.
+    /// As of the last round.
     pub(super) disk: DiskState,
     /// The WAL thread waits for space.
     pub(super) wal_waits: bool,
     /// A checkpoint waits for space.
     pub(super) checkpoint_waits: bool,
-    pub(super) haste: Haste,
+    pub(super) pacing_bypass: PacingBypass,
     pub(super) overlay_max_bytes: usize,
     pub(super) overlay_max_age: Duration,
     pub(super) shared: Arc<Shared>,
@@ -84,29 +84,29 @@ pub(super) struct Rounds {
     pub(super) maps: mpsc::Sender<Arc<Map>>,
     pub(super) abandoned: mpsc::Sender<Vec<Found>>,
     pub(super) map_lane: Option<LaneHandle>,
-    /// The frames of the round that is being sent off.
+    /// Outgoing frames of the current round.
     pub(super) frames: BTreeMap<MemberId, FrameWriter>,
-    /// An overlay that redb has by now. To drop it may take long, so the lane's own thread does, without the lane.
+    /// A checkpointed overlay. Dropping it can be slow, so the lane's own thread does that after it unlocks the lane.
     pub(super) spent: Option<Frozen>,
-    /// When the lane's own thread looks for something to do at the latest.
-    pub(super) own_thread_looks_at: Instant,
+    /// Latest time at which the lane's own thread wakes up.
+    pub(super) own_thread_wakes_at: Instant,
 }
 
-/// Who runs a round.
+/// The thread that runs a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RoundThread {
-    /// The lane's own thread, which may take long.
+    /// The lane's own thread, which may do slow work.
     Own,
-    /// Another that has something for the lane.
+    /// An I/O thread or the WAL thread.
     Other,
 }
 
 impl Rounds {
-    /// Takes what has come, steps the core with it, and does what its output says.
+    /// Steps the core with the queued events and inputs, and executes its output.
     pub(super) fn round(&mut self, thread: RoundThread) -> Result<(), LaneFailure> {
         let events: Vec<LaneEvent> = self.events.try_iter().collect();
         let inputs = if self.takes_inputs() { self.inbox.take() } else { Vec::new() };
-        // The inputs come before the clock: a read must be judged by a time at which it had arrived.
+        // Read the clock after taking the inputs: no read may be checked against a time before its arrival.
         let now = self.clock.now();
         for event in events {
             self.event(now, event)?;
@@ -117,36 +117,36 @@ impl Rounds {
         }
         let ticked = now >= self.next_tick;
         if ticked {
-            self.lane.tell_wall_clock(Clock::wall_ms());
+            self.lane.set_wall_clock(Clock::wall_ms());
             if self.lane.replica(GroupId::MAP).is_some_and(Replica::may_raise_level) {
                 self.lane.set_member_levels(&self.links.member_levels());
             }
             self.lane.step(now, Input::Tick)?;
             self.next_tick = now + self.tick;
-            self.tell_gauges(now);
-            self.tell_map();
+            self.update_gauges(now);
+            self.resend_map();
         }
-        self.relieve_or_refuse();
+        self.update_backpressure();
         let output = self.lane.take_output(now)?;
         if let Some(writes) = &output.writes {
             self.written = writes.round();
         }
         self.dispatch(output);
         if thread == RoundThread::Own && self.lane.sends_snapshots_in(now).is_some_and(|wait| wait.is_zero()) {
-            for (to, piece) in self.lane.send_snapshots(now)? {
-                self.push(to, &Item::Group(piece));
+            for (to, chunk) in self.lane.send_snapshots(now)? {
+                self.push(to, &Item::Group(chunk));
             }
             self.send_frames();
         }
         for done in sync_waiters {
             if self.lane.rounds_in_flight() == 0 {
-                // Everything was there already, and is durable.
+                // All writes are already durable.
                 let _ = done.send(());
             } else {
                 self.sync_waiters.push_back((self.written, done));
             }
         }
-        self.look_for_checkpoint(now);
+        self.update_checkpoint_due(now);
         Ok(())
     }
 
@@ -155,26 +155,26 @@ impl Rounds {
         self.lane.rounds_in_flight() < ROUNDS_IN_FLIGHT
     }
 
-    /// Whether another round finds room for what it hands to the WAL thread. Only rounds hand it anything, but for a
-    /// checkpoint's end.
+    /// Whether the next round can send to the WAL thread without blocking. The only other message in that queue is the
+    /// end of a checkpoint.
     pub(super) fn has_room(&self) -> bool {
         self.wal.len() < ROUNDS_IN_FLIGHT
     }
 
-    /// Whether there is something to do that takes long, or is due by itself: sending snapshots, a checkpoint, its remains.
+    /// Whether slow work is due: sending snapshot chunks, starting a checkpoint, or dropping an overlay.
     pub(super) fn has_long_work(&self) -> bool {
-        let piece_is_due = self.lane.sends_snapshots_in(self.clock.now()).is_some_and(|wait| wait.is_zero());
-        piece_is_due || self.checkpoint_due || self.spent.is_some()
+        let chunk_is_due = self.lane.sends_snapshots_in(self.clock.now()).is_some_and(|wait| wait.is_zero());
+        chunk_is_due || self.checkpoint_due || self.spent.is_some()
     }
 
-    /// Whether there is something to do that takes long before the lane's own thread looks by itself.
+    /// Whether slow work becomes due before the lane's own thread wakes up.
     pub(super) fn has_long_work_soon(&self) -> bool {
         let now = self.clock.now();
-        let soon = |wait| now + wait + STREAM_PAUSE < self.own_thread_looks_at;
+        let soon = |wait| now + wait + STREAM_PAUSE < self.own_thread_wakes_at;
         self.has_long_work() || self.lane.sends_snapshots_in(now).is_some_and(soon)
     }
 
-    /// How long the lane's own thread has nothing to do if nothing comes.
+    /// Returns the time for which the lane's own thread may sleep.
     pub(super) fn idle_for(&mut self) -> Duration {
         let now = self.clock.now();
         let until_tick = self.next_tick.since(now);
@@ -182,7 +182,7 @@ impl Rounds {
             Some(wait) => until_tick.min(wait.max(STREAM_PAUSE)),
             None => until_tick,
         };
-        self.own_thread_looks_at = now + idle;
+        self.own_thread_wakes_at = now + idle;
         idle
     }
 
@@ -226,7 +226,7 @@ impl Rounds {
                 operation: operation @ (Operation::Write(_) | Operation::Lock(_) | Operation::Txn(_)),
                 reply_to,
                 ..
-                // The lane refuses whatever needs space by itself, and answers what was done before.
+                // Operations that need space go to the lane, which rejects them or replays an earlier result.
             } if self.wal_waits && operation.added_bytes().is_none() => self.refuse(reply_to),
             LaneInput::Request { group, operation, deadline, reply_to } => {
                 let id = RequestId(self.waiting.insert(reply_to) as u64);
@@ -241,7 +241,7 @@ impl Rounds {
                 }
             }
             LaneInput::Cancel { group, reply_to } => {
-                // Not there: it was answered meanwhile.
+                // The request may already have its reply.
                 if let Some(&request) = self.cancellable.get(&reply_to) {
                     self.lane.step(now, Input::Cancel { group, request })?;
                 }
@@ -274,7 +274,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Answers a write that would wait for space in the log, and keep reads waiting behind it.
+    /// Rejects a write that would wait for space in the log, and block the reads behind it.
     fn refuse(&mut self, reply_to: ReplyTo) {
         let reply = Reply::Refused(Refusal::DiskFull);
         match reply_to {
@@ -283,9 +283,9 @@ impl Rounds {
         }
     }
 
-    /// While a second overlay fills before the first is down: from three quarters on snapshots wait, when it is full writes are
-    /// turned away, and at twice that entries too.
-    fn relieve_or_refuse(&mut self) {
+    /// Applies backpressure while an overlay fills during a checkpoint. Snapshots wait from three quarters of the
+    /// limit. Writes are rejected at the limit, and log entries at twice the limit.
+    fn update_backpressure(&mut self) {
         let (disk, free_bytes) = self.space.plan(self.lane.state());
         self.disk = if self.wal_waits || self.checkpoint_waits { DiskState::Full } else { disk };
         self.lane.set_disk(self.disk, free_bytes);
@@ -309,19 +309,19 @@ impl Rounds {
     fn dispatch(&mut self, output: Output) {
         if let Some(writes) = output.writes {
             self.gauges().written_rounds.fetch_add(1, Ordering::Relaxed);
-            // There is room, or this is the lane's own thread and may wait (`has_room`). If the WAL thread is gone, it has
-            // said why.
+            // Either the queue has space (`has_room`), or this is the lane's own thread, which may block. A WAL thread
+            // that has exited has already reported its error.
             let _ = self.wal.send(WalCommand::Append(writes));
         }
         for (to, message) in output.sends {
             if to == self.shared.member {
-                self.tell_own_map_group(message);
+                self.send_to_local_map_group(message);
             } else {
                 self.push(to, &Item::Group(message));
             }
         }
         if let Some(map) = output.map {
-            // If there is no room it is said again at the next tick.
+            // If the queue is full, the next tick sends the map again.
             let _ = self.maps.try_send(map);
         }
         if let Some(map) = self.shared.map().filter(|_| !output.outdated.is_empty()) {
@@ -331,7 +331,7 @@ impl Rounds {
             }
         }
         if !output.abandoned.is_empty() {
-            // If there is no room they are told of again at the next tick.
+            // If the queue is full, the next tick reports them again.
             let _ = self.abandoned.try_send(output.abandoned);
         }
         for change in output.leaders {
@@ -364,16 +364,16 @@ impl Rounds {
         }
     }
 
-    /// What this lane says to the map group of its own member.
-    fn tell_own_map_group(&self, message: PeerMessage) {
+    /// Sends a message to this member's replica of the map group.
+    fn send_to_local_map_group(&self, message: PeerMessage) {
         if let Some(lane) = &self.map_lane {
-            // No room: as if lost on the way.
+            // If the inbox is full, the message is dropped, as by the network.
             let _ = lane.send(LaneInput::Peer { from: self.shared.member, messages: vec![message] });
         }
     }
 
-    /// The map group's replica may have applied a map that nobody had room to look at.
-    fn tell_map(&self) {
+    /// Sends the applied map again, in case the map queue was full the first time.
+    fn resend_map(&self) {
         let Some(map) = self.lane.replica(GroupId::MAP).and_then(Replica::map) else { return };
         if self.shared.map().is_some_and(|known| known.epoch < map.epoch) {
             let _ = self.maps.try_send(Arc::clone(map));
@@ -394,8 +394,8 @@ impl Rounds {
         self.space.overlay_bytes(self.lane.state(), self.overlay_max_bytes)
     }
 
-    /// Looks whether the overlay is full or old enough to be written down.
-    fn look_for_checkpoint(&mut self, now: Instant) {
+    /// Marks a checkpoint as due if the overlay is large or old enough.
+    fn update_checkpoint_due(&mut self, now: Instant) {
         let bytes = self.overlay_bytes();
         let has_work = bytes > 0 || self.frees_space && self.space.volume().is_short_of_space();
         if !has_work {
@@ -407,7 +407,7 @@ impl Rounds {
             !self.checkpointing && has_work && (self.behind || bytes >= self.overlay_max_bytes || old);
     }
 
-    /// Freezes the overlay and has it written down, if it is time.
+    /// Freezes the overlay and starts a checkpoint, if one is due.
     pub(super) fn checkpoint_if_due(&mut self) {
         if !std::mem::take(&mut self.checkpoint_due) {
             return;
@@ -437,7 +437,7 @@ impl Rounds {
         &self.shared.gauges[self.number as usize]
     }
 
-    fn tell_gauges(&self, now: Instant) {
+    fn update_gauges(&self, now: Instant) {
         let (mut replicas, mut moves_in, mut leaders, mut settled, mut log_bytes) = (0, 0, 0, 0, 0);
         let (mut locks, mut lock_waiters) = (0, 0);
         let (mut open_txns, mut oldest_txn_ms) = (0, 0);
@@ -453,7 +453,7 @@ impl Rounds {
                 let (held, waiting) = replica.locks();
                 locks += held;
                 lock_waiters += waiting;
-                // A record that can't be read stops whoever needs it; a gauge does without.
+                // Gauges ignore an unreadable record. The code that needs the record reports the error.
                 let (open, oldest_ms) = replica.open_txns(now, self.lane.state()).unwrap_or_default();
                 open_txns += open as u64;
                 oldest_txn_ms = oldest_ms.max(oldest_txn_ms);
@@ -461,9 +461,9 @@ impl Rounds {
             settled += usize::from(replica.leader().is_some() && replica.applied().term == replica.term());
         }
         let gauges = self.gauges();
-        gauges.hears_writes.store(!self.lane.is_alone(now), Ordering::Relaxed);
+        gauges.hears_writes.store(!self.lane.is_idle(now), Ordering::Relaxed);
         // Lanes share the disk.
-        self.haste.set(self.shared.gauges.iter().all(|lane| !lane.hears_writes.load(Ordering::Relaxed)));
+        self.pacing_bypass.set(self.shared.gauges.iter().all(|lane| !lane.hears_writes.load(Ordering::Relaxed)));
         gauges.move_rate.store(self.lane.move_rate(), Ordering::Relaxed);
         gauges.moves_in.store(moves_in, Ordering::Relaxed);
         gauges.replicas.store(replicas, Ordering::Relaxed);

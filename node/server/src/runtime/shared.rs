@@ -1,4 +1,4 @@
-//! What all threads of a node look at: who we are, the map, who leads what.
+//! State that all threads of a member share.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,53 +12,52 @@ use tokio::sync::watch;
 
 use crate::router::ReportedLeaders;
 
-/// What all threads of a node look at.
+/// This member's identity, the newest map, the cached leaders, and the gauges of the lanes.
 #[derive(Debug)]
 pub struct Shared {
-    /// This member.
     pub member: MemberId,
-    /// Which of its processes this is: see [`annulus_core::frame::Ticket`].
+    /// Random id of this process. See [`annulus_core::frame::Ticket`].
     pub life: u64,
-    /// How many lanes it has. Group `g` is in lane `g % lanes`.
+    /// Number of lanes. Group `g` is in lane `g % lanes`.
     pub lanes: usize,
     map: watch::Sender<Option<Arc<Map>>>,
     phase: Mutex<Phase>,
-    /// By group: the leader's member id, 0 for none known. Lanes say it of the groups that they have; of the others it
-    /// is learnt from the answers of members that were asked.
+    /// The leader's id for each group, or 0 if it is unknown. Lanes set it for local replicas. For other groups, it is
+    /// learned from the replies to forwarded requests.
     leaders: Box<[AtomicU64]>,
     reported_leaders: Mutex<ReportedLeaders>,
     /// By lane.
     pub gauges: Box<[LaneGauges]>,
 }
 
-/// What a lane says about itself, for status and metrics.
+/// Statistics that a lane publishes for the status and the metrics.
 #[derive(Debug, Default)]
 pub struct LaneGauges {
-    /// Groups with a replica here that votes.
+    /// Voting replicas.
     pub replicas: AtomicUsize,
-    /// Groups with a replica here that is still to get what the others have.
+    /// Replicas that are still catching up.
     pub moves_in: AtomicUsize,
-    /// Bytes of snapshots a second that may be sent from here.
+    /// Current rate limit for snapshots, in bytes per second.
     pub move_rate: AtomicU64,
-    /// Whether clients' writes were heard of here lately.
+    /// Whether this lane has seen client writes recently.
     pub hears_writes: AtomicBool,
     /// Groups led here.
     pub leaders: AtomicUsize,
-    /// Groups with a voting replica here that have a leader and have applied something of its term.
+    /// Voting replicas that have a leader and have applied an entry of its term.
     pub settled: AtomicUsize,
     /// Locks that are held, of groups led here.
     pub locks: AtomicU64,
-    /// How many wait for those.
+    /// Requests that wait for locks of groups led here.
     pub lock_waiters: AtomicU64,
     /// Transactions that are open in partitions led here.
     pub open_txns: AtomicU64,
-    /// For how many whole seconds the oldest of those has been.
+    /// Age of the oldest open transaction.
     pub oldest_txn_seconds: AtomicU64,
     /// Bytes in the active overlay.
     pub overlay_bytes: AtomicUsize,
     /// Bytes that the logs take in memory.
     pub log_bytes: AtomicUsize,
-    /// Snapshots that were begun anew because the log after them was gone.
+    /// Snapshots that were restarted because the log after them was gone.
     pub snapshots_overtaken: AtomicU64,
     /// Rounds that had something to write.
     pub written_rounds: AtomicU64,
@@ -69,7 +68,7 @@ pub struct LaneGauges {
 }
 
 impl Shared {
-    /// A member that knows nothing yet.
+    /// Creates the state without a map or known leaders.
     pub fn new(member: MemberId, life: u64, lanes: usize) -> Self {
         Self {
             member,
@@ -88,12 +87,12 @@ impl Shared {
         *self.reported_leaders() = ReportedLeaders::new(tick);
     }
 
-    /// The newest map.
+    /// Returns the newest map, or `None` before the member has joined a store.
     pub fn map(&self) -> Option<Arc<Map>> {
         self.map.borrow().clone()
     }
 
-    /// Takes over a map, if it is newer than the one that is known. Returns whether it was.
+    /// Publishes a map if it is newer than the current one. Returns whether it was newer.
     pub fn set_map(&self, map: Arc<Map>) -> bool {
         self.map.send_if_modified(|known| {
             let is_newer = known.as_ref().is_none_or(|known| known.epoch < map.epoch);
@@ -104,17 +103,17 @@ impl Shared {
         })
     }
 
-    /// Tells of each map that is taken over.
+    /// Subscribes to new maps.
     pub fn map_changes(&self) -> watch::Receiver<Option<Arc<Map>>> {
         self.map.subscribe()
     }
 
-    /// This member's part in a recovery.
+    /// Returns this member's recovery phase.
     pub fn phase(&self) -> Phase {
         *self.phase.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets this member's part in a recovery.
+    /// Sets this member's recovery phase in memory.
     pub fn set_phase(&self, phase: Phase) {
         *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
     }
@@ -124,7 +123,7 @@ impl Shared {
         group.0 as usize % self.lanes
     }
 
-    /// Who leads a group, as last heard.
+    /// Returns the last known leader of a group.
     pub fn leader(&self, group: GroupId) -> Option<MemberId> {
         MemberId::new(self.leaders.get(group.0 as usize)?.load(Ordering::Relaxed))
     }
@@ -134,21 +133,21 @@ impl Shared {
         self.reported_leaders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A lane has seen a leader come or go.
+    /// Records a leader change that a local lane has observed.
     pub fn note_leader(&self, change: LeaderChange) {
         if let Some(leader) = self.leaders.get(change.group.0 as usize) {
             leader.store(change.leader.map_or(0, MemberId::get), Ordering::Relaxed);
         }
     }
 
-    /// A member that was asked has said who leads a group, or that it does not lead it itself. Lanes know better: what
-    /// one of them has said since stands.
-    pub fn hint_leader(&self, group: GroupId, asked: MemberId, hint: Option<MemberId>) {
+    /// Records the leader hint in a reply from the member `responder`. Keeps the cached leader if that is a third member,
+    /// because a lane may have set it since.
+    pub fn hint_leader(&self, group: GroupId, responder: MemberId, hint: Option<MemberId>) {
         let Some(leader) = self.leaders.get(group.0 as usize) else { return };
         let hint = hint.map_or(0, MemberId::get);
         let known = leader.load(Ordering::Relaxed);
-        if known == asked.get() || known == 0 {
-            // Lost to a newer word: then that stands.
+        if known == responder.get() || known == 0 {
+            // A concurrent update is newer, so it wins.
             let _ = leader.compare_exchange(known, hint, Ordering::Relaxed, Ordering::Relaxed);
         }
     }

@@ -1,4 +1,4 @@
-//! Measures the free space of the volume, and reports when it runs out and comes back.
+//! Measures the free space of the volume, and logs when it runs out or recovers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use annulus_core::lane::DiskState;
 
 use crate::storage::WeakVolume;
 
-/// How often the space is measured. Large writes measure it, too.
+/// Interval between measurements. Large writes also measure the space.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Runs as long as the volume is open.

@@ -1,5 +1,5 @@
-//! The WAL thread of a lane: appends what has piled up, syncs once, hands the proofs back, and runs the round that follows
-//! from them if the lane is free.
+//! The WAL thread of a lane. It appends all queued writes, syncs once, and reports them as durable. If the lane is
+//! free, it also runs the next round.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use super::driver::Events;
 use super::lane::LaneEvent;
 use crate::storage::{Checkpointed, Error, Frozen, IdentityFile, Segment, Wal};
 
-/// How long a full disk is left alone before it is tried again.
+/// Retry interval on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a WAL thread is told.
+/// A message to the WAL thread.
 #[derive(Debug)]
 pub(super) enum WalCommand {
     /// Make these writes durable.
     Append(Writes),
-    /// Begin a new segment with this base, and have the overlay that was frozen with it written to redb.
+    /// Start a new segment with this base, and pass the frozen overlay to the checkpoint thread.
     Rotate(Vec<GroupWrite>, Frozen),
-    /// A checkpoint is durable: what came before it can go.
+    /// A checkpoint is durable, so older segments can be removed.
     Checkpointed(Checkpointed),
 }
 
@@ -33,12 +33,12 @@ pub(super) struct WalThread {
     pub(super) commands: Receiver<WalCommand>,
     pub(super) checkpoints: Sender<(Frozen, Segment)>,
     pub(super) events: Events,
-    /// Commands that came while a write waited for space.
+    /// Commands that arrived while a write waited for space.
     pub(super) postponed: VecDeque<WalCommand>,
 }
 
 impl WalThread {
-    /// Runs for as long as the process. An error that does not pass ends the lane: nothing more is acknowledged.
+    /// Runs for the life of the process. A permanent error fails the lane, and nothing is acknowledged after it.
     pub(super) fn run(mut self) {
         while let Some(command) = self.postponed.pop_front().or_else(|| self.commands.recv().ok()) {
             if let Err(error) = self.handle(command) {
@@ -53,7 +53,7 @@ impl WalThread {
             WalCommand::Append(writes) => self.append(writes),
             WalCommand::Rotate(base, frozen) => {
                 let segment = self.retry_while_full(|wal| wal.rotate(&base))?;
-                // There is room: one checkpoint runs at a time.
+                // This does not block, because only one checkpoint runs at a time.
                 let _ = self.checkpoints.send((frozen, segment));
                 Ok(())
             }
@@ -72,13 +72,12 @@ impl WalThread {
         Ok(())
     }
 
-    /// The next command, in the order in which they came.
+    /// Returns the next command in order of arrival.
     fn next_command(&mut self) -> Option<WalCommand> {
         self.postponed.pop_front().or_else(|| self.commands.try_recv().ok())
     }
 
-    /// Makes space for a write that waits for it: removes segments that are kept for later use, and those that a checkpoint has replaced
-    /// meanwhile.
+    /// Frees space for a waiting write. Removes spare segments, and segments that a finished checkpoint has replaced.
     fn free_space(&mut self) -> Result<(), Error> {
         self.wal.drop_spares()?;
         self.postponed.extend(self.commands.try_iter());
@@ -95,7 +94,7 @@ impl WalThread {
         }
     }
 
-    /// Takes all rounds that have piled up while the last sync ran: one sync for all of them.
+    /// Appends all rounds that were queued during the last sync, and syncs them together (group commit).
     fn append(&mut self, first: Writes) -> Result<(), Error> {
         let mut rounds = vec![first];
         let mut next = None;
@@ -121,13 +120,13 @@ impl WalThread {
         next.map_or(Ok(()), |command| self.handle(command))
     }
 
-    /// A full disk passes; everything else does not. While it lasts nothing is acknowledged.
+    /// Retries while the disk is full, and acknowledges nothing during that time. All other errors are permanent.
     fn retry_while_full<T>(&mut self, mut action: impl FnMut(&mut Wal) -> Result<T, Error>) -> Result<T, Error> {
-        let mut told = false;
+        let mut has_reported = false;
         loop {
             match action(&mut self.wal) {
                 Err(error) if error.is_disk_full() => {
-                    if !std::mem::replace(&mut told, true) {
+                    if !std::mem::replace(&mut has_reported, true) {
                         tracing::error!(lane = self.lane, %error, "no space for the WAL: writes wait");
                         self.events.send(LaneEvent::DiskFull(true));
                     }
@@ -135,7 +134,7 @@ impl WalThread {
                     std::thread::sleep(FULL_DISK_PAUSE);
                 }
                 result => {
-                    if told {
+                    if has_reported {
                         tracing::info!(lane = self.lane, "there is space for the WAL again");
                         self.events.send(LaneEvent::DiskFull(false));
                     }

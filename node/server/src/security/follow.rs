@@ -6,7 +6,10 @@
 //!                                                  └─ a lower version: a recovery has lost one ─▶ this member writes its copy back
 //! ```
 //!
-//! Polling also covers restarts, network faults and changes of the leader.
+//! # Why members poll
+//!
+//! Pushing the policy would be faster, but would need separate code for restarts, network faults and leader changes.
+//! Polling covers all of them.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -4,8 +4,15 @@
 //!  initial settings ─▶ file `policy` ─▶ map group (follow.rs) ─▶ InEffect ─▶ http::gate, peers
 //! ```
 //!
-//! A member never goes back to a lower version. After its start, clients wait until it has the current one. If the map group does not
-//! respond, it continues with its copy. Without a copy, it serves no client.
+//! After a member starts, clients wait until it has the current policy. If the map group does not respond, the member
+//! continues with its copy. Without a copy, it serves no client.
+//!
+//! # Invariants
+//!
+//! - No member goes back to a lower version of the policy, not even in a recovery.
+//! - No member with a certificate serves clients before it knows whether there is a policy.
+//!
+//! `steps`, `http::gate` and `http::caller` have the invariants of TLS steps, tokens and rights.
 
 pub(crate) mod audit;
 pub(crate) mod follow;
@@ -25,19 +32,18 @@ use self::audit::Audit;
 pub(crate) use self::handshake::{Transport, connect};
 use crate::config::Config;
 
-/// Why the security settings can't be used.
+/// An error while loading the security settings.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A TLS file is missing or wrong.
     #[error(transparent)]
     Tls(#[from] annulus_tls::Error),
-    /// The audit log can't be opened.
     #[error("the audit log `{0}` can't be opened")]
     Audit(String, #[source] std::io::Error),
     /// The policy has a form that this release does not know.
     #[error("the policy of the store can't be read; start this member with a newer release")]
     Policy(#[from] serde_json::Error),
-    /// The member could not reach the others.
+    /// Without a certificate, the member would not be able to reach the others.
     #[error("the members of this store use TLS; start this member with --tls-cert, --tls-key and --tls-ca")]
     NoCertificate,
 }

@@ -4,8 +4,11 @@
 //!  Off ◀──▶ Accept ◀──▶ Connect ───▶ Required
 //! ```
 //!
-//! Before each step to the right, every member must respond over mutual TLS, and have the current step in effect. Before the last one,
-//! none may have a plain link.
+//! # Invariants
+//!
+//! No TLS step starts before all members have finished the previous one. Before each step to the right, every member
+//! must respond over mutual TLS, and have the current step in effect. Before the last step, no member may have a plain
+//! link.
 
 use annulus_access::{MemberSecurity, MemberTlsStep};
 use annulus_core::map::{Map, Member};
@@ -23,11 +26,11 @@ pub(crate) async fn obstacles(security: &Security, map: &Map, current: MemberTls
             "this member has no certificate; start all members with --tls-cert, --tls-key and --tls-ca".to_owned(),
         ];
     };
-    let ask = async |member: &Member| {
+    let obstacle_of = async |member: &Member| {
         let status = identify::security(tls, member).await;
         status.and_then(|status| check(&status, current)).err().map(|reason| format!("{}: {reason}", member.name))
     };
-    stream::iter(&map.members).map(ask).buffered(CONCURRENCY).filter_map(std::future::ready).collect().await
+    stream::iter(&map.members).map(obstacle_of).buffered(CONCURRENCY).filter_map(std::future::ready).collect().await
 }
 
 fn check(member: &MemberSecurity, current: MemberTlsStep) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! One machine of `annulus_core::txn`, from its beginning to its end.
+//! Runs one state machine of `annulus_core::txn` to completion.
 
 use std::future::{Future, ready};
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::txn::{Command, FinishResult, FinishStep, Outcome};
-use annulus_core::txn::{Ask, Coordinator, Machine, Recovery, Snapshot, Turn};
+use annulus_core::txn::{Coordinator, GroupRequest, Machine, Recovery, Snapshot, Turn};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
@@ -16,14 +16,14 @@ use tokio::time::{Instant, sleep_until};
 use super::finisher::Finisher;
 use crate::router::Router;
 
-/// How long is waited for what ends a transaction, after its time is over or its answer is given.
-const SETTLING: Duration = Duration::from_secs(2);
+/// Timeout of the requests that finish a transaction after its deadline, or after its outcome was returned.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What can be driven within a time.
+/// A state machine with a deadline.
 pub(super) trait Timed: Machine {
-    /// The time is over.
+    /// Called when the deadline has passed.
     fn give_up(&mut self) -> Turn<Self::Answer>;
-    /// How many attempts it has made.
+    /// Returns the number of attempts so far.
     fn attempts(&self) -> u32;
 }
 
@@ -57,10 +57,10 @@ impl Timed for Snapshot {
     }
 }
 
-type Asking = Pin<Box<dyn Future<Output = (u32, Reply)>>>;
+type PendingReply = Pin<Box<dyn Future<Output = (u32, Reply)>>>;
 
-/// Drives a machine to its end. The answer goes to whoever waits for it as soon as there is one; if there is none by the
-/// deadline, the machine is told, and has [`SETTLING`] to find one.
+/// Runs a machine to completion, and sends its outcome as soon as it is known. At the deadline, the machine gives up
+/// and has [`FINISH_TIMEOUT`] to determine the outcome.
 pub(super) async fn drive<R: Router + 'static, M: Timed>(
     router: Rc<R>,
     finisher: Rc<Finisher<R>>,
@@ -69,41 +69,42 @@ pub(super) async fn drive<R: Router + 'static, M: Timed>(
     answer: oneshot::Sender<(M::Answer, u32)>,
 ) {
     let mut answer = Some(answer);
-    let mut asking = FuturesUnordered::<Asking>::new();
+    let mut in_flight = FuturesUnordered::<PendingReply>::new();
     let mut gave_up = false;
     let mut wakes_at = None;
     let mut turn = machine.begin();
     loop {
-        if let Some((answer, given)) = turn.answer.and_then(|given| answer.take().zip(Some(given))) {
-            // Whoever asked may be gone.
-            let _ = answer.send((given, machine.attempts()));
+        if let Some((answer, outcome)) = turn.answer.and_then(|outcome| answer.take().zip(Some(outcome))) {
+            // The receiver may have been dropped.
+            let _ = answer.send((outcome, machine.attempts()));
         }
-        let until = if gave_up || answer.is_none() { Instant::now() + SETTLING } else { deadline };
+        let until = if gave_up || answer.is_none() { Instant::now() + FINISH_TIMEOUT } else { deadline };
         let is_last = turn.is_over && !turn.asks.is_empty();
-        asking.extend(turn.asks.into_iter().map(|ask| ask_group(&router, &finisher, ask, until)));
+        in_flight.extend(turn.asks.into_iter().map(|request| send_request(&router, &finisher, request, until)));
         wakes_at = turn.wake_in.map(|wait| Instant::now() + wait).or(wakes_at);
         if is_last {
-            // Nobody waits for the answers, but it must have been asked.
-            while asking.next().await.is_some() {}
+            // The replies are not needed, but the requests must be sent.
+            while in_flight.next().await.is_some() {}
         }
         if turn.is_over {
             return;
         }
-        if asking.is_empty() && wakes_at.is_none() {
-            // It waits for nothing, so nothing will come: a bug of the core's, but no reason to wait for ever.
-            tracing::error!("a transaction waits for nothing");
+        if in_flight.is_empty() && wakes_at.is_none() {
+            // The machine can't make progress. That is a bug in the core, but it must not hang this task.
+            tracing::error!("a transaction is stuck without a pending request or timer");
             return;
         }
         let times_out = !gave_up && answer.is_some();
         turn = tokio::select! {
-            Some((number, reply)) = asking.next() => {
+            Some((number, reply)) = in_flight.next() => {
                 if times_out && Instant::now() >= deadline {
-                    // This member may have stood still for so long that others have forgotten what they have answered to.
+                    // This process may have been paused until the partitions have forgotten the attempt. Do not commit
+                    // on late replies.
                     gave_up = true;
                     let mut last = machine.give_up();
-                    let heard = machine.hear(number, reply);
-                    last.asks.extend(heard.asks);
-                    Turn { answer: last.answer.or(heard.answer), is_over: last.is_over || heard.is_over, ..last }
+                    let next = machine.hear(number, reply);
+                    last.asks.extend(next.asks);
+                    Turn { answer: last.answer.or(next.answer), is_over: last.is_over || next.is_over, ..last }
                 } else {
                     machine.hear(number, reply)
                 }
@@ -120,9 +121,14 @@ pub(super) async fn drive<R: Router + 'static, M: Timed>(
     }
 }
 
-/// Steps towards an end take along what their group can close, and nobody waits for that; everything else goes by itself.
-fn ask_group<R: Router + 'static>(router: &Rc<R>, finisher: &Rc<Finisher<R>>, ask: Ask, until: Instant) -> Asking {
-    let Ask { number, group, operation } = ask;
+/// Sends a request of the machine. Finish steps go through the [`Finisher`], which defers and batches `Close` steps.
+fn send_request<R: Router + 'static>(
+    router: &Rc<R>,
+    finisher: &Rc<Finisher<R>>,
+    request: GroupRequest,
+    until: Instant,
+) -> PendingReply {
+    let GroupRequest { number, group, operation } = request;
     let timeout = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
     match operation {
         Operation::Txn(Command::Finish(mut steps)) if steps.len() == 1 => {

@@ -1,5 +1,7 @@
-//! Steps that end transactions, to the leaders of their groups. They wait there for company, so each goes at once; that a
-//! transaction can be closed is told with the next step for its group, or after a while.
+//! Sends the finish steps of transactions to group leaders.
+//!
+//! Leaders batch these steps, so each is sent immediately. Only `Close` steps are deferred: they are sent with the next
+//! step for the same group, or after a delay.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,20 +16,22 @@ use tokio::time::sleep;
 
 use crate::router::Router;
 
-/// Most steps in one request.
+/// Maximum number of steps in one request.
 const MAX_STEPS: usize = 256;
-/// How long it may take until a group is told that a transaction can be closed.
+/// Maximum delay of a `Close` step.
 const CLOSED_WITHIN: Duration = Duration::from_millis(250);
-/// How long its answer is waited for, which nobody needs.
+/// Timeout of a batch of `Close` steps. Its reply is ignored.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-const _: () =
-    assert!(CLOSED_WITHIN.as_millis() * 2 < ABANDONED_AFTER_MS as u128, "what is to be closed is not abandoned");
+const _: () = assert!(
+    CLOSED_WITHIN.as_millis() * 2 < ABANDONED_AFTER_MS as u128,
+    "a transaction must be closed before it counts as abandoned"
+);
 
-/// The steps of one I/O thread.
+/// Batches the finish steps of one I/O thread.
 pub(super) struct Finisher<R> {
     router: Rc<R>,
-    /// By group: what can be closed. Not empty while [`Finisher::tell_closable`] is to come.
+    /// Deferred `Close` steps by group. The map is not empty while [`Finisher::flush_closable`] is scheduled.
     closable: RefCell<HashMap<GroupId, Vec<FinishStep>>>,
 }
 
@@ -36,7 +40,7 @@ impl<R: Router + 'static> Finisher<R> {
         Self { router, closable: RefCell::default() }
     }
 
-    /// Takes a step in a group. The answer is that to an operation with this step alone.
+    /// Sends a step with the group's deferred `Close` steps. The reply has only the result of `step`.
     pub(super) fn finish(
         finisher: &Rc<Self>,
         group: GroupId,
@@ -57,29 +61,29 @@ impl<R: Router + 'static> Finisher<R> {
         }
     }
 
-    /// Has a group close a transaction, at some time. If that is lost, the group finds it abandoned.
+    /// Defers a `Close` step. If it is lost, the group later treats the transaction as abandoned.
     pub(super) fn close_later(finisher: &Rc<Self>, group: GroupId, id: Id) {
         let mut closable = finisher.closable.borrow_mut();
         if closable.is_empty() {
-            tokio::task::spawn_local(Rc::clone(finisher).tell_closable());
+            tokio::task::spawn_local(Rc::clone(finisher).flush_closable());
         }
         closable.entry(group).or_default().push(FinishStep::Close { id });
     }
 
-    /// Tells every group what it can close, if it was not told meanwhile.
-    async fn tell_closable(self: Rc<Self>) {
+    /// Waits, and then sends all `Close` steps that are still deferred.
+    async fn flush_closable(self: Rc<Self>) {
         sleep(CLOSED_WITHIN).await;
         let closable = std::mem::take(&mut *self.closable.borrow_mut());
-        let told = closable.into_iter().flat_map(|(group, steps)| {
+        let batches = closable.into_iter().flat_map(|(group, steps)| {
             let parts: Vec<Vec<FinishStep>> = steps.chunks(MAX_STEPS).map(<[FinishStep]>::to_vec).collect();
             parts.into_iter().map(move |steps| (group, steps))
         });
-        let told =
-            told.map(|(group, steps)| self.router.submit(group, Operation::Txn(Command::Finish(steps)), CLOSE_TIMEOUT));
-        futures_util::future::join_all(told).await;
+        let requests = batches
+            .map(|(group, steps)| self.router.submit(group, Operation::Txn(Command::Finish(steps)), CLOSE_TIMEOUT));
+        futures_util::future::join_all(requests).await;
     }
 
-    /// What a group can close that is told something now anyway; an empty entry stays.
+    /// Takes a group's deferred steps for one request. Its entry stays, because a flush is still scheduled.
     fn take_closable(&self, group: GroupId) -> Vec<FinishStep> {
         let mut closable = self.closable.borrow_mut();
         let Some(steps) = closable.get_mut(&group) else { return Vec::new() };

@@ -1,15 +1,16 @@
-//! Transactions, driven: the core says what to ask of which group (`annulus_core::txn`), and this asks.
+//! Runs the transaction state machines of `annulus_core::txn`, and sends their requests. See
+//! docs/transactions.md#commit-protocol.
 //!
 //! ```text
-//!  http/txn ─▶ run ─▶ Coordinator ──asks──▶ drive ──Router──▶ leaders
-//!               ▲         │   answer as soon as there is one; what is left is done in the background
+//!  http/txn ─▶ run ─▶ Coordinator ──requests──▶ drive ──Router──▶ leaders
+//!               ▲         │   outcome as soon as it is known; the rest runs in the background
 //!               └─────────┘
-//!  lanes ─ abandoned ─▶ Recoveries ─▶ Recovery ──asks──▶ drive
-//!                                        steps towards an end ─▶ Finisher: with what the same group can close
+//!  lanes ─ abandoned ─▶ Recoveries ─▶ Recovery ──requests──▶ drive
+//!                                        finish steps ─▶ Finisher: adds the group's `Close` steps
 //! ```
 //!
-//! Nothing here decides anything, but whether a transaction looks first: that is by how those before it fared. A client that goes
-//! away leaves its transaction to go on to its end.
+//! This module makes one decision, based on recent contention: whether a transaction checks its conditions before it
+//! takes holds. A transaction runs to completion even if its client disconnects.
 
 mod drive;
 mod finisher;
@@ -39,12 +40,11 @@ use finisher::Finisher;
 
 pub use recoveries::{Found, recover_abandoned};
 
-/// Most transactions that one I/O thread has under way, those in the background counted.
+/// Maximum number of running transactions per I/O thread, including those that finish in the background.
 const MAX_RUNNING: usize = 8192;
-/// When so many of 1024 (the last ones counting most, an eighth each) took more than one attempt, or failed a condition, the next ones
-/// look before they hold anything.
+/// From this contention (out of 1024), transactions check their conditions before they take holds.
 const CONTENDED: u32 = 300;
-/// A transaction that takes longer is told of in the log.
+/// Slower transactions are logged.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// The transactions of one I/O thread.
@@ -52,7 +52,8 @@ pub struct Transactions<R> {
     router: Rc<R>,
     finisher: Rc<Finisher<R>>,
     running: Rc<Cell<usize>>,
-    /// How many of the last transactions with conditions over several partitions met others: of 1024, the last ones counting most.
+    /// Share (out of 1024) of recent conditional multi-partition transactions that needed a retry or failed a
+    /// condition. It is a moving average in which the newest transaction weighs an eighth.
     contention: Rc<Cell<u32>>,
     metrics: Arc<Metrics>,
 }
@@ -65,7 +66,7 @@ impl<R> Clone for Transactions<R> {
     }
 }
 
-/// One that is under way.
+/// Counts a running transaction until it is dropped.
 struct Running(Rc<Cell<usize>>);
 
 impl Drop for Running {
@@ -74,19 +75,16 @@ impl Drop for Running {
     }
 }
 
-/// What came of a transaction, and what it took.
+/// The result of a transaction, with its number of attempts and partitions.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What came of it.
     pub answer: Answer,
-    /// How many attempts were made.
     pub attempts: u32,
-    /// How many partitions it touches.
     pub partitions: usize,
 }
 
 impl<R: Router + 'static> Transactions<R> {
-    /// For the thread that this is called on.
+    /// Creates the instance for the current I/O thread.
     pub fn new(router: Rc<R>, metrics: Arc<Metrics>) -> Self {
         let finisher = Rc::new(Finisher::new(Rc::clone(&router)));
         Self { router, finisher, running: Rc::default(), contention: Rc::default(), metrics }
@@ -100,55 +98,55 @@ impl<R: Router + 'static> Transactions<R> {
         Some(Running(Rc::clone(&self.running)))
     }
 
-    /// Makes a transaction happen within this time. `priority`: microseconds since 1970, or about that. When its time is over
-    /// it takes up to two seconds more to find out that it has done nothing.
+    /// Runs a transaction. `priority` is roughly the Unix time in microseconds. After `timeout`, it takes up to two
+    /// more seconds to confirm that nothing was changed.
     pub async fn run(&self, map: &Map, transaction: Transaction, priority: u64, timeout: Duration) -> Outcome {
-        let (began, number) = (Instant::now(), rand::rng().next_u64());
+        let (started, number) = (Instant::now(), rand::rng().next_u64());
         let name = transaction.name.clone();
         let has_conditions = !transaction.conditions.is_empty();
         let coordinator = Coordinator::new(transaction, partition_of(map), number, priority);
-        let looks_first = self.contention.get() >= CONTENDED;
-        let coordinator = if looks_first { coordinator.look_first() } else { coordinator };
+        let checks_first = self.contention.get() >= CONTENDED;
+        let coordinator = if checks_first { coordinator.look_first() } else { coordinator };
         let partitions = coordinator.participants();
         let Some(running) = self.begin() else {
             let answer = Answer::Failed(Failure::Refused(Refusal::Busy));
             let outcome = Outcome { answer, attempts: 0, partitions };
-            observe(&self.metrics, &name, &outcome, began);
+            observe(&self.metrics, &name, &outcome, started);
             return outcome;
         };
         let (sender, receiver) = oneshot::channel();
-        let driving = drive(Rc::clone(&self.router), Rc::clone(&self.finisher), coordinator, began + timeout, sender);
+        let driving = drive(Rc::clone(&self.router), Rc::clone(&self.finisher), coordinator, started + timeout, sender);
         let (outcome_sender, outcome_receiver) = oneshot::channel();
         let (metrics, contention) = (Arc::clone(&self.metrics), Rc::clone(&self.contention));
-        let telling = async move {
+        let reporting = async move {
             let (answer, attempts) = receiver.await.unwrap_or((Answer::Unknown(UnknownCause::NoReply), 0));
             let outcome = Outcome { answer, attempts, partitions };
             if has_conditions && partitions > 1 {
-                let met = attempts > 1 || matches!(outcome.answer, Answer::Committed { then: false, .. });
-                contention.set(contention.get() * 7 / 8 + if met { 128 } else { 0 });
+                let is_contended = attempts > 1 || matches!(outcome.answer, Answer::Committed { then: false, .. });
+                contention.set(contention.get() * 7 / 8 + if is_contended { 128 } else { 0 });
             }
-            observe(&metrics, &name, &outcome, began);
-            // Whoever asked may be gone.
+            observe(&metrics, &name, &outcome, started);
+            // The caller may have been dropped.
             let _ = outcome_sender.send(outcome);
         };
-        // It goes on when its client is gone, or has its answer.
+        // The task continues after the client has disconnected or has received the outcome.
         tokio::task::spawn_local(async move {
-            tokio::join!(driving, telling);
+            tokio::join!(driving, reporting);
             drop(running);
         });
         let unknown = Answer::Unknown(UnknownCause::NoReply);
         outcome_receiver.await.unwrap_or(Outcome { answer: unknown, attempts: 0, partitions })
     }
 
-    /// Some keys as they were at one moment.
+    /// Reads keys at one point in time, without holds.
     pub async fn snapshot(&self, map: &Map, keys: Vec<Key>, timeout: Duration) -> Seen {
-        let began = Instant::now();
+        let started = Instant::now();
         let seen = match self.begin() {
             None => Seen::Refused(Refusal::Busy),
             Some(_running) => {
                 let (sender, receiver) = oneshot::channel();
                 let snapshot = Snapshot::new(keys, partition_of(map));
-                let deadline = began + timeout;
+                let deadline = started + timeout;
                 drive(Rc::clone(&self.router), Rc::clone(&self.finisher), snapshot, deadline, sender).await;
                 receiver.await.map_or(Seen::Refused(Refusal::TimedOut), |(seen, _)| seen)
             }
@@ -158,11 +156,11 @@ impl<R: Router + 'static> Transactions<R> {
             Seen::Changing => TxnOutcome::Conflict,
             Seen::ReadsTooMuch | Seen::Refused(_) => TxnOutcome::Failed,
         };
-        self.metrics.txns.observe(TxnKind::Snapshot, outcome, 0, began.elapsed());
+        self.metrics.txns.observe(TxnKind::Snapshot, outcome, 0, started.elapsed());
         seen
     }
 
-    /// Brings an attempt that was found in a partition to its end. `None`: a partition could not be asked in time.
+    /// Finishes an abandoned attempt, and returns its decision. Returns `None` if a partition did not reply in time.
     pub async fn recover(&self, pointer: Pointer, found_in: PartitionId, timeout: Duration) -> Option<Decision> {
         let (sender, receiver) = oneshot::channel();
         let (name, anchor) = (pointer.id.name.clone(), pointer.anchor);
@@ -177,15 +175,15 @@ impl<R: Router + 'static> Transactions<R> {
             None => "unknown",
         };
         self.metrics.txns.observe_recovery(decided);
-        tracing::info!(transaction = %shown(&name), %found_in, %anchor, decided, "ended an abandoned transaction");
+        tracing::info!(transaction = %display_name(&name), %found_in, %anchor, decided, "ended an abandoned transaction");
         decision
     }
 }
 
-/// Counts a transaction that has its answer, and tells of it if it was slow.
-fn observe(metrics: &Metrics, name: &Name, outcome: &Outcome, began: Instant) {
+/// Records the metrics of a transaction, and logs it if it was slow.
+fn observe(metrics: &Metrics, name: &Name, outcome: &Outcome, started: Instant) {
     let Outcome { answer, attempts, partitions } = outcome;
-    let came_of_it = match answer {
+    let label = match answer {
         Answer::Committed { then: true, .. } => TxnOutcome::Committed,
         Answer::Committed { then: false, .. } => TxnOutcome::ConditionFailed,
         Answer::Failed(Failure::Conflict) => TxnOutcome::Conflict,
@@ -193,16 +191,16 @@ fn observe(metrics: &Metrics, name: &Name, outcome: &Outcome, began: Instant) {
         Answer::Unknown(_) => TxnOutcome::Unknown,
     };
     let kind = if *partitions == 1 { TxnKind::One } else { TxnKind::Several };
-    let took = began.elapsed();
-    metrics.txns.observe(kind, came_of_it, *attempts, took);
+    let took = started.elapsed();
+    metrics.txns.observe(kind, label, *attempts, took);
     if took > SLOW {
-        let (outcome, took_ms) = (came_of_it.name(), took.as_millis() as u64);
-        tracing::info!(transaction = %shown(name), partitions, attempts, took_ms, outcome, "a transaction was slow");
+        let (outcome, took_ms) = (label.name(), took.as_millis() as u64);
+        tracing::info!(transaction = %display_name(name), partitions, attempts, took_ms, outcome, "a transaction was slow");
     }
 }
 
-/// A name as it is shown.
-fn shown(name: &Name) -> impl std::fmt::Display + '_ {
+/// Formats a name for the log.
+fn display_name(name: &Name) -> impl std::fmt::Display + '_ {
     name.bytes().escape_ascii()
 }
 

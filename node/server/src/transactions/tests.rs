@@ -1,4 +1,4 @@
-//! Driving, before a router that answers what it is told to, and when.
+//! Tests of the transaction driver, with a fake router that can delay and lose replies.
 
 use std::cell::RefCell;
 use std::future::{Future, pending};
@@ -7,7 +7,7 @@ use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply, UnknownCause};
 use annulus_core::map::{Member, MemberState};
 use annulus_core::partition::txn::{
-    Action, Command, Done, FinishResult, FinishStep, Finished, Id, Outcome as Said, Prepare, Prepared,
+    Action, Command, Done, FinishResult, FinishStep, Finished, Id, Outcome as TxnReply, Prepare, Prepared,
 };
 use annulus_core::partition::{Item, Many};
 use annulus_core::recovery;
@@ -22,7 +22,7 @@ use crate::router::{BootstrapError, Identified, Leadership, NodeStatus};
 const LONG: Duration = Duration::from_secs(20);
 const ABORTED: FinishResult = FinishResult::Decided(Decision::Abort);
 
-/// What can be asked.
+/// The kind of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Prepare,
@@ -31,13 +31,13 @@ enum Kind {
     Read,
 }
 
-/// Prepares everything, decides what it is asked to, and holds back the answers that it is told to hold back.
+/// Accepts every prepare and decision. Delays the replies to the kinds in `held`.
 struct Fake {
-    asked: RefCell<Vec<(GroupId, Operation)>>,
+    submitted: RefCell<Vec<(GroupId, Operation)>>,
     held: watch::Sender<Vec<Kind>>,
-    /// How steps are answered.
+    /// Returns the result of a finish step.
     settles: fn(&FinishStep) -> FinishResult,
-    /// Nobody says what came of steps.
+    /// If set, finish steps have an unknown outcome.
     loses_steps: Cell<bool>,
 }
 
@@ -48,17 +48,17 @@ impl Fake {
             FinishStep::Resolve { .. } | FinishStep::Close { .. } => FinishResult::Done,
         };
         let held = watch::Sender::new(held.to_vec());
-        Rc::new(Self { asked: RefCell::default(), held, settles, loses_steps: Cell::new(false) })
+        Rc::new(Self { submitted: RefCell::default(), held, settles, loses_steps: Cell::new(false) })
     }
 
     fn release(&self) {
         self.held.send_replace(Vec::new());
     }
 
-    /// The steps that each group was sent, one entry after the other.
+    /// Returns the finish requests in the order in which they were sent.
     fn entries(&self) -> Vec<(GroupId, Vec<FinishStep>)> {
-        let asked = self.asked.borrow();
-        let entries = asked.iter().filter_map(|(group, operation)| match operation {
+        let submitted = self.submitted.borrow();
+        let entries = submitted.iter().filter_map(|(group, operation)| match operation {
             Operation::Txn(Command::Finish(steps)) => Some((*group, steps.clone())),
             _ => None,
         });
@@ -66,10 +66,10 @@ impl Fake {
     }
 
     fn count(&self, kind: Kind) -> usize {
-        self.asked.borrow().iter().filter(|(_, operation)| kind_of(operation) == kind).count()
+        self.submitted.borrow().iter().filter(|(_, operation)| kind_of(operation) == kind).count()
     }
 
-    /// Waits until this was asked so often.
+    /// Waits until `count` operations of this kind were submitted.
     async fn until(&self, kind: Kind, count: usize) {
         let mut tick = tokio::time::interval(Duration::from_millis(1));
         while self.count(kind) < count {
@@ -89,7 +89,7 @@ fn kind_of(operation: &Operation) -> Kind {
 
 impl Router for Fake {
     async fn submit(&self, group: GroupId, operation: Operation, _: Duration) -> Reply {
-        self.asked.borrow_mut().push((group, operation.clone()));
+        self.submitted.borrow_mut().push((group, operation.clone()));
         let mut held = self.held.subscribe();
         let kind = kind_of(&operation);
         if held.wait_for(|held| !held.contains(&kind)).await.is_err() {
@@ -98,23 +98,23 @@ impl Router for Fake {
         match operation {
             Operation::Txn(Command::Prepare(Prepare { part, participants, .. })) => {
                 let then = part.then.iter().map(|_| Done::Put(7)).collect();
-                Reply::Txn(Said::Prepared(Prepared { holds: true, then, otherwise: Vec::new(), participants }))
+                Reply::Txn(TxnReply::Prepared(Prepared { holds: true, then, otherwise: Vec::new(), participants }))
             }
             Operation::Txn(Command::Probe(id)) => {
                 let decision = Decision::Abort;
-                Reply::Txn(Said::Finished(Finished { id, decision, results: None, participants: Vec::new() }))
+                Reply::Txn(TxnReply::Finished(Finished { id, decision, results: None, participants: Vec::new() }))
             }
             Operation::Txn(Command::Finish(_)) if self.loses_steps.get() => {
                 Reply::OutcomeUnknown(UnknownCause::NoReply)
             }
             Operation::Txn(Command::Finish(steps)) => {
-                Reply::Txn(Said::Finish(steps.iter().map(self.settles).collect()))
+                Reply::Txn(TxnReply::Finish(steps.iter().map(self.settles).collect()))
             }
             Operation::GetMany { keys, .. } => {
                 let item = Item { version: 7, value: Bytes::from_static(b"v"), ttl_ms: None };
                 Reply::Many(Many { items: vec![Some(item); keys.len()], deletions: 0 })
             }
-            other => panic!("not of transactions: {other:?}"),
+            other => panic!("not a transaction operation: {other:?}"),
         }
     }
 
@@ -131,19 +131,19 @@ impl Router for Fake {
     }
 
     fn status(&self) -> NodeStatus {
-        panic!("nobody asks how it is")
+        panic!("not used by transactions")
     }
 
     async fn bootstrap(&self, _: Map) -> Result<(), BootstrapError> {
-        panic!("nobody bootstraps")
+        panic!("not used by transactions")
     }
 
     async fn identify(&self, _: &str) -> Result<Identified, String> {
-        panic!("nobody joins")
+        panic!("not used by transactions")
     }
 
     async fn evict(&self, _: Duration) -> usize {
-        panic!("nobody evicts")
+        panic!("not used by transactions")
     }
 
     async fn recovery_step(&self, _: Option<&str>, _: recovery::Request) -> Result<recovery::Survey, String> {
@@ -203,8 +203,8 @@ fn transactions(fake: &Rc<Fake>) -> Transactions<Fake> {
     Transactions::new(Rc::clone(fake), Arc::new(Metrics::new()))
 }
 
-/// Waits until nothing is under way.
-async fn at_rest(transactions: &Transactions<Fake>) {
+/// Waits until no transaction is running.
+async fn wait_until_idle(transactions: &Transactions<Fake>) {
     let mut tick = tokio::time::interval(Duration::from_millis(1));
     while transactions.running.get() > 0 {
         tick.tick().await;
@@ -212,7 +212,7 @@ async fn at_rest(transactions: &Transactions<Fake>) {
 }
 
 #[test]
-fn the_answer_comes_while_the_end_is_still_to_come() {
+fn the_outcome_is_returned_before_the_finish_steps_complete() {
     local(async || {
         let fake = Fake::new(&[Kind::Finish]);
         let transactions = transactions(&fake);
@@ -221,17 +221,21 @@ fn the_answer_comes_while_the_end_is_still_to_come() {
         assert_eq!(outcome.answer, Answer::Committed { then: true, results });
         assert_eq!((outcome.attempts, outcome.partitions, transactions.running.get()), (1, 2, 1));
         fake.release();
-        at_rest(&transactions).await;
-        let told: Vec<_> = fake.entries().into_iter().map(|(group, steps)| (group, steps.len())).collect();
-        assert_eq!(told, GROUPS.map(|partition| (partition.group(), 1)), "both are told at once");
-        // That they can close it comes later.
+        wait_until_idle(&transactions).await;
+        let sent: Vec<_> = fake.entries().into_iter().map(|(group, steps)| (group, steps.len())).collect();
+        assert_eq!(
+            sent,
+            GROUPS.map(|partition| (partition.group(), 1)),
+            "both partitions get the decision immediately"
+        );
+        // The `Close` steps follow later.
         fake.until(Kind::Finish, 4).await;
         assert!(fake.entries()[2..].iter().all(|(_, steps)| matches!(steps[..], [FinishStep::Close { .. }])));
     });
 }
 
 #[test]
-fn a_client_that_goes_away_does_not_stop_what_it_has_begun() {
+fn a_transaction_continues_after_its_caller_is_dropped() {
     local(async || {
         let fake = Fake::new(&[Kind::Prepare]);
         let transactions = transactions(&fake);
@@ -241,7 +245,7 @@ fn a_client_that_goes_away_does_not_stop_what_it_has_begun() {
             () = fake.until(Kind::Prepare, 2) => {}
         }
         fake.release();
-        at_rest(&transactions).await;
+        wait_until_idle(&transactions).await;
         let then = |steps: &[FinishStep]| matches!(steps, [FinishStep::Decide { decision: Decision::Then, .. }]);
         assert!(fake.entries().iter().all(|(_, steps)| then(steps)));
         let text = transactions.metrics.encode().unwrap();
@@ -250,7 +254,7 @@ fn a_client_that_goes_away_does_not_stop_what_it_has_begun() {
 }
 
 #[test]
-fn when_the_time_is_over_it_is_aborted_and_if_nobody_says_so_it_is_not_known() {
+fn a_timeout_aborts_and_an_unconfirmed_abort_is_unknown() {
     local(async || {
         for loses_steps in [false, true] {
             let fake = Fake::new(&[Kind::Prepare]);
@@ -263,13 +267,13 @@ fn when_the_time_is_over_it_is_aborted_and_if_nobody_says_so_it_is_not_known() {
             let (group, steps) = &fake.entries()[0];
             assert_eq!(*group, GROUPS[0].group());
             assert!(matches!(steps[..], [FinishStep::Decide { decision: Decision::Abort, .. }]), "{steps:?}");
-            at_rest(&transactions).await;
+            wait_until_idle(&transactions).await;
         }
     });
 }
 
 #[test]
-fn a_snapshot_that_is_not_answered_in_time_is_refused() {
+fn a_snapshot_without_replies_times_out() {
     local(async || {
         let fake = Fake::new(&[Kind::Read]);
         let transactions = transactions(&fake);
@@ -283,7 +287,7 @@ fn a_snapshot_that_is_not_answered_in_time_is_refused() {
 }
 
 #[test]
-fn no_more_are_under_way_than_so_many() {
+fn running_transactions_are_limited() {
     local(async || {
         let fake = Fake::new(&[]);
         let transactions = transactions(&fake);
@@ -291,7 +295,7 @@ fn no_more_are_under_way_than_so_many() {
         let outcome = transactions.run(&map(), transaction(), 1, LONG).await;
         assert_eq!(outcome.answer, Answer::Failed(Failure::Refused(Refusal::Busy)));
         let seen = transactions.snapshot(&map(), keys().to_vec(), LONG).await;
-        assert_eq!((seen, fake.asked.borrow().len()), (Seen::Refused(Refusal::Busy), 0));
+        assert_eq!((seen, fake.submitted.borrow().len()), (Seen::Refused(Refusal::Busy), 0));
     });
 }
 
@@ -301,7 +305,7 @@ fn step(attempt: u32) -> FinishStep {
 }
 
 #[test]
-fn what_can_be_closed_is_told_with_the_next_step_for_its_group_or_after_a_while() {
+fn close_steps_are_sent_with_the_next_step_or_after_a_delay() {
     local(async || {
         let fake = Fake::new(&[]);
         let finisher = Rc::new(Finisher::new(Rc::clone(&fake)));
@@ -312,8 +316,11 @@ fn what_can_be_closed_is_told_with_the_next_step_for_its_group_or_after_a_while(
             Finisher::close_later(&finisher, other, id);
         }
         let settle = |group| Finisher::finish(&finisher, group, step(0), LONG);
-        let told = Reply::Txn(Said::Finish(vec![ABORTED]));
-        assert_eq!((settle(one).await, settle(one).await, settle(one).await), (told.clone(), told.clone(), told));
+        let aborted = Reply::Txn(TxnReply::Finish(vec![ABORTED]));
+        assert_eq!(
+            (settle(one).await, settle(one).await, settle(one).await),
+            (aborted.clone(), aborted.clone(), aborted)
+        );
         fake.until(Kind::Finish, 5).await;
         let mut sizes: Vec<_> = fake.entries().into_iter().map(|(group, steps)| (group, steps.len())).collect();
         sizes[3..].sort_unstable_by_key(|(_, steps)| std::cmp::Reverse(*steps));
@@ -322,7 +329,7 @@ fn what_can_be_closed_is_told_with_the_next_step_for_its_group_or_after_a_while(
 }
 
 #[test]
-fn a_step_whose_outcome_is_not_known_is_told_so() {
+fn the_unknown_outcome_of_a_step_is_returned() {
     local(async || {
         let fake = Fake::new(&[]);
         fake.loses_steps.set(true);
@@ -333,7 +340,7 @@ fn a_step_whose_outcome_is_not_known_is_told_so() {
 }
 
 #[test]
-fn one_that_is_told_of_again_while_it_is_brought_to_its_end_is_so_once() {
+fn repeated_reports_start_only_one_recovery() {
     local(async || {
         let fake = Fake::new(&[Kind::Probe]);
         let transactions = transactions(&fake);
@@ -341,21 +348,21 @@ fn one_that_is_told_of_again_while_it_is_brought_to_its_end_is_so_once() {
         let recovering = recover_abandoned(transactions.clone(), receiver);
         let id = Id { name: Name::made_up(7), coordinator: 1, attempt: 0 };
         let found = (GROUPS[1].group(), Pointer { id, anchor: GROUPS[0] });
-        let telling = async {
+        let reporting = async {
             for _ in 0..3 {
                 sender.send(vec![found.clone(), found.clone()]).await.unwrap();
             }
             fake.until(Kind::Probe, 1).await;
             fake.release();
             fake.until(Kind::Finish, 1).await;
-            // It is over, so it is brought to its end once more when it is told of once more.
+            // After the recovery has ended, another report starts a new one.
             while fake.count(Kind::Probe) < 2 {
                 sender.send(vec![found.clone()]).await.unwrap();
                 tokio::task::yield_now().await;
             }
             drop(sender);
         };
-        tokio::join!(recovering, telling);
+        tokio::join!(recovering, reporting);
         let first = &fake.entries()[0];
         assert_eq!(first.0, GROUPS[1].group());
         assert!(matches!(first.1[..], [FinishStep::Resolve { decision: Decision::Abort, .. }]), "{first:?}");

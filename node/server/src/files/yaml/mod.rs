@@ -36,27 +36,27 @@ impl<'t> Documents<'t> {
         Ok(Self { text, roots: tree::parse(text)? })
     }
 
-    /// The documents that are not empty.
+    /// Iterates over the documents that are not empty.
     pub fn iter(&self) -> impl Iterator<Item = Value<'_>> {
         self.roots.iter().map(|node| Value { text: self.text, node }).filter(|document| !document.node.is_null())
     }
 }
 
 impl<'t> Value<'t> {
-    /// A field of an object.
+    /// Returns a field, if this is an object that has it.
     pub fn field(self, name: &str) -> Option<Self> {
         let Content::Object(fields) = &self.node.content else { return None };
         let field = fields.iter().find(|field| field.name == name)?;
         Some(Self { text: self.text, node: &field.value })
     }
 
-    /// The items of a list.
+    /// Iterates over the items, if this is a list.
     pub fn items(self) -> Option<impl Iterator<Item = Self>> {
         let Content::List(items) = &self.node.content else { return None };
         Some(items.iter().map(move |node| Self { text: self.text, node }))
     }
 
-    /// The text of a single value, as it is in the file.
+    /// Returns the text as written in the file, if this is a scalar.
     pub fn as_str(self) -> Option<&'t str> {
         let Content::Scalar(scalar) = &self.node.content else { return None };
         Some(&scalar.text)
@@ -66,12 +66,12 @@ impl<'t> Value<'t> {
     ///
     /// # Errors
     ///
-    /// It is not what `T` is read from.
+    /// The value does not match `T`.
     pub fn read<T: DeserializeOwned>(self) -> Result<T, Mistake> {
         decode::read(self.node).map_err(|fault| self.mistake_at(fault.at.unwrap_or(self.node.at), fault.to_string()))
     }
 
-    /// A mistake in this value.
+    /// Creates an error at the position of this value.
     pub fn mistake(self, reason: impl Into<String>) -> Mistake {
         self.mistake_at(self.node.at, reason)
     }

@@ -1,17 +1,17 @@
-//! The meaning of single words, as kubectl's YAML library (go-yaml v2) decides it.
+//! Resolves the types of scalars like kubectl's YAML library (go-yaml v2).
 
 /// A single value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Scalar {
     /// Without quotes and escapes.
     pub(super) text: String,
-    /// It is on one line without quotes, so that it may be more than text.
+    /// Unquoted and on one line. Only such a scalar can be a number, a boolean or null.
     pub(super) is_plain: bool,
 }
 
 /// The meaning of a value where no type is expected.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Meaning<'s> {
+pub(super) enum Resolved<'s> {
     Null,
     Bool(bool),
     Integer(i128),
@@ -59,15 +59,15 @@ impl Scalar {
         float.filter(|float| float.is_finite())
     }
 
-    pub(super) fn meaning(&self) -> Meaning<'_> {
+    pub(super) fn resolve(&self) -> Resolved<'_> {
         if self.is_null() {
-            return Meaning::Null;
+            return Resolved::Null;
         }
-        let other = || self.as_integer().map(Meaning::Integer).or_else(|| self.as_float().map(Meaning::Float));
-        self.as_bool().map(Meaning::Bool).or_else(other).unwrap_or(Meaning::Text(&self.text))
+        let other = || self.as_integer().map(Resolved::Integer).or_else(|| self.as_float().map(Resolved::Float));
+        self.as_bool().map(Resolved::Bool).or_else(other).unwrap_or(Resolved::Text(&self.text))
     }
 
-    /// The text of what may be a number, without its underscores.
+    /// Returns the text without underscores, if it starts like a number.
     fn number(&self) -> Option<String> {
         let begins = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
         let unsigned = self.text.strip_prefix(['+', '-']).unwrap_or(&self.text);
@@ -82,13 +82,13 @@ mod tests {
 
     /// Each line was compared with `kubectl annotate --local -f FILE a=b -o json`.
     #[test]
-    fn words_mean_what_they_mean_to_kubectl() {
-        let meaning = |text: &str| match (Scalar { text: text.to_owned(), is_plain: true }).meaning() {
-            Meaning::Null => "null".to_owned(),
-            Meaning::Bool(value) => value.to_string(),
-            Meaning::Integer(value) => value.to_string(),
-            Meaning::Float(value) => value.to_string(),
-            Meaning::Text(text) => format!("{text:?}"),
+    fn scalars_resolve_as_in_kubectl() {
+        let resolve = |text: &str| match (Scalar { text: text.to_owned(), is_plain: true }).resolve() {
+            Resolved::Null => "null".to_owned(),
+            Resolved::Bool(value) => value.to_string(),
+            Resolved::Integer(value) => value.to_string(),
+            Resolved::Float(value) => value.to_string(),
+            Resolved::Text(text) => format!("{text:?}"),
         };
         for (words, expected) in [
             ("|~|null|Null|NULL", "null"),
@@ -102,7 +102,7 @@ mod tests {
             ("-16|-0x10", "-16"),
         ] {
             for word in words.split('|') {
-                assert_eq!(meaning(word), expected, "{word}");
+                assert_eq!(resolve(word), expected, "{word}");
             }
         }
         for word in [
@@ -124,12 +124,12 @@ mod tests {
             "0o8",
             "<<",
         ] {
-            assert_eq!(meaning(word), format!("{word:?}"));
+            assert_eq!(resolve(word), format!("{word:?}"));
         }
         let quoted = |text: &str| Scalar { text: text.to_owned(), is_plain: false };
         for text in ["", "yes", "5", "null", "<<"] {
             let quoted = quoted(text);
-            assert!(quoted.meaning() == Meaning::Text(text) && !quoted.is_merge(), "{text}");
+            assert!(quoted.resolve() == Resolved::Text(text) && !quoted.is_merge(), "{text}");
         }
     }
 }

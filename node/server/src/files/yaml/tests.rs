@@ -42,7 +42,7 @@ fn spec(text: &str) -> Spec {
 }
 
 #[test]
-fn words_are_read_by_the_type_that_is_expected() {
+fn scalars_are_read_as_the_target_type() {
     let read = spec(
         "replicas: 0o3\npaused: yes\nweight: 1e2\nshare: 1\nimage: 1.10\npolicy: Never\nzones: [no, 010, 'null', !zone a, !!str yes]\n\
          settings: {level: off, size: 1_000}\nlabels:\n  on: |\n    two\n    lines\n  \"a\\tb\": y\n",
@@ -68,14 +68,14 @@ fn a_field_without_a_value_is_left_out() {
     ] {
         assert_eq!(spec(text), Spec::default(), "{text}");
     }
-    // But not one with a wrong name.
+    // An unknown field is still rejected.
     let mistake = read::<Spec>("paused: yes\nreplica:\n").unwrap_err();
     assert!(mistake.line == 2 && mistake.reason.starts_with("unknown field `replica`"), "{mistake}");
 }
 
-/// What kubectl 1.32 reads.
+/// The expected values are from kubectl 1.32.
 #[test]
-fn merges_are_those_of_kubectl() {
+fn merge_keys_work_as_in_kubectl() {
     let base = "a: &a {x: 1, y: 2}\nb: &b {y: 3, z: 4}\nc: ";
     for (object, expected) in [
         ("{<<: *a, x: 9}", json!({"x": 9, "y": 2})),

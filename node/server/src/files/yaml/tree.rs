@@ -1,8 +1,8 @@
-//! A YAML document as a tree whose nodes know where they are in the text.
+//! Parses a YAML document into a tree whose nodes have their position in the text.
 //!
-//! serde_yaml reports places only in errors, and hides how a value was written. Both follow from where the text that it lends out
-//! lies in the source. A number lends none, unless it is asked for as text, so each document is read twice: first its outline (what is
-//! a list, an object, a single value), then its values, all as text.
+//! serde_yaml reports positions only in errors, and hides whether a value was quoted. Both can be derived from the
+//! address of a string that it borrows from the source. It borrows the text of a number only if a string is requested.
+//! So each document is read twice: first its outline (lists, objects and scalars), then all scalars as strings.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,15 +16,15 @@ use super::scalar::Scalar;
 use crate::files::Mistake;
 use crate::files::wording::{plain, shown};
 
-/// Most values in a text, aliases written out.
+/// Maximum number of values, with aliases expanded.
 const MAX_NODES: usize = 100_000;
-/// Most bytes that are read of them, aliases written out.
+/// Maximum total size of the values, with aliases expanded.
 const MAX_BYTES: usize = 32 * 1024 * 1024;
 
-/// A value, and where it begins in the text.
+/// A value and its byte offset in the text.
 #[derive(Debug)]
 pub(super) struct Node {
-    /// For a list or an object in a field, where the name of the field begins.
+    /// For a list or an object in a field, the offset of the field's name.
     pub(super) at: usize,
     pub(super) content: Content,
 }
@@ -56,7 +56,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Mistake> {
     let documents = serde_yaml::Deserializer::from_str(text).zip(serde_yaml::Deserializer::from_str(text));
     let parse = |(first, second)| {
         let outline = source.outline().deserialize(first)?;
-        Filling { source: &source, outline: &outline, near: None }.deserialize(second)
+        NodeSeed { source: &source, outline: &outline, near: None }.deserialize(second)
     };
     documents.map(|document| parse(document).map_err(|error| source.explain(&error))).collect()
 }
@@ -75,8 +75,8 @@ impl<'t> Source<'t> {
         Self { text, nodes_left: Cell::new(MAX_NODES), bytes_left: Cell::new(MAX_BYTES), mistake: RefCell::default() }
     }
 
-    fn outline(&self) -> Outlining<'_, 't> {
-        Outlining { source: self }
+    fn outline(&self) -> OutlineSeed<'_, 't> {
+        OutlineSeed { source: self }
     }
 
     fn fail<E: de::Error>(&self, at: usize, reason: impl Into<String>) -> E {
@@ -84,7 +84,7 @@ impl<'t> Source<'t> {
         E::custom("the mistake is kept by the source")
     }
 
-    /// Takes from what is left of a limit.
+    /// Subtracts `count` from a remaining budget.
     fn take<E: de::Error>(&self, left: &Cell<usize>, count: usize) -> Result<(), E> {
         left.set(left.get().checked_sub(count).ok_or_else(|| {
             let reason =
@@ -94,7 +94,7 @@ impl<'t> Source<'t> {
         Ok(())
     }
 
-    /// The mistake behind an error.
+    /// Converts a serde_yaml error into a [`Mistake`].
     fn explain(&self, error: &serde_yaml::Error) -> Mistake {
         if let Some(mistake) = self.mistake.take() {
             return mistake;
@@ -102,7 +102,7 @@ impl<'t> Source<'t> {
         let place = error.location();
         let (line, column) = place.as_ref().map_or((1, 1), |place| (place.line(), place.column()));
         let message = error.to_string();
-        // The place is known, and the path stands before messages of serde.
+        // Remove the position, which is already known. The path precedes the message of serde.
         let stripped = message.replacen(&format!(" at line {line} column {column}"), "", 1);
         let (path, rest) = stripped.split_at(stripped.find("invalid ").unwrap_or_default());
         let is_tab = place.is_some_and(|place| self.text.as_bytes().get(place.index()) == Some(&b'\t'));
@@ -118,8 +118,8 @@ impl<'t> Source<'t> {
         Mistake { line, column, reason }
     }
 
-    /// A scalar of text that serde_yaml has lent out, and where it is.
-    fn lent(&self, text: &str) -> Option<(usize, Scalar)> {
+    /// Returns the offset and the scalar for a string that serde_yaml borrowed from the source.
+    fn locate(&self, text: &str) -> Option<(usize, Scalar)> {
         let at = text.as_ptr().addr().checked_sub(self.text.as_ptr().addr())?;
         let (before, rest) = self.text.split_at_checked(at)?;
         let after = rest.strip_prefix(text)?;
@@ -129,7 +129,7 @@ impl<'t> Source<'t> {
     }
 }
 
-/// What a value is.
+/// The structure of a value, without its content.
 enum Outline {
     /// The document is empty.
     Nothing,
@@ -141,11 +141,11 @@ enum Outline {
 
 /// Reads an [`Outline`].
 #[derive(Clone, Copy)]
-struct Outlining<'s, 't> {
+struct OutlineSeed<'s, 't> {
     source: &'s Source<'t>,
 }
 
-impl<'de> DeserializeSeed<'de> for Outlining<'_, '_> {
+impl<'de> DeserializeSeed<'de> for OutlineSeed<'_, '_> {
     type Value = Outline;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Outline, D::Error> {
@@ -162,7 +162,7 @@ macro_rules! scalars {
     )*};
 }
 
-impl<'de> Visitor<'de> for Outlining<'_, '_> {
+impl<'de> Visitor<'de> for OutlineSeed<'_, '_> {
     type Value = Outline;
 
     scalars! { visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_i128: i128, visit_u128: u128, visit_f64: f64 }
@@ -194,7 +194,7 @@ impl<'de> Visitor<'de> for Outlining<'_, '_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Outline, A::Error> {
         let mut outlines = Vec::new();
-        while fields.next_key_seed(Filling { source: self.source, outline: &Outline::Scalar, near: None })?.is_some() {
+        while fields.next_key_seed(NodeSeed { source: self.source, outline: &Outline::Scalar, near: None })?.is_some() {
             outlines.push(fields.next_value_seed(self)?);
         }
         Ok(Outline::Object(outlines))
@@ -209,14 +209,14 @@ impl<'de> Visitor<'de> for Outlining<'_, '_> {
 
 /// Reads a [`Node`] that has this outline.
 #[derive(Clone, Copy)]
-struct Filling<'s, 't> {
+struct NodeSeed<'s, 't> {
     source: &'s Source<'t>,
     outline: &'s Outline,
-    /// Where the name of its field begins.
+    /// Offset of the name of its field.
     near: Option<usize>,
 }
 
-impl<'de> DeserializeSeed<'de> for Filling<'_, '_> {
+impl<'de> DeserializeSeed<'de> for NodeSeed<'_, '_> {
     type Value = Node;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
@@ -229,13 +229,13 @@ impl<'de> DeserializeSeed<'de> for Filling<'_, '_> {
     }
 }
 
-impl Filling<'_, '_> {
+impl NodeSeed<'_, '_> {
     fn scalar(&self, at: Option<usize>, scalar: Scalar) -> Node {
         Node { at: at.unwrap_or_default(), content: Content::Scalar(scalar) }
     }
 }
 
-impl<'de> Visitor<'de> for Filling<'_, '_> {
+impl<'de> Visitor<'de> for NodeSeed<'_, '_> {
     type Value = Node;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -243,7 +243,7 @@ impl<'de> Visitor<'de> for Filling<'_, '_> {
     }
 
     fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> Result<Node, E> {
-        let Some((at, scalar)) = self.source.lent(text) else { return self.visit_str(text) };
+        let Some((at, scalar)) = self.source.locate(text) else { return self.visit_str(text) };
         self.source.take(&self.source.bytes_left, text.len())?;
         // An empty value has no place of its own.
         let at = self.near.filter(|_| text.is_empty()).unwrap_or(at);
@@ -260,7 +260,7 @@ impl<'de> Visitor<'de> for Filling<'_, '_> {
         let Outline::List(outlines) = self.outline else { return Err(de::Error::custom("the text has changed")) };
         let mut nodes = Vec::with_capacity(outlines.len());
         for outline in outlines {
-            nodes.extend(items.next_element_seed(Filling { outline, near: None, ..self })?);
+            nodes.extend(items.next_element_seed(NodeSeed { outline, near: None, ..self })?);
         }
         let at = self.near.or(nodes.first().map(|first: &Node| first.at)).unwrap_or_default();
         Ok(Node { at, content: Content::List(nodes) })
@@ -270,10 +270,10 @@ impl<'de> Visitor<'de> for Filling<'_, '_> {
         let Outline::Object(outlines) = self.outline else { return Err(de::Error::custom("the text has changed")) };
         let mut object = Object::default();
         for outline in outlines {
-            let Some(name) = fields.next_key_seed(Filling { outline: &Outline::Scalar, near: None, ..self })? else {
+            let Some(name) = fields.next_key_seed(NodeSeed { outline: &Outline::Scalar, near: None, ..self })? else {
                 break;
             };
-            let value = fields.next_value_seed(Filling { outline, near: Some(name.at), ..self })?;
+            let value = fields.next_value_seed(NodeSeed { outline, near: Some(name.at), ..self })?;
             let Content::Scalar(scalar) = name.content else { continue };
             let added = match scalar.is_merge() {
                 true => object.merge(value),
@@ -290,7 +290,7 @@ impl<'de> Visitor<'de> for Filling<'_, '_> {
 #[derive(Default)]
 struct Object {
     fields: Vec<Field>,
-    /// Where each field is in `fields`, and whether it only comes from a merge.
+    /// Index of each field in `fields`, and whether only a merge has set it.
     places: BTreeMap<String, (usize, bool)>,
 }
 

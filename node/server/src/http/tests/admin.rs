@@ -14,12 +14,12 @@ fn body() -> Value {
     serde_json::json!({"cluster": CLUSTER.to_string(), "partitions": 8, "replication_factor": 3, "members": members})
 }
 
-async fn bootstrap(server: &Server, body: &str) -> Answer {
-    server.ask("POST /admin/v1/bootstrap", &[], body.as_bytes()).await
+async fn bootstrap(server: &Server, body: &str) -> RawResponse {
+    server.call("POST /admin/v1/bootstrap", &[], body.as_bytes()).await
 }
 
 #[test]
-fn the_status_tells_how_the_member_is() {
+fn status_reports_the_state_of_the_member() {
     admin_port(async |server| {
         let status = server.get("/admin/v1/status").await.json();
         assert_eq!(
@@ -43,10 +43,10 @@ fn the_status_tells_how_the_member_is() {
 }
 
 #[test]
-fn a_member_that_asks_another_who_it_is_reads_it_from_that_ones_status() {
+fn identify_reads_the_status_of_another_member() {
     admin_port(async |server| {
         let address = server.address.to_string();
-        let ask = || crate::router::identify::ask(None, &address, Duration::from_secs(10));
+        let identify = || crate::router::identify::fetch(None, &address, Duration::from_secs(10));
         let expected = Identified {
             id: member(1),
             name: "node-1".to_owned(),
@@ -55,9 +55,9 @@ fn a_member_that_asks_another_who_it_is_reads_it_from_that_ones_status() {
             epoch: 5,
             peer_address: Some("10.0.0.1:7270".to_owned()),
         };
-        assert_eq!(ask().await, Ok(expected.clone()));
+        assert_eq!(identify().await, Ok(expected.clone()));
         *server.fake.map.borrow_mut() = None;
-        assert_eq!(ask().await, Ok(Identified { cluster: None, epoch: 0, ..expected }));
+        assert_eq!(identify().await, Ok(Identified { cluster: None, epoch: 0, ..expected }));
     });
 }
 
@@ -65,8 +65,8 @@ fn a_member_that_asks_another_who_it_is_reads_it_from_that_ones_status() {
 fn a_bootstrap_may_be_repeated_but_not_with_other_content() {
     admin_port(async |server| {
         for _ in 0..2 {
-            let answer = bootstrap(&server, &body().to_string()).await;
-            assert_eq!(answer.json(), serde_json::json!({"cluster": CLUSTER.to_string(), "epoch": 1}));
+            let response = bootstrap(&server, &body().to_string()).await;
+            assert_eq!(response.json(), serde_json::json!({"cluster": CLUSTER.to_string(), "epoch": 1}));
         }
         let mut other = body();
         other["cluster"] = "00000000-0000-0000-0000-000000000009".into();
@@ -94,7 +94,7 @@ fn a_bootstrap_without_this_member_or_with_impossible_numbers_is_422() {
 }
 
 #[test]
-fn json_that_is_wrong_is_400_naming_the_field_and_the_place() {
+fn invalid_json_is_400_with_field_and_position() {
     admin_port(async |server| {
         let good = body().to_string();
         for (json, expected) in [
@@ -131,7 +131,7 @@ fn the_body_of_a_bootstrap_is_bounded_and_its_method_is_post() {
         let limit = server.resources.limits.max_admin_body_bytes;
         let head = format!("POST /admin/v1/bootstrap HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", limit + 1);
         client.send(head.as_bytes()).await;
-        assert_eq!(client.answer().await.problem(413, "body-too-large")["limit"], limit);
+        assert_eq!(client.response().await.problem(413, "body-too-large")["limit"], limit);
         server.get("/admin/v1/bootstrap").await.problem(405, "method-not-allowed");
     });
 }

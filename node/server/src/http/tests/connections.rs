@@ -1,4 +1,4 @@
-//! Connections: how many, how long, HTTP/2, and what they hold.
+//! Connection limits, timeouts, HTTP/2 and memory use.
 
 use hyper_util::rt::TokioIo;
 
@@ -6,20 +6,20 @@ use super::*;
 use annulus_http::server::LocalExecutor;
 
 #[test]
-fn connections_beyond_the_limit_are_turned_away_until_one_closes() {
+fn connections_over_the_limit_are_rejected_until_one_closes() {
     let limits = Limits { max_connections: 2, ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
         let mut first = server.connect().await;
         let mut second = server.connect().await;
-        assert_eq!(first.ask("GET /healthz", &[], b"").await.status, 200);
-        assert_eq!(second.ask("GET /healthz", &[], b"").await.status, 200);
+        assert_eq!(first.call("GET /healthz", &[], b"").await.status, 200);
+        assert_eq!(second.call("GET /healthz", &[], b"").await.status, 200);
         let mut third = server.connect().await;
-        let answer = third.answer().await;
-        assert_eq!(answer.problem(503, "too-many-connections")["limit"], 2);
+        let response = third.response().await;
+        assert_eq!(response.problem(503, "too-many-connections")["limit"], 2);
         third.closed().await;
         assert_eq!(server.resources.metrics.http.connections_refused.get(), 1);
         drop(first);
-        // The server notices in its own time; until then it turns us away.
+        // The server rejects connections until it has noticed the close.
         loop {
             let mut client = server.connect().await;
             client.send(b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n").await;
@@ -36,12 +36,12 @@ fn an_idle_connection_is_closed_and_a_waiting_one_is_not() {
     let limits = Limits { idle_timeout: soon, header_timeout: soon, ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
         let mut idle = server.connect().await;
-        assert_eq!(idle.ask("GET /healthz", &[], b"").await.status, 200);
+        assert_eq!(idle.call("GET /healthz", &[], b"").await.status, 200);
         server.fake.silent.set(true);
         let mut waiting = server.connect().await;
         waiting.send(b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n").await;
         idle.closed().await;
-        // Well past the idle timeout the answer is still waited for.
+        // The request is still pending long after the idle timeout.
         let more = tokio::time::timeout(Duration::from_millis(200), waiting.read()).await;
         assert!(more.is_err(), "{more:?}");
     });
@@ -59,7 +59,7 @@ fn an_http2_client_that_does_not_finish_its_preface_is_disconnected() {
 }
 
 #[test]
-fn a_client_that_does_not_read_its_answers_is_let_go() {
+fn a_client_that_does_not_read_is_disconnected() {
     let limits = Limits { write_timeout: Duration::from_millis(50), ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
         server.fake.put("a", vec![0; 1024 * 1024]);
@@ -68,7 +68,7 @@ fn a_client_that_does_not_read_its_answers_is_let_go() {
         client.send(&requests).await;
         let connections = &server.resources.metrics.http.client_connections;
         let mut tick = tokio::time::interval(Duration::from_millis(5));
-        while connections.get() > 0 || server.fake.asked.borrow().is_empty() {
+        while connections.get() > 0 || server.fake.submitted.borrow().is_empty() {
             tick.tick().await;
         }
         assert_eq!(server.resources.metrics.http.bytes_in_flight.get(), 0);
@@ -85,23 +85,23 @@ fn bytes_in_flight_are_bounded_over_all_connections() {
             .send(&[&b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 800\r\n\r\n"[..], &[0; 800]].concat())
             .await;
         let mut tick = tokio::time::interval(Duration::from_millis(1));
-        while server.fake.asked.borrow().is_empty() {
+        while server.fake.submitted.borrow().is_empty() {
             tick.tick().await;
         }
-        let answer = server.ask("PUT /v1/kv/b", &[], &[0; 300]).await;
-        assert_eq!(answer.problem(429, "overloaded")["limit"], 1000);
-        assert_eq!(answer.header("retry-after"), Some("1"));
+        let response = server.call("PUT /v1/kv/b", &[], &[0; 300]).await;
+        assert_eq!(response.problem(429, "overloaded")["limit"], 1000);
+        assert_eq!(response.header("retry-after"), Some("1"));
         drop(first);
         while server.resources.metrics.http.bytes_in_flight.get() > 0 {
             tick.tick().await;
         }
         server.fake.silent.set(false);
-        assert_eq!(server.ask("PUT /v1/kv/b", &[], &[0; 300]).await.status, 201);
+        assert_eq!(server.call("PUT /v1/kv/b", &[], &[0; 300]).await.status, 201);
     });
 }
 
 #[test]
-fn requests_that_come_together_are_answered_in_their_order() {
+fn pipelined_responses_keep_their_order() {
     client_port(async |server| {
         let mut client = server.connect().await;
         let requests: String = (0..50)
@@ -109,15 +109,15 @@ fn requests_that_come_together_are_answered_in_their_order() {
             .collect();
         client.send(requests.as_bytes()).await;
         for n in 0..50 {
-            let put = client.answer().await;
+            let put = client.response().await;
             assert_eq!((put.status, put.header("etag")), (201, Some(&*format!("\"{}\"", 17 + n))));
-            assert_eq!(client.answer().await.status, 200);
+            assert_eq!(client.response().await.status, 200);
         }
     });
 }
 
 #[test]
-fn http2_by_prior_knowledge_gets_the_same_answers() {
+fn http2_works_with_prior_knowledge() {
     client_port(async |server| {
         let stream = TcpStream::connect(server.address).await.unwrap();
         let handshake = hyper::client::conn::http2::handshake(LocalExecutor, TokioIo::new(stream)).await;
@@ -125,9 +125,9 @@ fn http2_by_prior_knowledge_gets_the_same_answers() {
         let connection = spawn_local(connection);
         let body = http_body_util::Full::new(Bytes::from_static(b"value"));
         let request = http::Request::put(format!("http://{}/v1/kv/a%2Fb?ttl=1m", server.address)).body(body).unwrap();
-        let answer = sender.send_request(request).await.unwrap();
-        assert_eq!((answer.status().as_u16(), answer.headers()["etag"].to_str().unwrap()), (201, "\"17\""));
-        assert_eq!(answer.headers()["annulus-epoch"], "5");
+        let response = sender.send_request(request).await.unwrap();
+        assert_eq!((response.status().as_u16(), response.headers()["etag"].to_str().unwrap()), (201, "\"17\""));
+        assert_eq!(response.headers()["annulus-epoch"], "5");
         let large = http_body_util::Full::new(Bytes::from(vec![0; 1_048_577]));
         let request = http::Request::put(format!("http://{}/v1/kv/c", server.address)).body(large).unwrap();
         assert_eq!(sender.send_request(request).await.unwrap().status().as_u16(), 413);
@@ -138,12 +138,12 @@ fn http2_by_prior_knowledge_gets_the_same_answers() {
 }
 
 #[test]
-fn a_slow_client_reads_all_of_its_response_although_the_server_has_written_it_long_before() {
+fn the_idle_timeout_does_not_cut_off_a_slow_reader() {
     let limits = Limits { idle_timeout: Duration::from_millis(100), ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
         server.fake.put("a", vec![b'x'; 4 << 20]);
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        // Little is on its way, so most of the response waits at the server.
+        // With a small buffer, most of the response waits at the server.
         socket.set_recv_buffer_size(32 * 1024).unwrap();
         let mut client = Client { stream: socket.connect(server.address).await.unwrap(), unread: Vec::new() };
         client.send(b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n").await;
@@ -210,9 +210,13 @@ fn a_head_that_is_too_large_over_http2_is_431_with_the_limit() {
     client_port(async |server| {
         let mut sender = http2(&server, 65_535).await;
         let request = http::Request::get(format!("http://{}/v1/kv/a", server.address)).header("x", "x".repeat(100_000));
-        let answer = sender.send_request(request.body(in_parts(futures_util::stream::empty())).unwrap()).await.unwrap();
-        assert_eq!((answer.status().as_u16(), &answer.headers()["cache-control"]), (431, &"no-store".parse().unwrap()));
-        let body = http_body_util::BodyExt::collect(answer.into_body()).await.unwrap().to_bytes();
+        let response =
+            sender.send_request(request.body(in_parts(futures_util::stream::empty())).unwrap()).await.unwrap();
+        assert_eq!(
+            (response.status().as_u16(), &response.headers()["cache-control"]),
+            (431, &"no-store".parse().unwrap())
+        );
+        let body = http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();
         assert!(String::from_utf8_lossy(&body).contains("problems/head-too-large"));
     });
 }
@@ -236,30 +240,30 @@ fn no_response_may_be_cached() {
             "GET /nothing",
             "PATCH /v1/kv/a",
         ] {
-            let answer = server.ask(request, &[], b"").await;
-            assert_eq!(answer.header("cache-control"), Some("no-store"), "{request} {}", answer.status);
+            let response = server.call(request, &[], b"").await;
+            assert_eq!(response.header("cache-control"), Some("no-store"), "{request} {}", response.status);
         }
     });
 }
 
 #[test]
-fn a_member_that_is_about_to_stop_answers_and_lets_connections_go() {
+fn a_stopping_member_closes_connections_after_each_response() {
     client_port(async |server| {
         let mut client = server.connect().await;
-        assert_eq!(client.ask("GET /healthz", &[], b"").await.header("connection"), None);
+        assert_eq!(client.call("GET /healthz", &[], b"").await.header("connection"), None);
         server.resources.leave();
-        let answer = client.ask("GET /healthz", &[], b"").await;
-        assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
+        let response = client.call("GET /healthz", &[], b"").await;
+        assert_eq!((response.status, response.header("connection")), (200, Some("close")));
         client.closed().await;
     });
 }
 
 #[test]
-fn a_stop_lets_open_requests_end_and_takes_no_new_connections() {
+fn shutdown_finishes_open_requests_and_rejects_new_connections() {
     client_port(async |server| {
         server.fake.put("a", "v");
         let mut idle = server.connect().await;
-        assert_eq!(idle.ask("GET /v1/kv/a", &[], b"").await.status, 200);
+        assert_eq!(idle.call("GET /v1/kv/a", &[], b"").await.status, 200);
         let mut open = server.connect().await;
         open.send(b"PUT /v1/kv/b HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nva").await;
         let mut tick = tokio::time::interval(Duration::from_millis(1));
@@ -270,7 +274,7 @@ fn a_stop_lets_open_requests_end_and_takes_no_new_connections() {
         idle.closed().await;
         assert!(TcpStream::connect(server.address).await.is_err());
         open.send(b"lue").await;
-        assert_eq!(open.answer().await.status, 201);
+        assert_eq!(open.response().await.status, 201);
         open.closed().await;
         server.serving.await.unwrap();
     });
@@ -280,8 +284,8 @@ fn a_stop_lets_open_requests_end_and_takes_no_new_connections() {
 fn a_rejected_body_is_discarded_or_the_response_announces_the_close() {
     client_port(|server| async move {
         let mut client = server.connect().await;
-        assert_eq!(client.ask("PUT /v1/kv/a?ttl=never", &[], &[0; 30_000]).await.header("connection"), None);
-        let unsent = client.ask("PUT /v1/kv/a?ttl=never", &["Content-Length: 1000000"], b"").await;
+        assert_eq!(client.call("PUT /v1/kv/a?ttl=never", &[], &[0; 30_000]).await.header("connection"), None);
+        let unsent = client.call("PUT /v1/kv/a?ttl=never", &["Content-Length: 1000000"], b"").await;
         assert_eq!((unsent.status, unsent.header("connection")), (422, Some("close")));
     });
 }

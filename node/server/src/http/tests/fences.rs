@@ -9,91 +9,94 @@ use super::super::fence::Lookups;
 use super::*;
 
 impl Server {
-    /// Has the lock acquired for a second; its token.
+    /// Acquires a lock for one second, and returns its token.
     async fn lock(&self, name: &str) -> u64 {
         let body = r#"{"owner": "p", "ttl_ms": 1000}"#;
-        let answer = self.ask(&format!("POST /v1/locks/{name}"), &[], body.as_bytes()).await;
-        answer.json()["token"].as_u64().unwrap()
+        let response = self.call(&format!("POST /v1/locks/{name}"), &[], body.as_bytes()).await;
+        response.json()["token"].as_u64().unwrap()
     }
 
-    async fn fenced(&self, headers: &[&str]) -> Answer {
-        self.ask("PUT /v1/kv/k", headers, b"v").await
+    async fn fenced(&self, headers: &[&str]) -> RawResponse {
+        self.call("PUT /v1/kv/k", headers, b"v").await
     }
 
     fn last_fence(&self) -> Option<Fence> {
-        let asked = self.fake.asked.borrow();
-        let Some((_, Operation::Write(write), _)) = asked.last() else { panic!("no write: {asked:?}") };
+        let submitted = self.fake.submitted.borrow();
+        let Some((_, Operation::Write(write), _)) = submitted.last() else { panic!("no write: {submitted:?}") };
         write.fence.clone()
     }
 
-    /// How often the locks were asked who holds them.
-    fn looks(&self) -> usize {
-        let asked = self.fake.asked.borrow();
-        asked.iter().filter(|(_, operation, _)| matches!(operation, Operation::ReadLock { .. })).count()
+    /// Returns the number of lock lookups so far.
+    fn lookup_count(&self) -> usize {
+        let submitted = self.fake.submitted.borrow();
+        submitted.iter().filter(|(_, operation, _)| matches!(operation, Operation::ReadLock { .. })).count()
     }
 }
 
 #[test]
-fn a_write_under_a_lock_that_is_held_is_done_and_each_write_reads_the_lock() {
+fn each_fenced_write_reads_the_lock() {
     client_port(async |server| {
         let token = server.lock("jobs%2F%3d").await;
         let fence = format!("Annulus-Fence: jobs%2F%3D={token}");
         assert_eq!(server.fenced(&[&fence]).await.status, 201);
-        let asked = server.fake.asked.borrow().clone();
-        let (group, look, timeout) = &asked[asked.len() - 2];
+        let submitted = server.fake.submitted.borrow().clone();
+        let (group, lookup, timeout) = &submitted[submitted.len() - 2];
         assert_eq!(*group, map().partition_of(b"jobs/=").group());
-        assert_eq!(look.consistency(), Some(Consistency::Linearizable));
-        assert!(*timeout <= Duration::from_secs(5) && asked.last().unwrap().2 <= *timeout, "it is one timeout");
+        assert_eq!(lookup.consistency(), Some(Consistency::Linearizable));
+        assert!(
+            *timeout <= Duration::from_secs(5) && submitted.last().unwrap().2 <= *timeout,
+            "both steps share one timeout"
+        );
         let carried = server.last_fence().unwrap();
         assert_eq!((&carried.lock.bytes()[..], carried.token, carried.is_held), (&b"jobs/="[..], token, true));
         assert_eq!(server.fenced(&[&fence]).await.status, 204);
-        assert_eq!(server.ask("DELETE /v1/kv/k", &[&fence], b"").await.status, 204);
+        assert_eq!(server.call("DELETE /v1/kv/k", &[&fence], b"").await.status, 204);
         assert!(server.last_fence().unwrap().is_held);
-        assert_eq!(server.looks(), 3);
+        assert_eq!(server.lookup_count(), 3);
         assert_eq!(server.fenced(&[]).await.status, 201);
         assert_eq!(server.last_fence(), None);
     });
 }
 
 #[test]
-fn a_token_that_does_not_hold_its_lock_is_409_and_nothing_is_asked_of_the_key() {
+fn a_stale_token_is_409_and_no_write_is_sent() {
     client_port(async |server| {
-        // Never granted, and nobody else holds it.
+        // The lock was never granted.
         let problem = server.fenced(&["Annulus-Fence: a=7"]).await.problem(409, "stale-token");
         assert_eq!((&problem["lock"], &problem["token"], problem.get("holder_token")), (&json!("a"), &json!(7), None));
         assert!(problem["detail"].as_str().unwrap().ends_with("nothing was changed"), "{problem}");
         let (ours, theirs) = (server.lock("a").await, server.lock("b%ff").await);
-        // Another lock's.
+        // The token of another lock.
         let problem = server.fenced(&[&format!("Annulus-Fence: a={theirs}")]).await.problem(409, "stale-token");
         assert_eq!((&problem["token"], &problem["holder_token"]), (&json!(theirs), &json!(ours)));
         let problem = server.fenced(&[&format!("Annulus-Fence: b%ff={ours}")]).await.problem(409, "stale-token");
         assert_eq!((&problem["lock_base64"], problem.get("lock")), (&json!("Yv8="), None));
-        // One that is over.
+        // An expired lease.
         server.fake.locks.pass(1000);
         server.fenced(&[&format!("Annulus-Fence: a={ours}")]).await.problem(409, "stale-token");
-        let asked = server.fake.asked.borrow();
-        assert!(!asked.iter().any(|(_, operation, _)| matches!(operation, Operation::Write(_))));
+        let submitted = server.fake.submitted.borrow();
+        assert!(!submitted.iter().any(|(_, operation, _)| matches!(operation, Operation::Write(_))));
     });
 }
 
 #[test]
-fn what_is_not_held_is_asked_again_each_time() {
+fn a_failed_lookup_is_not_cached() {
     client_port(async |server| {
         server.fenced(&["Annulus-Fence: a=7"]).await.problem(409, "stale-token");
         assert_eq!(server.lock("a").await, 7);
         assert_eq!(server.fenced(&["Annulus-Fence: a=7"]).await.status, 201);
-        assert_eq!(server.looks(), 2);
+        assert_eq!(server.lookup_count(), 2);
     });
 }
 
 #[test]
-fn after_the_lock_has_passed_on_a_write_that_was_done_is_told_again_and_no_other_is_done() {
+fn a_stale_token_only_replays_an_applied_write() {
     client_port(async |server| {
         let old = server.lock("a").await;
         let fence = format!("Annulus-Fence: a={old}");
         let done = server.fenced(&[&fence, "Idempotency-Key: one"]).await;
         assert_eq!(done.status, 201);
-        server.ask(&format!("DELETE /v1/locks/a?token={old}"), &[], b"").await;
+        server.call(&format!("DELETE /v1/locks/a?token={old}"), &[], b"").await;
         let new = server.lock("a").await;
         let edge = server.another_thread().await;
         let again = edge.fenced(&[&fence, "Idempotency-Key: one"]).await;
@@ -122,15 +125,15 @@ fn fencing_ends_with_the_lock_on_every_thread() {
             }
             match ends_by {
                 "release" => {
-                    assert_eq!(server.ask(&format!("DELETE /v1/locks/a?token={token}"), &[], b"").await.status, 204);
+                    assert_eq!(server.call(&format!("DELETE /v1/locks/a?token={token}"), &[], b"").await.status, 204);
                 }
                 _ => server.fake.locks.pass(1000),
             }
             let next = if ends_by.ends_with("grant") { server.lock("a").await } else { 0 };
             for edge in [&server, &other] {
                 edge.fenced(&[&fence]).await.problem(409, "stale-token");
-                edge.ask("DELETE /v1/kv/k", &[&fence], b"").await.problem(409, "stale-token");
-                edge.ask("POST /v1/txn", &[&fence], txn).await.problem(409, "stale-token");
+                edge.call("DELETE /v1/kv/k", &[&fence], b"").await.problem(409, "stale-token");
+                edge.call("POST /v1/txn", &[&fence], txn).await.problem(409, "stale-token");
             }
             if next > 0 {
                 assert!(other.fenced(&[&format!("Annulus-Fence: a={next}")]).await.status < 300);
@@ -147,41 +150,41 @@ fn writes_share_a_lookup_until_it_is_sent() {
         let read = |timeout| lookups.read(&server.fake, GroupId(1), &lock, Instant::now() + timeout);
         let second = Duration::from_secs(1);
         tokio::join!(read(second), read(second), read(second));
-        assert_eq!(server.looks(), 1);
+        assert_eq!(server.lookup_count(), 1);
         tokio::join!(read(second), read(2 * second));
-        assert_eq!(server.looks(), 3, "they have different timeouts");
+        assert_eq!(server.lookup_count(), 3, "they have different timeouts");
         // A lookup without a reply does not delay later writes.
         server.fake.silent.set(true);
         assert!(tokio::time::timeout(Duration::from_millis(20), read(second)).await.is_err());
         server.fake.silent.set(false);
         read(second).await;
-        assert_eq!(server.looks(), 5);
+        assert_eq!(server.lookup_count(), 5);
     });
 }
 
 #[test]
-fn what_is_meant_for_another_store_is_refused_before_anything_is_done() {
+fn a_request_for_another_store_is_421() {
     client_port(async |server| {
-        let ring = server.ask("GET /v1/ring", &[], b"").await.json();
+        let ring = server.call("GET /v1/ring", &[], b"").await.json();
         let own = ring["cluster"].as_str().unwrap().to_owned();
-        assert_eq!(server.ask("PUT /v1/kv/k", &[&format!("Annulus-Cluster: {own}")], b"x").await.status / 100, 2);
-        let asked = server.fake.asked.borrow().len();
+        assert_eq!(server.call("PUT /v1/kv/k", &[&format!("Annulus-Cluster: {own}")], b"x").await.status / 100, 2);
+        let submitted = server.fake.submitted.borrow().len();
         let other = "Annulus-Cluster: 00010203-0405-0607-0809-0a0b0c0d0e0f";
         for request in ["PUT /v1/kv/k", "GET /v1/kv/k", "POST /v1/locks/a", "POST /v1/renewals", "GET /v1/ring"] {
-            let problem = server.ask(request, &[other], b"x").await.problem(421, "wrong-cluster");
+            let problem = server.call(request, &[other], b"x").await.problem(421, "wrong-cluster");
             assert_eq!(problem["cluster"], own, "{request}");
         }
-        server.ask("PUT /v1/kv/k", &["Annulus-Cluster: mine"], b"x").await.problem(400, "invalid-header");
-        assert_eq!(server.fake.asked.borrow().len(), asked, "nobody was asked anything");
+        server.call("PUT /v1/kv/k", &["Annulus-Cluster: mine"], b"x").await.problem(400, "invalid-header");
+        assert_eq!(server.fake.submitted.borrow().len(), submitted, "no operation was submitted");
     });
 }
 
 #[test]
-fn a_fence_that_is_malformed_repeated_or_where_nothing_is_fenced_is_400() {
+fn a_malformed_repeated_or_misplaced_fence_is_400() {
     client_port(async |server| {
         for fence in ["", "a", "a=", "=7", "a=x", "a=-7", "%zz=7", "a=7, b=8", "a==7"] {
             for request in ["PUT /v1/kv/k", "DELETE /v1/kv/k"] {
-                let problem = server.ask(request, &[&format!("Annulus-Fence: {fence}")], b"").await;
+                let problem = server.call(request, &[&format!("Annulus-Fence: {fence}")], b"").await;
                 let problem = problem.problem(400, "invalid-header");
                 assert_eq!(problem["header"], "annulus-fence");
                 assert!(
@@ -195,18 +198,18 @@ fn a_fence_that_is_malformed_repeated_or_where_nothing_is_fenced_is_400() {
         let twice = server.fenced(&["Annulus-Fence: a=7", "Annulus-Fence: a=7"]).await;
         assert_eq!(twice.problem(400, "invalid-header")["header"], "annulus-fence");
         for request in ["GET /v1/kv/k", "HEAD /v1/kv/k", "GET /v1/kv", "GET /v1/locks/a", "GET /v1/ring"] {
-            assert_eq!(server.ask(request, &["Annulus-Fence: a=7"], b"").await.status, 400, "{request}");
+            assert_eq!(server.call(request, &["Annulus-Fence: a=7"], b"").await.status, 400, "{request}");
         }
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
     });
     admin_port(async |server| {
-        let answer = server.ask("GET /admin/v1/status", &["Annulus-Fence: a=7"], b"").await;
-        answer.problem(400, "invalid-header");
+        let response = server.call("GET /admin/v1/status", &["Annulus-Fence: a=7"], b"").await;
+        response.problem(400, "invalid-header");
     });
 }
 
 #[test]
-fn when_nobody_can_say_who_holds_the_lock_nothing_is_written() {
+fn nothing_is_written_if_the_lock_lookup_fails() {
     client_port(async |server| {
         for (reply, status, slug) in [
             (Reply::Refused(Refusal::NotLeader { leader: None }), 503, "no-leader"),
@@ -215,25 +218,25 @@ fn when_nobody_can_say_who_holds_the_lock_nothing_is_written() {
             (Reply::Get(None), 500, "internal"),
         ] {
             server.fake.script(reply);
-            let answer = server.fenced(&["Annulus-Fence: a=7", "Idempotency-Key: one"]).await;
-            let problem = answer.problem(status, slug);
+            let response = server.fenced(&["Annulus-Fence: a=7", "Idempotency-Key: one"]).await;
+            let problem = response.problem(status, slug);
             assert!(status == 500 || problem["detail"].as_str().unwrap().contains("`Annulus-Fence`"), "{problem}");
         }
-        let asked = server.fake.asked.borrow();
-        assert!(!asked.iter().any(|(_, operation, _)| matches!(operation, Operation::Write(_))));
+        let submitted = server.fake.submitted.borrow();
+        assert!(!submitted.iter().any(|(_, operation, _)| matches!(operation, Operation::Write(_))));
     });
 }
 
 #[test]
-fn a_partition_without_room_for_one_more_fence_is_429() {
+fn the_fence_limit_of_a_partition_is_429() {
     client_port(async |server| {
         let fence = format!("Annulus-Fence: a={}", server.lock("a").await);
         assert_eq!(server.fenced(&[&fence]).await.status, 201);
         let lock = annulus_core::partition::lock::Name::new("a".into()).unwrap();
         server.fake.script(Reply::LockView(server.fake.locks.view(&lock)));
         server.fake.script(Reply::Write(Outcome::TooManyFences));
-        let answer = server.fenced(&[&fence]).await;
-        assert_eq!(answer.problem(429, "too-many-fences")["limit"], 1 << 20);
-        assert_eq!(answer.header("retry-after"), Some("60"));
+        let response = server.fenced(&[&fence]).await;
+        assert_eq!(response.problem(429, "too-many-fences")["limit"], 1 << 20);
+        assert_eq!(response.header("retry-after"), Some("60"));
     });
 }

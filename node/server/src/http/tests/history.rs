@@ -10,7 +10,7 @@ fn event(epoch: u64, reason: Reason) -> Event {
 }
 
 #[test]
-fn each_change_is_told_with_its_reason_and_its_time() {
+fn each_change_has_its_reason_and_time() {
     admin_port(async |server| {
         let moves =
             |message: &str| Reason::Moves { started: 3, finished: 2, cancelled: 1, message: message.to_owned() };
@@ -25,31 +25,31 @@ fn each_change_is_told_with_its_reason_and_its_time() {
         ];
         server.fake.script(Reply::History(events));
         let history = server.get("/admin/v1/history").await.json();
-        let told = |epoch: u64, reason: &str, message: &str| {
+        let entry = |epoch: u64, reason: &str, message: &str| {
             serde_json::json!({
                 "epoch": epoch, "first_epoch": epoch, "at": null, "fence": 0, "reason": reason, "message": message,
             })
         };
         let mut expected = [
-            told(9, "moves", "moves: 3 begun, 2 finished, 1 cancelled"),
-            told(7, "moves", "moves: 3 begun, 2 finished, 1 cancelled; node-4 is active"),
-            told(6, "remove", "node-4 was removed"),
-            told(5, "undrain", "node-3 is not to be drained any more"),
-            told(4, "drain", "node-3 is to be drained"),
-            told(3, "members", "node-4 joins"),
-            told(1, "bootstrap", "the store was made"),
+            entry(9, "moves", "moves: 3 started, 2 finished, 1 cancelled"),
+            entry(7, "moves", "moves: 3 started, 2 finished, 1 cancelled; node-4 is active"),
+            entry(6, "remove", "node-4 was removed"),
+            entry(5, "undrain", "draining of node-3 was cancelled"),
+            entry(4, "drain", "draining of node-3 was requested"),
+            entry(3, "members", "node-4 joins"),
+            entry(1, "bootstrap", "the store was created"),
         ];
         expected[0]["first_epoch"] = 8.into();
         expected[5]["at"] = "2026-11-25T03:00:00Z".into();
         expected[5]["fence"] = 7.into();
         assert_eq!(history, serde_json::json!({"events": expected}));
-        let asked = server.fake.asked.borrow();
-        assert_eq!((asked[0].0, &asked[0].1), (GroupId::MAP, &Operation::ReadHistory { epoch: None }));
+        let submitted = server.fake.submitted.borrow();
+        assert_eq!((submitted[0].0, &submitted[0].1), (GroupId::MAP, &Operation::ReadHistory { epoch: None }));
     });
 }
 
 #[test]
-fn the_ring_of_an_epoch_is_the_ring_with_its_preferred_leaders() {
+fn a_past_ring_shows_the_preferred_leaders() {
     admin_port(async |server| {
         let mut past = map();
         past.epoch = 3;
@@ -63,14 +63,14 @@ fn the_ring_of_an_epoch_is_the_ring_with_its_preferred_leaders() {
         server.fake.script(Reply::PastMap(None));
         let problem = server.get("/admin/v1/history?epoch=0").await.problem(404, "unknown-epoch");
         assert_eq!(problem["epoch"], 0);
-        let asked = server.fake.asked.borrow();
-        let epochs: Vec<_> = asked.iter().map(|(_, operation, _)| operation.clone()).collect();
+        let submitted = server.fake.submitted.borrow();
+        let epochs: Vec<_> = submitted.iter().map(|(_, operation, _)| operation.clone()).collect();
         assert_eq!(epochs, [3, 0].map(|epoch| Operation::ReadHistory { epoch: Some(epoch) }));
     });
 }
 
 #[test]
-fn an_epoch_that_is_none_is_400_and_nobody_is_asked() {
+fn an_invalid_epoch_is_400() {
     admin_port(async |server| {
         for value in ["", "-1", "+1", "0x3", "3.0", "1e3", "18446744073709551616", "AAAABQAAAAM=", "3%00", "latest"] {
             let problem =
@@ -79,15 +79,15 @@ fn an_epoch_that_is_none_is_400_and_nobody_is_asked() {
         }
         server.get("/admin/v1/history?epoch=3&epoch=3").await.problem(400, "invalid-parameter");
         server.get("/admin/v1/history?cursor=3").await.problem(400, "unknown-parameter");
-        let answer = server.ask("DELETE /admin/v1/history", &[], b"").await;
-        answer.problem(405, "method-not-allowed");
-        assert_eq!(answer.header("allow"), Some("GET, HEAD"));
-        assert!(server.fake.asked.borrow().is_empty());
+        let response = server.call("DELETE /admin/v1/history", &[], b"").await;
+        response.problem(405, "method-not-allowed");
+        assert_eq!(response.header("allow"), Some("GET, HEAD"));
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
-fn a_past_map_that_can_not_be_read_or_an_answer_to_something_else_is_our_own_error() {
+fn a_corrupt_map_or_an_unexpected_reply_is_500() {
     admin_port(async |server| {
         let whole = map().encode();
         server.fake.script(Reply::PastMap(Some(whole.slice(..whole.len() - 1))));

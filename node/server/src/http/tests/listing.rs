@@ -8,9 +8,9 @@ use super::*;
 async fn all_pages(server: &Server, query: &str) -> (Vec<String>, usize) {
     let (mut keys, mut pages, mut cursor) = (Vec::new(), 0, String::new());
     loop {
-        let answer = server.get(&format!("/v1/kv?{query}{cursor}")).await;
-        assert_eq!(answer.status, 200, "{answer:?}");
-        let json = answer.json();
+        let response = server.get(&format!("/v1/kv?{query}{cursor}")).await;
+        assert_eq!(response.status, 200, "{response:?}");
+        let json = response.json();
         keys.extend(json["items"].as_array().unwrap().iter().map(|item| item["key"].as_str().unwrap().to_owned()));
         pages += 1;
         match json["cursor"].as_str() {
@@ -21,7 +21,7 @@ async fn all_pages(server: &Server, query: &str) -> (Vec<String>, usize) {
 }
 
 #[test]
-fn every_key_under_a_prefix_is_listed_once_and_in_order_however_small_the_pages() {
+fn every_key_is_listed_once_and_in_order_at_any_page_size() {
     client_port(async |server| {
         let keys: Vec<String> = (0..100).map(|n| format!("a/{n:03}")).collect();
         server.fake.fill(keys.iter().map(String::as_str), "v");
@@ -40,7 +40,7 @@ fn every_key_under_a_prefix_is_listed_once_and_in_order_however_small_the_pages(
 }
 
 #[test]
-fn keys_that_are_there_throughout_are_listed_once_while_others_come_and_go() {
+fn stable_keys_are_listed_once_during_concurrent_changes() {
     client_port(async |server| {
         let keep: Vec<String> = (0..60).map(|n| format!("k{n:03}")).collect();
         server.fake.fill(keep.iter().map(String::as_str), "v");
@@ -84,7 +84,7 @@ fn an_item_shows_text_as_text_and_other_bytes_in_base64() {
 }
 
 #[test]
-fn a_page_ends_at_its_bytes_too_but_never_before_its_first_item() {
+fn a_page_has_a_byte_limit_but_at_least_one_item() {
     let limits = Limits { max_page_bytes: 100, ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
         server.fake.fill((0..10).map(|n| format!("k{n}")), &"x".repeat(48));
@@ -96,7 +96,7 @@ fn a_page_ends_at_its_bytes_too_but_never_before_its_first_item() {
 }
 
 #[test]
-fn a_limit_or_a_cursor_that_cannot_be_is_400() {
+fn an_invalid_limit_or_cursor_is_400() {
     client_port(async |server| {
         server.fake.fill((0..9).map(|n| format!("a{n}")), "v");
         for limit in ["-1", "0", "1001", "ten"] {
@@ -124,7 +124,7 @@ fn a_limit_or_a_cursor_that_cannot_be_is_400() {
 }
 
 #[test]
-fn a_partition_that_cannot_answer_leaves_no_page_at_all() {
+fn one_failed_partition_fails_the_listing() {
     client_port(async |server| {
         server.fake.put("a", "v");
         server.fake.script(Reply::Refused(Refusal::NotLeader { leader: None }));
@@ -199,7 +199,7 @@ fn a_key_that_is_deleted_before_its_value_is_read_is_not_listed() {
 }
 
 #[test]
-fn a_value_that_other_requests_leave_no_memory_for_is_429() {
+fn a_listing_without_memory_for_a_value_is_429() {
     with_limits(Port::Client, little_memory(), async |server| {
         server.fake.fill((0..10).map(|n| format!("k{n}")), &"x".repeat(900));
         let others = server.resources.memory.reserve(2500).unwrap();
@@ -245,7 +245,7 @@ fn a_large_page_is_sent_in_parts_and_its_memory_is_returned() {
         while server.resources.metrics.http.bytes_in_flight.get() > 0 {
             tick.tick().await;
         }
-        let head = server.ask("HEAD /v1/kv?prefix=a/&limit=999&values=true", &[], b"").await;
+        let head = server.call("HEAD /v1/kv?prefix=a/&limit=999&values=true", &[], b"").await;
         assert_eq!((head.status, head.body.len()), (200, 0));
     });
 }
@@ -276,8 +276,8 @@ fn a_page_that_has_not_changed_is_304() {
         server.fake.fill(["a/1", "a/2", "b"], "v");
         let page = server.get("/v1/kv?prefix=a/&values=true").await;
         let tag = page.header("etag").unwrap().to_owned();
-        let ask = async |tag: &str| {
-            server.ask("GET /v1/kv?prefix=a/&values=true", &[&format!("If-None-Match: {tag}")], b"").await
+        let get_if_changed = async |tag: &str| {
+            server.call("GET /v1/kv?prefix=a/&values=true", &[&format!("If-None-Match: {tag}")], b"").await
         };
         for known in [
             &tag,
@@ -285,20 +285,23 @@ fn a_page_that_has_not_changed_is_304() {
             &format!("\"x\", {tag}"),
             &tag.replace("W/", "").replace("\"", "-gzip\"").replacen("-gzip", "", 1),
         ] {
-            let same = ask(known).await;
+            let same = get_if_changed(known).await;
             assert_eq!((same.status, same.header("etag"), same.body.len()), (304, Some(&*tag), 0), "{known}");
         }
         let reads_values =
             |(_, operation, _): &(_, Operation, _)| matches!(operation, Operation::Scan { scan, .. } if scan.values);
-        server.fake.asked.take();
-        ask(&tag).await;
-        assert!(!server.fake.asked.borrow().iter().any(reads_values), "values are read only if something has changed");
+        server.fake.submitted.take();
+        get_if_changed(&tag).await;
+        assert!(
+            !server.fake.submitted.borrow().iter().any(reads_values),
+            "values are read only if something has changed"
+        );
         server.fake.put("b", "other");
-        assert_eq!(ask(&tag).await.status, 304);
+        assert_eq!(get_if_changed(&tag).await.status, 304);
         for change in ["PUT /v1/kv/a/1", "PUT /v1/kv/a/0", "DELETE /v1/kv/a/2"] {
             let before = server.get("/v1/kv?prefix=a/").await.header("etag").unwrap().to_owned();
-            server.ask(change, &[], b"new").await;
-            let after = ask(&before).await;
+            server.call(change, &[], b"new").await;
+            let after = get_if_changed(&before).await;
             assert_eq!(after.status, 200, "{change}");
             assert_ne!(after.header("etag"), Some(&*before), "{change}");
         }
@@ -306,26 +309,26 @@ fn a_page_that_has_not_changed_is_304() {
 }
 
 #[test]
-fn a_page_is_checked_and_read_again_if_transactions_change_its_keys_meanwhile() {
+fn a_page_is_read_again_if_transactions_change_its_keys() {
     client_port(async |server| {
         server.fake.fill(["a/1", "a/2", "a/3"], "v");
         server.fake.set_level(3);
-        // How often all partitions are asked. `keys`: one for each request to a partition.
+        // Counts the rounds of requests to all partitions. `keys` has one entry for each request to a partition.
         let rounds = async |query: &str, keys: &[&'static str]| {
-            server.fake.asked.take();
+            server.fake.submitted.take();
             server.fake.txn_keys.borrow_mut().extend(keys.iter().map(|key| Bytes::from(*key)));
             assert_eq!(server.get(&format!("/v1/kv?prefix=a/&{query}")).await.status, 200);
             server.fake.txn_keys.take();
-            server.fake.asked.borrow().len() / PARTITIONS as usize
+            server.fake.submitted.borrow().len() / PARTITIONS as usize
         };
         assert_eq!(rounds("", &[]).await, 1);
-        assert_eq!(rounds("", &["a/2"]).await, 2, "the second time, no transaction was prepared meanwhile");
+        assert_eq!(rounds("", &["a/2"]).await, 2, "the second round finds no newly prepared transaction");
         assert_eq!(rounds("limit=2", &["a/3"]).await, 1, "the key is on the next page");
         assert_eq!(rounds("consistency=stale", &["a/2"]).await, 1);
         let pauses = || {
-            let asked = server.fake.asked.borrow();
+            let submitted = server.fake.submitted.borrow();
             let is_pause = |operation: &Operation| matches!(operation, Operation::Scan { scan, .. } if scan.txns.is_some_and(|query| query.pause_us > 0));
-            asked.iter().filter(|(_, operation, _)| is_pause(operation)).count()
+            submitted.iter().filter(|(_, operation, _)| is_pause(operation)).count()
         };
         assert_eq!(pauses(), 0);
         assert!(rounds("", &["a/2"; 5 * PARTITIONS as usize]).await > 4);

@@ -1,5 +1,5 @@
-//! The locks of the store behind the edge, and its fenced writes: the real machine, one for all partitions, whose clock
-//! stands still unless a test moves it.
+//! Locks and fenced writes of the fake store. One real state machine serves all partitions, and only tests advance its
+//! clock.
 
 use annulus_core::partition::lock::{Command, Name, Outcome, View, WaitEnd};
 use annulus_core::partition::{self, Applied, Entry, MAX_SCAN_KEYS, Partition, Rules};
@@ -12,9 +12,9 @@ pub(super) struct LockMachine {
     machine: RefCell<(Partition, MemoryState)>,
     pub(super) clock_ms: Cell<u64>,
     index: Cell<u64>,
-    /// By the token that each will have.
+    /// Waiting requests by their future token.
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<Outcome>>>,
-    /// How many have gone away while they waited.
+    /// Number of waits that were cancelled.
     pub(super) left: Cell<usize>,
 }
 
@@ -38,24 +38,27 @@ impl LockMachine {
         partition.apply(state, self.index.get(), entry).unwrap()
     }
 
-    /// Moves the clock, and ends what is over.
+    /// Advances the clock, and expires leases and waits.
     pub(super) fn pass(&self, milliseconds: u64) {
         self.clock_ms.set(self.clock_ms.get() + milliseconds);
-        let Applied::Expired(ended) = self.apply(partition::Command::Expire) else { panic!("an expiry expires") };
+        let Applied::Expired(ended) = self.apply(partition::Command::Expire) else {
+            panic!("expected Applied::Expired")
+        };
         self.settle(ended);
     }
 
-    /// Does a write.
     pub(super) fn write(&self, write: &Write) -> partition::Outcome {
         let Applied::Write(outcome) = self.apply(partition::Command::Write(write.clone())) else {
-            panic!("a write is written")
+            panic!("expected Applied::Write")
         };
         outcome
     }
 
-    /// Does a command at once; one that must wait is told that it does.
+    /// Applies a command without waiting. It may return `Queued`.
     pub(super) fn command(&self, command: Command) -> Outcome {
-        let Applied::Lock(applied) = self.apply(partition::Command::Lock(command)) else { panic!("a lock is locked") };
+        let Applied::Lock(applied) = self.apply(partition::Command::Lock(command)) else {
+            panic!("expected Applied::Lock")
+        };
         self.settle(applied.ended);
         applied.outcome
     }
@@ -74,17 +77,17 @@ impl LockMachine {
         }
     }
 
-    /// Does a command, and waits if it must. Dropped while it waits it leaves the queue, as the router's futures do.
-    pub(super) async fn ask(&self, command: Command) -> Reply {
+    /// Applies a command and waits for its result. Like the router's futures, it leaves the queue when it is dropped.
+    pub(super) async fn submit(&self, command: Command) -> Reply {
         let name = command.name().clone();
         let token = match self.command(command) {
             Outcome::Queued { token, .. } => token,
             outcome => return Reply::Lock(outcome),
         };
-        let (answer, answered) = oneshot::channel();
-        self.waiting.borrow_mut().insert(token, answer);
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.borrow_mut().insert(token, sender);
         let mut place = Place { locks: self, name, token, asked: self.index.get(), is_waiting: true };
-        let outcome = answered.await.unwrap();
+        let outcome = receiver.await.unwrap();
         place.is_waiting = false;
         Reply::Lock(outcome)
     }
@@ -94,7 +97,7 @@ impl LockMachine {
         partition.view_lock(state, name, self.clock_ms.get()).unwrap()
     }
 
-    /// The locks after the place where a page begins.
+    /// Returns all locks after `scan.after`.
     pub(super) fn list(&self, scan: &Scan) -> Vec<View> {
         let (partition, state) = &*self.machine.borrow();
         let mut scan = Scan { limit: MAX_SCAN_KEYS, ..scan.clone() };

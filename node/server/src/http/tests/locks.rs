@@ -9,7 +9,7 @@ use serde_json::json;
 use super::*;
 use annulus_http::server::LocalExecutor;
 
-/// Waits until this holds.
+/// Polls until the condition is true.
 async fn until(holds: impl Fn() -> bool) {
     let mut tick = tokio::time::interval(Duration::from_millis(1));
     while !holds() {
@@ -18,20 +18,20 @@ async fn until(holds: impl Fn() -> bool) {
 }
 
 impl Server {
-    async fn acquire(&self, name: &str, body: Value) -> Answer {
-        self.ask(&format!("POST /v1/locks/{name}"), &[], body.to_string().as_bytes()).await
+    async fn acquire(&self, name: &str, body: Value) -> RawResponse {
+        self.call(&format!("POST /v1/locks/{name}"), &[], body.to_string().as_bytes()).await
     }
 
-    async fn renew(&self, name: &str, body: Value) -> Answer {
-        self.ask(&format!("POST /v1/locks/{name}/renew"), &[], body.to_string().as_bytes()).await
+    async fn renew(&self, name: &str, body: Value) -> RawResponse {
+        self.call(&format!("POST /v1/locks/{name}/renew"), &[], body.to_string().as_bytes()).await
     }
 
     fn last_acquire(&self) -> (GroupId, Acquire, Duration) {
-        let asked = self.fake.asked.borrow();
-        let Some((group, Operation::Lock(Command::Acquire(wish)), timeout)) = asked.last() else {
-            panic!("no wish: {asked:?}")
+        let submitted = self.fake.submitted.borrow();
+        let Some((group, Operation::Lock(Command::Acquire(command)), timeout)) = submitted.last() else {
+            panic!("no acquire command: {submitted:?}")
         };
-        (*group, wish.clone(), *timeout)
+        (*group, command.clone(), *timeout)
     }
 
     fn waiting(&self, name: &str) -> u32 {
@@ -41,7 +41,7 @@ impl Server {
 }
 
 #[test]
-fn a_lock_is_acquired_looked_at_renewed_and_released() {
+fn a_lock_is_acquired_inspected_renewed_and_released() {
     client_port(async |server| {
         let granted = server.acquire("a", json!({"owner": "pod-1", "ttl_ms": 10000, "description": "night"})).await;
         assert_eq!((granted.status, granted.header("annulus-epoch")), (200, Some("5")));
@@ -55,24 +55,24 @@ fn a_lock_is_acquired_looked_at_renewed_and_released() {
             "held_ms": 2000, "left_ms": 8000,
         });
         assert_eq!(shown.json(), json!({"name": "a", "holders": [holder], "waiting": [], "waiting_count": 0}));
-        let head = server.ask("HEAD /v1/locks/a", &[], b"").await;
+        let head = server.call("HEAD /v1/locks/a", &[], b"").await;
         assert_eq!((head.status, head.header("content-length")), (200, shown.header("content-length")));
         let renewed = server.renew("a", json!({"token": 7, "ttl_ms": 20000})).await;
         assert_eq!((renewed.status, renewed.json()), (200, json!({"token": 7, "ttl_ms": 20000, "valid_ms": 20000})));
-        let released = server.ask("DELETE /v1/locks/a?token=7", &[], b"").await;
+        let released = server.call("DELETE /v1/locks/a?token=7", &[], b"").await;
         assert_eq!((released.status, released.body.len(), released.header("annulus-epoch")), (204, 0, Some("5")));
         server.get("/v1/locks/a").await.problem(404, "lock-not-found");
-        assert_eq!(server.ask("HEAD /v1/locks/a", &[], b"").await.status, 404);
+        assert_eq!(server.call("HEAD /v1/locks/a", &[], b"").await.status, 404);
     });
 }
 
 #[test]
-fn a_wish_takes_its_name_its_wait_and_its_timeout_along() {
+fn an_acquire_carries_its_idempotency_key_wait_and_timeout() {
     client_port(async |server| {
         let body = json!({"owner": "p", "ttl_ms": 500, "wait_ms": 86400000, "mode": "shared"}).to_string();
         let request = "POST /v1/locks/jobs%2Fnightly%00%ff?timeout=2s";
-        assert_eq!(server.ask(request, &["Idempotency-Key: turn-1"], body.as_bytes()).await.status, 200);
-        let (group, wish, timeout) = server.last_acquire();
+        assert_eq!(server.call(request, &["Idempotency-Key: turn-1"], body.as_bytes()).await.status, 200);
+        let (group, command, timeout) = server.last_acquire();
         let name = Name::new(Bytes::from_static(b"jobs/nightly\0\xff")).unwrap();
         assert_eq!((group, timeout), (map().partition_of(name.bytes()).group(), Duration::from_secs(86402)));
         let expected = Acquire {
@@ -84,33 +84,33 @@ fn a_wish_takes_its_name_its_wait_and_its_timeout_along() {
             ttl_ms: 500,
             wait_ms: 86_400_000,
         };
-        assert_eq!(wish, expected);
+        assert_eq!(command, expected);
         server.acquire("b", json!({"owner": "p", "ttl_ms": 86400000})).await;
-        let (_, wish, timeout) = server.last_acquire();
-        assert_eq!((wish.wait_ms, wish.mode, timeout), (0, Mode::Exclusive, Duration::from_secs(5)));
+        let (_, command, timeout) = server.last_acquire();
+        assert_eq!((command.wait_ms, command.mode, timeout), (0, Mode::Exclusive, Duration::from_secs(5)));
         server.acquire("c", json!({"owner": "p", "ttl_ms": 500})).await;
         let (_, other, _) = server.last_acquire();
-        assert!(wish.request.len() >= 16 && wish.request != other.request, "a name of its own each time");
+        assert!(command.request.len() >= 16 && command.request != other.request, "each request gets its own id");
     });
 }
 
 #[test]
-fn a_wish_said_again_under_its_name_gets_the_same_token_and_in_another_mode_a_conflict() {
+fn a_retried_acquire_gets_the_same_token_unless_its_mode_differs() {
     client_port(async |server| {
         let name = ["Idempotency-Key: turn-1"];
         let body = |mode: &str| json!({"owner": "p", "ttl_ms": 10000, "mode": mode}).to_string();
         for valid_ms in [10000, 6000] {
-            let answer = server.ask("POST /v1/locks/a", &name, body("exclusive").as_bytes()).await;
-            assert_eq!((answer.status, answer.json()["token"].clone()), (200, json!(7)));
-            assert_eq!(answer.json()["valid_ms"], valid_ms);
+            let response = server.call("POST /v1/locks/a", &name, body("exclusive").as_bytes()).await;
+            assert_eq!((response.status, response.json()["token"].clone()), (200, json!(7)));
+            assert_eq!(response.json()["valid_ms"], valid_ms);
             server.fake.locks.clock_ms.set(5000);
         }
-        let conflict = server.ask("POST /v1/locks/a", &name, body("shared").as_bytes()).await;
+        let conflict = server.call("POST /v1/locks/a", &name, body("shared").as_bytes()).await;
         conflict.problem(409, "idempotency-conflict");
-        // Without a name, and under another owner's, it is another wish.
+        // Without the key, or with another owner, it is a different request.
         server.acquire("a", json!({"owner": "p", "ttl_ms": 10000})).await.problem(423, "lock-held");
         let other = json!({"owner": "q", "ttl_ms": 10000}).to_string();
-        server.ask("POST /v1/locks/a", &name, other.as_bytes()).await.problem(423, "lock-held");
+        server.call("POST /v1/locks/a", &name, other.as_bytes()).await.problem(423, "lock-held");
     });
 }
 
@@ -122,7 +122,7 @@ fn a_lock_that_is_held_is_423_with_its_holder() {
         assert_eq!(held["holder"], json!({"token": 7, "owner": "pod-1", "description": "night"}));
         assert_eq!(held["waiting"], 0);
         server.acquire("a", json!({"owner": "p", "ttl_ms": 500, "mode": "shared"})).await.problem(423, "lock-held");
-        // One that waits, and is told so when its wait is over.
+        // A waiting client gets 423 when its wait expires.
         let waiter = server.acquire("a", json!({"owner": "pod-3", "ttl_ms": 10000, "wait_ms": 2000}));
         let clock = async {
             until(|| server.waiting("a") == 1).await;
@@ -136,10 +136,10 @@ fn a_lock_that_is_held_is_423_with_its_holder() {
 }
 
 #[test]
-fn who_waits_gets_the_lock_when_it_is_released_and_who_shares_it_does_not_wait() {
+fn shared_waiters_all_get_the_lock_on_release() {
     client_port(async |server| {
         server.acquire("a", json!({"owner": "pod-1", "ttl_ms": 10000})).await;
-        let wish = |mode: &str| json!({"owner": "pod-2", "ttl_ms": 9000, "wait_ms": 60000, "mode": mode});
+        let body = |mode: &str| json!({"owner": "pod-2", "ttl_ms": 9000, "wait_ms": 60000, "mode": mode});
         let release = async {
             until(|| server.waiting("a") == 2).await;
             assert_eq!(server.resources.metrics.http.lock_waits.get(), 2);
@@ -149,13 +149,13 @@ fn who_waits_gets_the_lock_when_it_is_released_and_who_shares_it_does_not_wait()
                 "left_ms": 60000,
             });
             assert_eq!((&shown["waiting"][0], &shown["waiting_count"]), (&waiting, &json!(2)));
-            server.ask("DELETE /v1/locks/a?token=7", &[], b"").await
+            server.call("DELETE /v1/locks/a?token=7", &[], b"").await
         };
         let (first, second, released) =
-            tokio::join!(server.acquire("a", wish("shared")), server.acquire("a", wish("shared")), release);
+            tokio::join!(server.acquire("a", body("shared")), server.acquire("a", body("shared")), release);
         assert_eq!(released.status, 204);
-        for (answer, token) in [(first, 8), (second, 9)] {
-            let json = answer.json();
+        for (response, token) in [(first, 8), (second, 9)] {
+            let json = response.json();
             assert_eq!(
                 (&json["token"], &json["mode"], &json["valid_ms"]),
                 (&json!(token), &json!("shared"), &json!(9000))
@@ -188,23 +188,23 @@ fn a_client_that_has_lost_its_connection_is_marked() {
 }
 
 #[test]
-fn what_does_not_hold_the_lock_renews_and_releases_nothing() {
+fn a_wrong_token_neither_renews_nor_releases() {
     client_port(async |server| {
-        for answer in [
+        for response in [
             server.renew("a", json!({"token": 7, "ttl_ms": 10000})).await,
-            server.ask("DELETE /v1/locks/a?token=7", &[], b"").await,
+            server.call("DELETE /v1/locks/a?token=7", &[], b"").await,
         ] {
-            let problem = answer.problem(409, "lock-not-held");
+            let problem = response.problem(409, "lock-not-held");
             assert_eq!((&problem["holder"], &problem["token"]), (&Value::Null, &json!(7)));
         }
-        let token = |answer: Answer| answer.json()["token"].as_u64().unwrap();
+        let token = |response: RawResponse| response.json()["token"].as_u64().unwrap();
         let ours = token(server.acquire("a", json!({"owner": "ours", "ttl_ms": 10000})).await);
         let theirs = token(server.acquire("b", json!({"owner": "theirs", "ttl_ms": 10000})).await);
-        for answer in [
+        for response in [
             server.renew("a", json!({"token": theirs, "ttl_ms": 10000})).await,
-            server.ask(&format!("DELETE /v1/locks/a?token={theirs}"), &[], b"").await,
+            server.call(&format!("DELETE /v1/locks/a?token={theirs}"), &[], b"").await,
         ] {
-            let problem = answer.problem(409, "lock-not-held");
+            let problem = response.problem(409, "lock-not-held");
             assert_eq!(problem["holder"], json!({"token": ours, "owner": "ours", "description": ""}));
         }
         assert_eq!(server.get("/v1/locks/a").await.json()["holders"][0]["token"], ours);
@@ -212,23 +212,23 @@ fn what_does_not_hold_the_lock_renews_and_releases_nothing() {
 }
 
 #[test]
-fn what_a_wish_cannot_be_is_refused_with_the_field_and_its_bounds() {
+fn invalid_fields_are_422_with_their_bounds() {
     client_port(async |server| {
         let ttl = |ttl: Value| json!({"owner": "p", "ttl_ms": ttl});
         for ttl_ms in [json!(499), json!(0), json!(-1), json!(86400001), json!(1000.5), json!(18446744073709551615_u64)]
         {
-            for answer in [
+            for response in [
                 server.acquire("a", ttl(ttl_ms.clone())).await,
                 server.renew("a", json!({"token": 7, "ttl_ms": ttl_ms})).await,
             ] {
-                let problem = answer.problem(422, "invalid-ttl");
+                let problem = response.problem(422, "invalid-ttl");
                 let bounds = (&problem["field"], &problem["minimum_ms"], &problem["maximum_ms"]);
                 assert_eq!(bounds, (&json!("ttl_ms"), &json!(500), &json!(86400000)));
             }
         }
         for wait_ms in [json!(-1), json!(86400001), json!(0.5)] {
-            let answer = server.acquire("a", json!({"owner": "p", "ttl_ms": 1000, "wait_ms": wait_ms})).await;
-            let problem = answer.problem(422, "invalid-wait");
+            let response = server.acquire("a", json!({"owner": "p", "ttl_ms": 1000, "wait_ms": wait_ms})).await;
+            let problem = response.problem(422, "invalid-wait");
             assert_eq!((&problem["field"], &problem["maximum_ms"]), (&json!("wait_ms"), &json!(86400000)));
         }
         for mode in ["", "Shared", "read"] {
@@ -244,12 +244,12 @@ fn what_a_wish_cannot_be_is_refused_with_the_field_and_its_bounds() {
         let long = json!({"owner": "p", "ttl_ms": 1000, "description": "d".repeat(256)});
         let problem = server.acquire("a", long).await.problem(422, "invalid-description");
         assert_eq!((&problem["field"], &problem["limit"]), (&json!("description"), &json!(255)));
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
-fn a_body_that_is_not_what_it_should_be_is_400_and_names_what_is_wrong() {
+fn an_invalid_body_is_400_with_the_cause() {
     client_port(async |server| {
         for (body, named) in [
             ("", "the text ends"),
@@ -263,7 +263,7 @@ fn a_body_that_is_not_what_it_should_be_is_400_and_names_what_is_wrong() {
             (r#"{"owner": "p", "ttl_ms": 1000, "mode": 1}"#, "text is expected, not `1`"),
             (r#"{"owner": "p", "ttl_ms": 1000} {}"#, "the text must end here"),
         ] {
-            let problem = server.ask("POST /v1/locks/a", &[], body.as_bytes()).await.problem(400, "invalid-json");
+            let problem = server.call("POST /v1/locks/a", &[], body.as_bytes()).await.problem(400, "invalid-json");
             assert!(problem["detail"].as_str().unwrap().contains(named) || body == "[]", "{problem}");
         }
         for body in
@@ -272,44 +272,44 @@ fn a_body_that_is_not_what_it_should_be_is_400_and_names_what_is_wrong() {
             server.renew("a", body).await.problem(400, "invalid-json");
         }
         let large = format!(r#"{{"owner": "p", "ttl_ms": 1000, "description": "{}"}}"#, "d".repeat(17_000));
-        let problem = server.ask("POST /v1/locks/a", &[], large.as_bytes()).await.problem(413, "body-too-large");
+        let problem = server.call("POST /v1/locks/a", &[], large.as_bytes()).await.problem(413, "body-too-large");
         assert_eq!(problem["limit"], 16384);
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
 fn names_parameters_and_headers_of_locks_are_read_strictly() {
     client_port(async |server| {
-        let wish = br#"{"owner": "p", "ttl_ms": 1000}"#;
-        assert_eq!(server.ask("POST /v1/locks/", &[], wish).await.problem(400, "invalid-lock-name")["limit"], 512);
+        let body = br#"{"owner": "p", "ttl_ms": 1000}"#;
+        assert_eq!(server.call("POST /v1/locks/", &[], body).await.problem(400, "invalid-lock-name")["limit"], 512);
         let long = "l".repeat(513);
         for request in [format!("POST /v1/locks/{long}"), format!("GET /v1/locks/{long}")] {
-            assert_eq!(server.ask(&request, &[], wish).await.problem(400, "invalid-lock-name")["limit"], 512);
+            assert_eq!(server.call(&request, &[], body).await.problem(400, "invalid-lock-name")["limit"], 512);
         }
         server.get("/v1/locks/%zz").await.problem(400, "invalid-percent-encoding");
         let problem = server.get("/v1/locks/a/b").await.problem(404, "unknown-path");
         assert!(problem["detail"].as_str().unwrap().contains("%2F"), "{problem}");
         for query in ["", "?token=", "?token=-7", "?token=x", "?token=7&token=7"] {
-            let problem = server.ask(&format!("DELETE /v1/locks/a{query}"), &[], b"").await;
+            let problem = server.call(&format!("DELETE /v1/locks/a{query}"), &[], b"").await;
             assert_eq!(problem.problem(400, "invalid-parameter")["parameter"], "token");
         }
-        server.ask("POST /v1/locks/a?wait_ms=5", &[], wish).await.problem(400, "unknown-parameter");
-        server.ask("POST /v1/locks/a?timeout=61s", &[], wish).await.problem(400, "invalid-parameter");
+        server.call("POST /v1/locks/a?wait_ms=5", &[], body).await.problem(400, "unknown-parameter");
+        server.call("POST /v1/locks/a?timeout=61s", &[], body).await.problem(400, "invalid-parameter");
         server.get("/v1/locks/a?consistency=strong").await.problem(400, "invalid-parameter");
-        server.ask("POST /v1/locks/a", &["If-None-Match: *"], wish).await.problem(400, "invalid-condition");
-        let fenced = server.ask("POST /v1/locks/a", &["Annulus-Fence: a=7"], wish).await;
+        server.call("POST /v1/locks/a", &["If-None-Match: *"], body).await.problem(400, "invalid-condition");
+        let fenced = server.call("POST /v1/locks/a", &["Annulus-Fence: a=7"], body).await;
         assert_eq!(fenced.problem(400, "invalid-header")["header"], "annulus-fence");
-        let methods = server.ask("PUT /v1/locks/a", &[], wish).await;
+        let methods = server.call("PUT /v1/locks/a", &[], body).await;
         methods.problem(405, "method-not-allowed");
         assert_eq!(methods.header("allow"), Some("GET, HEAD, POST, DELETE"));
         server.get("/v1/locks/a/renew").await.problem(405, "method-not-allowed");
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
-fn each_refusal_of_a_lock_has_its_status_and_says_when_to_come_back() {
+fn each_rejection_has_its_status_and_retry_after() {
     client_port(async |server| {
         for (reply, status, slug, retry) in [
             (Reply::Refused(Refusal::Busy), 429, "overloaded", Some("1")),
@@ -321,7 +321,7 @@ fn each_refusal_of_a_lock_has_its_status_and_says_when_to_come_back() {
             (Reply::Lock(LockOutcome::Full), 429, "lock-queue-full", Some("1")),
             (Reply::Get(None), 500, "internal", None),
         ] {
-            server.fake.elsewhere.set(Some(member(3)));
+            server.fake.other_leader.set(Some(member(3)));
             for request in ["POST /v1/locks/a", "POST /v1/locks/a/renew", "DELETE /v1/locks/a?token=7"] {
                 server.fake.script(reply.clone());
                 let body = if request.ends_with("renew") {
@@ -329,10 +329,10 @@ fn each_refusal_of_a_lock_has_its_status_and_says_when_to_come_back() {
                 } else {
                     r#"{"owner": "p", "ttl_ms": 1000}"#
                 };
-                let answer = server.ask(request, &[], body.as_bytes()).await;
-                let problem = answer.problem(status, slug);
-                assert_eq!(answer.header("retry-after"), retry, "{slug}");
-                assert_eq!(answer.header("annulus-leader"), Some("0000000000000003"));
+                let response = server.call(request, &[], body.as_bytes()).await;
+                let problem = response.problem(status, slug);
+                assert_eq!(response.header("retry-after"), retry, "{slug}");
+                assert_eq!(response.header("annulus-leader"), Some("0000000000000003"));
                 if slug == "lock-queue-full" {
                     assert_eq!((&problem["waiting_limit"], &problem["holders_limit"]), (&json!(1024), &json!(1024)));
                 }
@@ -340,27 +340,27 @@ fn each_refusal_of_a_lock_has_its_status_and_says_when_to_come_back() {
         }
         *server.fake.map.borrow_mut() = None;
         for request in ["GET /v1/locks/a", "GET /v1/locks", "DELETE /v1/locks/a?token=7"] {
-            server.ask(request, &[], b"").await.problem(503, "not-bootstrapped");
+            server.call(request, &[], b"").await.problem(503, "not-bootstrapped");
         }
     });
 }
 
 #[test]
-fn a_member_that_does_not_lead_a_lock_says_who_does() {
+fn a_follower_names_the_leader_of_a_lock() {
     client_port(async |server| {
-        server.fake.elsewhere.set(Some(member(3)));
+        server.fake.other_leader.set(Some(member(3)));
         let leader = Some("0000000000000003");
         let granted = server.acquire("a", json!({"owner": "p", "ttl_ms": 1000})).await;
         assert_eq!((granted.status, granted.header("annulus-leader")), (200, leader));
         assert_eq!(server.get("/v1/locks/a").await.header("annulus-leader"), leader);
         assert_eq!(server.get("/v1/locks/b").await.header("annulus-leader"), leader);
-        let released = server.ask("DELETE /v1/locks/a?token=7", &[], b"").await;
+        let released = server.call("DELETE /v1/locks/a?token=7", &[], b"").await;
         assert_eq!((released.status, released.header("annulus-leader")), (204, leader));
     });
 }
 
 #[test]
-fn a_look_at_a_lock_says_who_may_answer() {
+fn a_lock_read_carries_its_consistency() {
     client_port(async |server| {
         for (path, expected) in [
             ("/v1/locks/a", Consistency::Linearizable),
@@ -368,13 +368,13 @@ fn a_look_at_a_lock_says_who_may_answer() {
             ("/v1/locks?consistency=quorum", Consistency::Quorum),
         ] {
             server.get(path).await;
-            assert_eq!(server.fake.asked.borrow().last().unwrap().1.consistency(), Some(expected));
+            assert_eq!(server.fake.submitted.borrow().last().unwrap().1.consistency(), Some(expected));
         }
     });
 }
 
 #[test]
-fn every_lock_under_a_prefix_is_listed_once_and_in_order_however_small_the_pages() {
+fn every_lock_is_listed_once_and_in_order_at_any_page_size() {
     client_port(async |server| {
         let names: Vec<String> = (0..150).map(|n| format!("a{n:03}")).collect();
         for name in names.iter().map(String::as_str).chain(["b", "%ff"]) {
@@ -435,7 +435,7 @@ fn locks_that_do_not_fit_into_memory_together_are_listed_page_by_page() {
 const WAITS: &str = r#"{"owner": "waits", "ttl_ms": 1000, "wait_ms": 3600000}"#;
 
 #[test]
-fn a_client_that_goes_away_while_it_waits_leaves_the_queue() {
+fn a_disconnected_waiter_leaves_the_queue() {
     client_port(async |server| {
         server.acquire("a", json!({"owner": "holds", "ttl_ms": 1000})).await;
         let mut client = server.connect().await;
@@ -454,7 +454,7 @@ fn a_client_that_goes_away_while_it_waits_leaves_the_queue() {
 }
 
 #[test]
-fn a_stream_that_is_reset_while_it_waits_leaves_the_queue_and_so_does_a_lost_http2_connection() {
+fn an_http2_reset_or_disconnect_leaves_the_queue() {
     client_port(async |server| {
         server.acquire("a", json!({"owner": "holds", "ttl_ms": 1000})).await;
         let stream = TcpStream::connect(server.address).await.unwrap().into_std().unwrap();
@@ -472,14 +472,14 @@ fn a_stream_that_is_reset_while_it_waits_leaves_the_queue_and_so_does_a_lost_htt
         until(|| server.waiting("a") == 2).await;
         first.abort();
         until(|| server.waiting("a") == 1 && server.fake.locks.left.get() == 1).await;
-        assert!(!second.is_finished(), "the connection and its other streams go on");
+        assert!(!second.is_finished(), "the connection and its other streams stay open");
         socket.shutdown(std::net::Shutdown::Both).unwrap();
         until(|| server.waiting("a") == 0 && server.fake.locks.left.get() == 2).await;
     });
 }
 
 #[test]
-fn no_deadline_of_the_edge_ends_a_wait() {
+fn connection_timeouts_do_not_end_a_wait() {
     let soon = Duration::from_millis(30);
     let limits = Limits {
         header_timeout: soon,
@@ -493,36 +493,36 @@ fn no_deadline_of_the_edge_ends_a_wait() {
         server.acquire("a", json!({"owner": "holds", "ttl_ms": 1000})).await;
         let release = async {
             until(|| server.waiting("a") == 1).await;
-            // Idle connections come and go ten times while it waits.
+            // Let the idle timeout expire ten times during the wait.
             for _ in 0..10 {
                 let mut idle = server.connect().await;
-                assert_eq!(idle.ask("GET /healthz", &[], b"").await.status, 200);
+                assert_eq!(idle.call("GET /healthz", &[], b"").await.status, 200);
                 idle.closed().await;
             }
-            server.ask("DELETE /v1/locks/a?token=7", &[], b"").await;
+            server.call("DELETE /v1/locks/a?token=7", &[], b"").await;
         };
-        let (granted, ()) = tokio::join!(server.ask("POST /v1/locks/a", &[], WAITS.as_bytes()), release);
+        let (granted, ()) = tokio::join!(server.call("POST /v1/locks/a", &[], WAITS.as_bytes()), release);
         assert_eq!((granted.status, &granted.json()["token"]), (200, &json!(8)));
     });
 }
 
 #[test]
-fn those_who_wait_leave_connections_to_the_others_and_hold_no_bytes() {
+fn waits_are_limited_and_reserve_no_memory() {
     let limits = Limits { max_connections: 4, max_lock_waits: 2, ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
         server.acquire("a", json!({"owner": "holds", "ttl_ms": 1000})).await;
         let others = async {
             until(|| server.waiting("a") == 2).await;
             assert_eq!(server.resources.metrics.http.bytes_in_flight.get(), 0);
-            let turned_away = server.ask("POST /v1/locks/a", &[], WAITS.as_bytes()).await;
-            assert_eq!(turned_away.problem(429, "overloaded")["limit"], 2);
-            assert_eq!(turned_away.header("retry-after"), Some("1"));
-            // Without a wait it may ask.
+            let rejected = server.call("POST /v1/locks/a", &[], WAITS.as_bytes()).await;
+            assert_eq!(rejected.problem(429, "overloaded")["limit"], 2);
+            assert_eq!(rejected.header("retry-after"), Some("1"));
+            // A request that does not wait is still served.
             server.acquire("a", json!({"owner": "p", "ttl_ms": 1000})).await.problem(423, "lock-held");
             server.fake.locks.pass(1000);
             server.fake.locks.pass(1000);
         };
-        let wait = || server.ask("POST /v1/locks/a", &[], WAITS.as_bytes());
+        let wait = || server.call("POST /v1/locks/a", &[], WAITS.as_bytes());
         let (first, second, ()) = tokio::join!(wait(), wait(), others);
         assert_eq!((first.status, second.status), (200, 200));
         assert_eq!(server.resources.metrics.http.lock_waits.get(), 0);
@@ -530,14 +530,14 @@ fn those_who_wait_leave_connections_to_the_others_and_hold_no_bytes() {
 }
 
 #[test]
-fn a_stop_ends_waits_at_once_and_says_that_another_member_may_be_asked() {
+fn shutdown_ends_waits_with_503() {
     client_port(async |server| {
         server.acquire("a", json!({"owner": "holds", "ttl_ms": 1000})).await;
         let stop = async {
             until(|| server.waiting("a") == 1).await;
             server.shutdown.send(true).unwrap();
         };
-        let (ended, ()) = tokio::join!(server.ask("POST /v1/locks/a", &[], WAITS.as_bytes()), stop);
+        let (ended, ()) = tokio::join!(server.call("POST /v1/locks/a", &[], WAITS.as_bytes()), stop);
         ended.problem(503, "not-ready");
         assert_eq!(ended.header("retry-after"), Some("1"));
         assert_eq!((server.waiting("a"), server.fake.locks.left.get()), (0, 1));

@@ -1,9 +1,8 @@
-//! Messages that are wrong as messages, byte for byte.
+//! Malformed, oversized and slow HTTP messages.
 
 use super::*;
 
-/// Limits that make deadlines come soon.
-fn impatient() -> Limits {
+fn short_timeouts() -> Limits {
     let soon = Duration::from_millis(50);
     Limits { header_timeout: soon, body_timeout: soon, ..Limits::default() }
 }
@@ -13,23 +12,23 @@ fn a_body_that_is_declared_too_large_is_413_before_it_is_read() {
     client_port(async |server| {
         let mut client = server.connect().await;
         client.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1048577\r\n\r\n").await;
-        let answer = client.answer().await;
-        assert_eq!(answer.problem(413, "body-too-large")["limit"], 1_048_576);
-        assert_eq!(answer.header("connection"), Some("close"));
+        let response = client.response().await;
+        assert_eq!(response.problem(413, "body-too-large")["limit"], 1_048_576);
+        assert_eq!(response.header("connection"), Some("close"));
         client.closed().await;
         let mut patient = server.connect().await;
         patient
             .send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 9999999\r\n\r\n")
             .await;
-        patient.answer().await.problem(413, "body-too-large");
+        patient.response().await.problem(413, "body-too-large");
     });
 }
 
 #[test]
-fn a_client_that_sends_its_large_body_all_the_same_still_reads_the_413() {
+fn a_client_that_sends_an_oversized_body_still_reads_the_413() {
     client_port(async |server| {
-        let answer = server.ask("PUT /v1/kv/a", &[], &vec![0; 1_500_000]).await;
-        answer.problem(413, "body-too-large");
+        let response = server.call("PUT /v1/kv/a", &[], &vec![0; 1_500_000]).await;
+        response.problem(413, "body-too-large");
     });
 }
 
@@ -42,11 +41,11 @@ fn a_chunked_body_that_grows_too_large_is_413_and_the_connection_ends() {
             let chunk = [&b"10000\r\n"[..], &[0; 65536], b"\r\n"].concat();
             client.send(&chunk).await;
         }
-        let answer = client.answer().await;
-        answer.problem(413, "body-too-large");
-        assert_eq!(answer.header("connection"), Some("close"));
+        let response = client.response().await;
+        response.problem(413, "body-too-large");
+        assert_eq!(response.header("connection"), Some("close"));
         client.closed().await;
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
         assert_eq!(server.resources.metrics.http.bytes_in_flight.get(), 0);
     });
 }
@@ -64,12 +63,12 @@ fn ambiguous_lengths_are_400_and_the_connection_ends() {
             let head = format!("PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n");
             client.send(head.as_bytes()).await;
             client.send(b"0\r\n\r\nGET /v1/kv/b HTTP/1.1\r\nHost: a\r\n\r\n").await;
-            let answer = client.answer().await;
-            answer.problem(400, "malformed-request");
-            assert_eq!(answer.header("connection"), Some("close"), "{headers}");
+            let response = client.response().await;
+            response.problem(400, "malformed-request");
+            assert_eq!(response.header("connection"), Some("close"), "{headers}");
             client.closed().await;
         }
-        assert!(server.fake.asked.borrow().is_empty(), "no smuggled request came through");
+        assert!(server.fake.submitted.borrow().is_empty(), "no smuggled request came through");
     });
 }
 
@@ -80,16 +79,16 @@ fn a_fault_counts_for_its_own_request_only() {
         let good = "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx";
         let bad = "PUT /v1/kv/b HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nContent-Length: 1\r\n\r\nx";
         client.send(format!("{good}{good}{bad}{good}").as_bytes()).await;
-        assert_eq!(client.answer().await.status, 201);
-        assert_eq!(client.answer().await.status, 204);
-        client.answer().await.problem(400, "malformed-request");
+        assert_eq!(client.response().await.status, 201);
+        assert_eq!(client.response().await.status, 204);
+        client.response().await.problem(400, "malformed-request");
         client.closed().await;
-        assert_eq!(server.fake.asked.borrow().len(), 2);
+        assert_eq!(server.fake.submitted.borrow().len(), 2);
     });
 }
 
 #[test]
-fn lengths_that_are_no_numbers_or_differ_are_400() {
+fn invalid_or_conflicting_lengths_are_400() {
     client_port(async |server| {
         for headers in [
             "Content-Length: +5",
@@ -102,15 +101,15 @@ fn lengths_that_are_no_numbers_or_differ_are_400() {
         ] {
             let mut client = server.connect().await;
             client.send(format!("PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\nvalue").as_bytes()).await;
-            let answer = client.answer().await;
-            answer.problem(400, "malformed-request");
+            let response = client.response().await;
+            response.problem(400, "malformed-request");
             assert_eq!(
-                (answer.header("connection"), answer.header("cache-control")),
+                (response.header("connection"), response.header("cache-control")),
                 (Some("close"), Some("no-store"))
             );
             client.closed().await;
         }
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
         let metrics = server.resources.metrics.encode().unwrap();
         for line in [
             r#"annulus_http_problems_total{type="malformed-request",cause=""} 7"#,
@@ -127,7 +126,7 @@ fn a_request_without_a_host_or_with_two_is_400() {
         for head in ["GET /v1/kv/a HTTP/1.1\r\n\r\n", "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nHost: a\r\n\r\n"] {
             let mut client = server.connect().await;
             client.send(head.as_bytes()).await;
-            client.answer().await.problem(400, "malformed-request");
+            client.response().await.problem(400, "malformed-request");
             client.closed().await;
         }
     });
@@ -142,18 +141,18 @@ fn too_many_or_too_large_headers_are_431() {
             let mut client = server.connect().await;
             // A response that comes early does not get lost.
             client.send(format!("GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n{headers}\r\n").as_bytes()).await;
-            assert_eq!(client.answer().await.problem(431, "head-too-large")["limit"], 65_536);
+            assert_eq!(client.response().await.problem(431, "head-too-large")["limit"], 65_536);
             client.closed().await;
         }
     });
 }
 
 #[test]
-fn a_head_that_trickles_is_closed_however_steadily_it_comes() {
-    with_limits(Port::Client, impatient(), async |server| {
+fn a_slow_head_closes_the_connection() {
+    with_limits(Port::Client, short_timeouts(), async |server| {
         let mut client = server.connect().await;
-        // The first request is whole; the deadline is each head's own.
-        assert_eq!(client.ask("GET /healthz", &[], b"").await.status, 200);
+        // Each head has its own deadline, also after a complete request.
+        assert_eq!(client.call("GET /healthz", &[], b"").await.status, 200);
         client.send(b"GET /v1/kv/a HTTP/1.1\r\n").await;
         client.closed().await;
         let mut silent = server.connect().await;
@@ -169,12 +168,12 @@ fn a_head_that_trickles_is_closed_however_steadily_it_comes() {
 
 #[test]
 fn a_body_that_trickles_is_408() {
-    with_limits(Port::Client, impatient(), async |server| {
+    with_limits(Port::Client, short_timeouts(), async |server| {
         let mut client = server.connect().await;
         client.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nva").await;
-        let answer = client.answer().await;
-        answer.problem(408, "body-timeout");
-        assert_eq!(answer.header("connection"), Some("close"));
+        let response = client.response().await;
+        response.problem(408, "body-timeout");
+        assert_eq!(response.header("connection"), Some("close"));
         client.closed().await;
         assert_eq!(server.resources.metrics.http.bytes_in_flight.get(), 0);
     });
@@ -191,17 +190,17 @@ fn a_request_that_cannot_be_parsed_does_not_delay_the_responses_before_it() {
             .send(b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\nGET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\nnonsense\r\n\r\n")
             .await;
         for _ in 0..2 {
-            let answer = client.answer().await;
-            assert!(answer.body == value.as_bytes(), "{} bytes", answer.body.len());
+            let response = client.response().await;
+            assert!(response.body == value.as_bytes(), "{} bytes", response.body.len());
         }
-        client.answer().await.problem(400, "malformed-request");
+        client.response().await.problem(400, "malformed-request");
         client.closed().await;
     });
 }
 
 #[test]
 fn a_slow_body_is_accepted_as_long_as_it_makes_progress() {
-    with_limits(Port::Client, impatient(), async |server| {
+    with_limits(Port::Client, short_timeouts(), async |server| {
         let part = vec![b'x'; annulus_http::upload::PACE_BYTES];
         let mut tick = tokio::time::interval(Duration::from_millis(15));
         let mut client = server.connect().await;
@@ -212,26 +211,26 @@ fn a_slow_body_is_accepted_as_long_as_it_makes_progress() {
             tick.tick().await;
             client.send(&part).await;
         }
-        assert_eq!(client.answer().await.status, 201);
+        assert_eq!(client.response().await.status, 201);
         client.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n").await;
         // Steadily, but too slowly.
         for _ in 0..10 {
             tick.tick().await;
             client.send(b"x").await;
         }
-        let detail = client.answer().await.problem(408, "body-timeout")["detail"].to_string();
+        let detail = client.response().await.problem(408, "body-timeout")["detail"].to_string();
         assert!(detail.contains("the body stalled") && detail.contains("32768 bytes"), "{detail}");
     });
 }
 
 #[test]
-fn what_is_no_http_is_400_or_closed() {
+fn non_http_input_is_400() {
     client_port(async |server| {
         for bytes in [&b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..], b"hello\r\n\r\n", b"GET / HTTP/9.9\r\n\r\n"]
         {
             let mut client = server.connect().await;
             client.send(bytes).await;
-            client.answer().await.problem(400, "malformed-request");
+            client.response().await.problem(400, "malformed-request");
             client.closed().await;
         }
     });
@@ -244,7 +243,7 @@ fn a_body_cut_short_changes_nothing() {
         client.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nva").await;
         client.stream.shutdown().await.unwrap();
         while client.read().await {}
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
@@ -270,7 +269,7 @@ const RUST_TERMS: [&str; 17] = [
 ];
 
 #[test]
-fn no_error_of_a_wrong_body_has_terms_of_rust() {
+fn body_errors_contain_no_rust_terms() {
     let values =
         ["null", "true", "-1", "1.5", "1e99", "18446744073709551616", "\"a\"", "[]", "{}", "[[]]", "[{}]", "[null]"];
     let check = async |server: &Server, request: &str, fields: &[&str]| {
@@ -292,11 +291,11 @@ fn no_error_of_a_wrong_body_has_terms_of_rust() {
             "\"\t\"",
         ];
         for body in broken.into_iter().chain(values).map(str::to_owned).chain(fields) {
-            let answer = server.ask(request, &[], body.as_bytes()).await;
-            if answer.status == 200 {
+            let response = server.call(request, &[], body.as_bytes()).await;
+            if response.status == 200 {
                 continue;
             }
-            let problem = answer.json();
+            let problem = response.json();
             let detail = problem["detail"].as_str().unwrap();
             assert!(!RUST_TERMS.iter().any(|term| detail.contains(term)), "{request} {body}\n{detail}");
         }

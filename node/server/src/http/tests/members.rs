@@ -1,11 +1,11 @@
-//! Who the members are to be.
+//! Changes of the members and of the replication factor.
 
 use annulus_core::map::{Command, Intent, Refusal as MapRefusal};
 
 use super::*;
 
-/// The three members that there are, and as many more as make `count`, as a request names them.
-fn named(count: u64) -> Value {
+/// Returns a request body with `count` members. The first three are already in the map.
+fn members_body(count: u64) -> Value {
     let members = (1..=count).map(|number| {
         serde_json::json!({
             "id": member(number).to_string(), "name": format!("node-{number}"), "zone": "a", "weight": 100,
@@ -16,7 +16,7 @@ fn named(count: u64) -> Value {
     serde_json::json!({"members": members.collect::<Vec<_>>()})
 }
 
-/// A node that is what `named` says.
+/// Returns the identity that matches a member in `members_body`.
 fn node(number: u64) -> Identified {
     Identified {
         id: member(number),
@@ -33,13 +33,13 @@ impl Server {
         self.fake.nodes.borrow_mut().insert(format!("10.0.0.{number}:7170"), node);
     }
 
-    async fn put(&self, body: &Value) -> Answer {
-        self.ask("PUT /admin/v1/members", &[], body.to_string().as_bytes()).await
+    async fn put(&self, body: &Value) -> RawResponse {
+        self.call("PUT /admin/v1/members", &[], body.to_string().as_bytes()).await
     }
 
-    /// What the map group was asked last.
+    /// Returns the last change that was submitted to the map group.
     fn intent(&self) -> Intent {
-        match self.fake.asked.borrow().last() {
+        match self.fake.submitted.borrow().last() {
             Some((GroupId::MAP, Operation::ChangeMap(intent), _)) => intent.clone(),
             other => panic!("{other:?}"),
         }
@@ -54,14 +54,14 @@ fn the_desired_members_go_to_the_map_group_with_fence_and_epoch() {
         let changed =
             Changed { epoch: 13, joined: vec![member(4), member(5)], leaving: vec![member(1)], updated: vec![] };
         server.fake.script(Reply::Changed(Ok(changed)));
-        let mut body = named(5);
+        let mut body = members_body(5);
         body["epoch"] = 12.into();
         body["members"].as_array_mut().unwrap().remove(0);
-        let answer =
-            server.ask("PUT /admin/v1/members", &["Annulus-Operator-Fence: 7"], body.to_string().as_bytes()).await;
+        let response =
+            server.call("PUT /admin/v1/members", &["Annulus-Operator-Fence: 7"], body.to_string().as_bytes()).await;
         let (four, five) = ("0000000000000004", "0000000000000005");
         assert_eq!(
-            answer.json(),
+            response.json(),
             serde_json::json!({"epoch": 13, "joined": [four, five], "leaving": ["0000000000000001"], "updated": []})
         );
         let intent = server.intent();
@@ -73,71 +73,71 @@ fn the_desired_members_go_to_the_map_group_with_fence_and_epoch() {
 }
 
 #[test]
-fn members_that_the_map_has_are_not_asked_who_they_are() {
+fn known_members_are_not_verified_again() {
     admin_port(async |server| {
-        assert_eq!(server.put(&named(3)).await.json()["epoch"], 6);
+        assert_eq!(server.put(&members_body(3)).await.json()["epoch"], 6);
         assert_eq!((server.intent().fence, server.intent().epoch), (0, None));
-        assert_eq!(server.fake.asking.get(), (0, 0));
+        assert_eq!(server.fake.identify_calls.get(), (0, 0));
     });
 }
 
 #[test]
-fn many_new_members_are_asked_at_once_but_not_all() {
+fn new_members_are_verified_with_bounded_concurrency() {
     admin_port(async |server| {
         (4..=1000).for_each(|number| server.start(number, node(number)));
-        assert_eq!(server.put(&named(1000)).await.status, 200);
-        assert_eq!(server.fake.asking.get(), (0, 64));
+        assert_eq!(server.put(&members_body(1000)).await.status, 200);
+        assert_eq!(server.fake.identify_calls.get(), (0, 64));
     });
 }
 
 #[test]
-fn a_new_member_that_is_not_what_it_should_be_is_409_and_nothing_is_asked_of_the_map() {
+fn a_mismatching_new_member_is_409() {
     admin_port(async |server| {
-        let problem = server.put(&named(4)).await.problem(409, "member-mismatch");
+        let problem = server.put(&members_body(4)).await.problem(409, "member-mismatch");
         assert_eq!((&problem["member"], &problem["name"]), (&"0000000000000004".into(), &"node-4".into()));
         let detail = problem["detail"].as_str().unwrap();
-        assert!(detail.contains("10.0.0.4:7170") && detail.contains("nobody listens there"), "{problem}");
-        for (field, says, said) in [
+        assert!(detail.contains("10.0.0.4:7170") && detail.contains("connection refused"), "{problem}");
+        for (field, actual, identity) in [
             ("id", "0000000000000009", Identified { id: member(9), ..node(4) }),
             ("name", "node-9", Identified { name: "node-9".to_owned(), ..node(4) }),
             ("zone", "b", Identified { zone: "b".to_owned(), ..node(4) }),
         ] {
-            server.start(4, said);
-            let problem = server.put(&named(4)).await.problem(409, "member-mismatch");
+            server.start(4, identity);
+            let problem = server.put(&members_body(4)).await.problem(409, "member-mismatch");
             assert_eq!((&problem["member"], &problem["field"]), (&"0000000000000004".into(), &field.into()));
-            assert_eq!(problem["says"], says);
-            assert!(problem["detail"].as_str().unwrap().contains(&format!("its {field} is `{says}`")), "{problem}");
+            assert_eq!(problem["says"], actual);
+            assert!(problem["detail"].as_str().unwrap().contains(&format!("its {field} is `{actual}`")), "{problem}");
         }
         let theirs = ClusterId([9; 16]);
         server.start(4, Identified { cluster: Some(theirs), ..node(4) });
-        let problem = server.put(&named(4)).await.problem(409, "member-mismatch");
+        let problem = server.put(&members_body(4)).await.problem(409, "member-mismatch");
         assert_eq!((&problem["ours"], &problem["theirs"]), (&CLUSTER.to_string().into(), &theirs.to_string().into()));
         let detail = problem["detail"].as_str().unwrap();
         assert!(detail.contains(&CLUSTER.to_string()) && detail.contains(&theirs.to_string()), "{problem}");
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
-fn a_new_member_that_does_not_know_its_zone_takes_the_one_that_the_request_names() {
+fn a_new_member_without_a_zone_gets_the_requested_one() {
     admin_port(async |server| {
         server.start(4, Identified { zone: String::new(), ..node(4) });
-        assert_eq!(server.put(&named(4)).await.status, 200);
+        assert_eq!(server.put(&members_body(4)).await.status, 200);
         let Command::Members(desired) = server.intent().command else { panic!("{:?}", server.intent()) };
         assert_eq!((desired[3].id, &*desired[3].zone), (member(4), "a"));
     });
 }
 
 #[test]
-fn a_member_that_moves_must_be_itself_where_it_is_to_be_unless_nobody_is_there_yet() {
+fn a_changed_address_must_match_or_be_unreachable() {
     admin_port(async |server| {
-        let mut body = named(3);
+        let mut body = members_body(3);
         body["members"][1]["peer_address"] = "10.0.0.9:7270".into();
-        let said = Identified { cluster: Some(CLUSTER), ..node(2) };
-        server.start(2, Identified { peer_address: Some("10.0.0.2:7270".to_owned()), ..said.clone() });
+        let identity = Identified { cluster: Some(CLUSTER), ..node(2) };
+        server.start(2, Identified { peer_address: Some("10.0.0.2:7270".to_owned()), ..identity.clone() });
         let problem = server.put(&body).await.problem(409, "member-mismatch");
         assert_eq!((&problem["field"], &problem["says"]), (&"peer address".into(), &"10.0.0.2:7270".into()));
-        server.start(2, Identified { id: member(3), ..said.clone() });
+        server.start(2, Identified { id: member(3), ..identity.clone() });
         let problem = server.put(&body).await.problem(409, "member-mismatch");
         assert_eq!(problem["field"], "id");
         server.fake.nodes.borrow_mut().clear();
@@ -147,11 +147,11 @@ fn a_member_that_moves_must_be_itself_where_it_is_to_be_unless_nobody_is_there_y
 }
 
 #[test]
-fn members_that_can_not_be_are_422_before_anybody_is_asked() {
+fn an_invalid_member_list_is_422_before_any_request() {
     admin_port(async |server| {
         let mut cases = vec![
-            (serde_json::json!({"members": []}), "0 members were named"),
-            (named(1001), "1001 members were named"),
+            (serde_json::json!({"members": []}), "the member list has 0 members"),
+            (members_body(1001), "the member list has 1001 members"),
         ];
         for (field, what) in [
             ("id", "id `0000000000000001`"),
@@ -160,7 +160,7 @@ fn members_that_can_not_be_are_422_before_anybody_is_asked() {
             ("peer_address", "peer address `10.0.0.1:7270`"),
             ("admin_address", "admin address `10.0.0.1:7170`"),
         ] {
-            let mut body = named(4);
+            let mut body = members_body(4);
             body["members"][3][field] = body["members"][0][field].clone();
             cases.push((body, what));
         }
@@ -170,9 +170,9 @@ fn members_that_can_not_be_are_422_before_anybody_is_asked() {
             ("name", "".into(), "must have 1 to 255 bytes"),
             ("peer_address", "a".repeat(256).into(), "must have 1 to 255 bytes"),
             ("zone", "z".repeat(256).into(), "its zone must have at most 255 bytes"),
-            ("zone", "".into(), "member `node-4` names no zone"),
+            ("zone", "".into(), "member `node-4` has no zone"),
         ] {
-            let mut body = named(4);
+            let mut body = members_body(4);
             body["members"][3][field] = value;
             cases.push((body, expected));
         }
@@ -180,15 +180,15 @@ fn members_that_can_not_be_are_422_before_anybody_is_asked() {
             let problem = server.put(&body).await.problem(422, "invalid-members");
             assert!(problem["detail"].as_str().unwrap().contains(expected), "{problem}\n{expected}");
         }
-        assert_eq!(server.fake.asking.get(), (0, 0));
-        assert!(server.fake.asked.borrow().is_empty());
+        assert_eq!(server.fake.identify_calls.get(), (0, 0));
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
-fn json_that_is_wrong_is_400_naming_the_field_and_the_place() {
+fn invalid_json_is_400_with_field_and_position() {
     admin_port(async |server| {
-        let good = named(3).to_string();
+        let good = members_body(3).to_string();
         let with = |field: &str| good.replacen('{', &format!("{{{field},"), 1);
         for (json, expected) in [
             (good[..100].to_owned(), "the closing `\"` is missing"),
@@ -208,19 +208,19 @@ fn json_that_is_wrong_is_400_naming_the_field_and_the_place() {
             (good.replacen("0000000000000001", "0000000000000000", 1), "`0000000000000000` is not a member id"),
             (good.replacen("100", "4294967296", 1), "a whole number from 0 to 4294967295 is expected"),
         ] {
-            let answer = server.ask("PUT /admin/v1/members", &[], json.as_bytes()).await;
-            let problem = answer.problem(400, "invalid-json");
+            let response = server.call("PUT /admin/v1/members", &[], json.as_bytes()).await;
+            let problem = response.problem(400, "invalid-json");
             assert!(problem["detail"].as_str().unwrap().contains(expected), "{problem}\n{expected}");
             assert!(problem["line"].as_u64().is_some() && problem["column"].as_u64().is_some());
         }
-        assert!(server.fake.asked.borrow().is_empty());
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
 fn the_longest_list_of_members_fits_in_every_encoding_of_json() {
     admin_port(async |server| {
-        let mut body = named(1000);
+        let mut body = members_body(1000);
         for (at, member) in body["members"].as_array_mut().unwrap().iter_mut().enumerate() {
             member["zone"] = "\u{1}".repeat(255).into();
             for field in ["name", "client_address", "peer_address", "admin_address"] {
@@ -239,14 +239,14 @@ fn a_body_that_is_too_large_or_ends_too_early_changes_nothing() {
         let limit = server.resources.limits.max_admin_body_bytes;
         let head = format!("PUT /admin/v1/members HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", limit + 1);
         client.send(head.as_bytes()).await;
-        assert_eq!(client.answer().await.problem(413, "body-too-large")["limit"], limit);
+        assert_eq!(client.response().await.problem(413, "body-too-large")["limit"], limit);
         let mut cut = server.connect().await;
-        let body = named(3).to_string();
+        let body = members_body(3).to_string();
         let head = format!("PUT /admin/v1/members HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
         cut.send(&[head.as_bytes(), &body.as_bytes()[..body.len() - 1]].concat()).await;
         cut.stream.shutdown().await.unwrap();
-        cut.answer().await.problem(400, "malformed-request");
-        assert!(server.fake.asked.borrow().is_empty());
+        cut.response().await.problem(400, "malformed-request");
+        assert!(server.fake.submitted.borrow().is_empty());
         assert_eq!(server.resources.metrics.http.bytes_in_flight.get(), 0);
     });
 }
@@ -254,24 +254,24 @@ fn a_body_that_is_too_large_or_ends_too_early_changes_nothing() {
 #[test]
 fn a_member_is_named_by_its_id_or_its_name() {
     admin_port(async |server| {
-        let mut there_are = map();
-        there_are.members[0].name = "node-3".to_owned();
-        there_are.members[0].state = MemberState::Leaving;
-        there_are.members[1].name = "a/b ü".to_owned();
-        *server.fake.map.borrow_mut() = Some(Arc::new(there_are));
+        let mut current = map();
+        current.members[0].name = "node-3".to_owned();
+        current.members[0].state = MemberState::Leaving;
+        current.members[1].name = "a/b ü".to_owned();
+        *server.fake.map.borrow_mut() = Some(Arc::new(current));
         for (request, command) in [
             ("POST /admin/v1/members/0000000000000002/drain", Command::Drain(member(2))),
             ("DELETE /admin/v1/members/0000000000000002/drain", Command::Undrain(member(2))),
             ("DELETE /admin/v1/members/0000000000000002", Command::Remove(member(2))),
             ("DELETE /admin/v1/members/a%2Fb%20%C3%BC", Command::Remove(member(2))),
-            // Of two with one name, the one that stays.
+            // If two members have the name, the one that is not leaving is chosen.
             ("POST /admin/v1/members/node-3/drain", Command::Drain(member(3))),
             ("POST /admin/v1/members/0000000000000001/drain", Command::Drain(member(1))),
             // This member's map may be behind the leader's.
             ("DELETE /admin/v1/members/00000000000000AB", Command::Remove(member(0xab))),
         ] {
-            let answer = server.ask(request, &["Annulus-Operator-Fence: 18446744073709551615"], b"").await;
-            assert_eq!((answer.status, answer.json()), (200, serde_json::json!({"epoch": 6})), "{request}");
+            let response = server.call(request, &["Annulus-Operator-Fence: 18446744073709551615"], b"").await;
+            assert_eq!((response.status, response.json()), (200, serde_json::json!({"epoch": 6})), "{request}");
             let expected = Intent { fence: u64::MAX, epoch: None, command };
             assert_eq!(server.intent(), expected, "{request}");
         }
@@ -282,48 +282,48 @@ fn a_member_is_named_by_its_id_or_its_name() {
 fn the_replication_factor_changes_from_format_level_2_on() {
     admin_port(async |server| {
         const PATH: &str = "PUT /admin/v1/replication-factor";
-        let old = server.ask(PATH, &[], br#"{"replication_factor": 1}"#).await.problem(409, "format-level");
+        let old = server.call(PATH, &[], br#"{"replication_factor": 1}"#).await.problem(409, "format-level");
         assert_eq!((&old["format_level"], &old["needed"]), (&0.into(), &2.into()), "{old}");
-        let there_are = Map { level: 2, ..Map::clone(server.fake.map.borrow().as_ref().unwrap()) };
-        *server.fake.map.borrow_mut() = Some(Arc::new(there_are));
+        let current = Map { level: 2, ..Map::clone(server.fake.map.borrow().as_ref().unwrap()) };
+        *server.fake.map.borrow_mut() = Some(Arc::new(current));
         for factor in [0, 8] {
             let body = serde_json::json!({"replication_factor": factor}).to_string();
-            server.ask(PATH, &[], body.as_bytes()).await.problem(422, "invalid-replication-factor");
+            server.call(PATH, &[], body.as_bytes()).await.problem(422, "invalid-replication-factor");
         }
         for body in [&b"{}"[..], br#"{"replication_factor": -1}"#, br#"{"replication_factor": 1, "zone": "a"}"#] {
-            server.ask(PATH, &[], body).await.problem(400, "invalid-json");
+            server.call(PATH, &[], body).await.problem(400, "invalid-json");
         }
-        assert!(server.fake.asked.borrow().is_empty(), "the leader of the map is not asked");
+        assert!(server.fake.submitted.borrow().is_empty(), "nothing is sent to the leader of the map");
         let body = br#"{"epoch": 5, "replication_factor": 1}"#;
-        let answer = server.ask(PATH, &["Annulus-Operator-Fence: 7"], body).await;
-        assert_eq!((answer.status, answer.json()), (200, serde_json::json!({"epoch": 6})));
+        let response = server.call(PATH, &["Annulus-Operator-Fence: 7"], body).await;
+        assert_eq!((response.status, response.json()), (200, serde_json::json!({"epoch": 6})));
         assert_eq!(server.intent(), Intent { fence: 7, epoch: Some(5), command: Command::ReplicationFactor(1) });
         server.fake.script(Reply::Changed(Err(MapRefusal::TooFewMembers { left: 3, factor: 5 })));
-        let few = server.ask(PATH, &[], br#"{"replication_factor": 5}"#).await.problem(409, "too-few-members");
+        let few = server.call(PATH, &[], br#"{"replication_factor": 5}"#).await.problem(409, "too-few-members");
         assert!(few["detail"].as_str().unwrap().contains("add members first"), "{few}");
     });
 }
 
 #[test]
-fn a_member_that_nobody_knows_is_404_and_a_path_that_is_none_says_so() {
+fn unknown_members_and_invalid_paths_are_rejected() {
     admin_port(async |server| {
         for name in ["node-9", "NODE-1", "1", "0000000000000000", "%7Bid%7D", ".."] {
-            let answer = server.ask(&format!("DELETE /admin/v1/members/{name}"), &[], b"").await;
-            let problem = answer.problem(404, "unknown-member");
+            let response = server.call(&format!("DELETE /admin/v1/members/{name}"), &[], b"").await;
+            let problem = response.problem(404, "unknown-member");
             assert!(problem["detail"].as_str().unwrap().contains("epoch 5"), "{problem}");
         }
-        server.ask("DELETE /admin/v1/members/%zz", &[], b"").await.problem(400, "invalid-percent-encoding");
-        server.ask("POST /admin/v1/members/%ff/drain", &[], b"").await.problem(400, "invalid-percent-encoding");
-        server.ask("POST /admin/v1/members/node-1/drain?for=1s", &[], b"").await.problem(400, "unknown-parameter");
-        server.ask("DELETE /admin/v1/members/node-1?force=true", &[], b"").await.problem(400, "unknown-parameter");
-        server.ask("PUT /admin/v1/members?dry=1", &[], b"{}").await.problem(400, "unknown-parameter");
-        server.ask("DELETE /admin/v1/members/", &[], b"").await.problem(404, "unknown-path");
-        assert!(server.fake.asked.borrow().is_empty());
+        server.call("DELETE /admin/v1/members/%zz", &[], b"").await.problem(400, "invalid-percent-encoding");
+        server.call("POST /admin/v1/members/%ff/drain", &[], b"").await.problem(400, "invalid-percent-encoding");
+        server.call("POST /admin/v1/members/node-1/drain?for=1s", &[], b"").await.problem(400, "unknown-parameter");
+        server.call("DELETE /admin/v1/members/node-1?force=true", &[], b"").await.problem(400, "unknown-parameter");
+        server.call("PUT /admin/v1/members?dry=1", &[], b"{}").await.problem(400, "unknown-parameter");
+        server.call("DELETE /admin/v1/members/", &[], b"").await.problem(404, "unknown-path");
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
-fn every_refusal_is_a_problem_of_its_own_with_its_numbers() {
+fn each_rejection_has_its_own_problem_and_fields() {
     admin_port(async |server| {
         let groups = vec![GroupId::MAP, GroupId(1), GroupId(8)];
         for (refusal, status, slug, fields) in [
@@ -368,7 +368,8 @@ fn every_refusal_is_a_problem_of_its_own_with_its_numbers() {
                 ["PUT /admin/v1/members", "DELETE /admin/v1/members/node-2", "POST /admin/v1/members/node-2/drain"]
             {
                 server.fake.script(Reply::Changed(Err(refusal.clone())));
-                let problem = server.ask(request, &[], named(3).to_string().as_bytes()).await.problem(status, slug);
+                let problem =
+                    server.call(request, &[], members_body(3).to_string().as_bytes()).await.problem(status, slug);
                 for (field, value) in fields.as_object().unwrap() {
                     assert_eq!(&problem[field], value, "{problem}");
                 }
@@ -379,7 +380,7 @@ fn every_refusal_is_a_problem_of_its_own_with_its_numbers() {
 }
 
 #[test]
-fn a_change_that_is_not_answered_is_told_as_what_it_is() {
+fn failures_of_the_map_group_have_their_status() {
     admin_port(async |server| {
         for (reply, status, slug) in [
             (Reply::OutcomeUnknown(UnknownCause::LeaderLost), 504, "outcome-unknown"),
@@ -391,36 +392,36 @@ fn a_change_that_is_not_answered_is_told_as_what_it_is() {
             (Reply::Get(None), 500, "internal"),
         ] {
             server.fake.script(reply);
-            let problem = server.put(&named(3)).await.problem(status, slug);
+            let problem = server.put(&members_body(3)).await.problem(status, slug);
             assert!(!problem["detail"].as_str().unwrap().contains("key"), "{problem}");
         }
         *server.fake.map.borrow_mut() = None;
-        server.put(&named(3)).await.problem(503, "not-bootstrapped");
-        server.ask("DELETE /admin/v1/members/node-1", &[], b"").await.problem(503, "not-bootstrapped");
+        server.put(&members_body(3)).await.problem(503, "not-bootstrapped");
+        server.call("DELETE /admin/v1/members/node-1", &[], b"").await.problem(503, "not-bootstrapped");
     });
 }
 
 #[test]
-fn a_fence_that_is_no_number_is_400_and_not_taken_for_none() {
+fn an_invalid_operator_fence_is_400() {
     admin_port(async |server| {
-        let body = named(3).to_string();
+        let body = members_body(3).to_string();
         for value in ["", "-1", "+1", "7.0", "0x7", "7 8", "18446744073709551616", "seven", "\u{663}"] {
             let header = format!("Annulus-Operator-Fence: {value}");
             for request in
                 ["PUT /admin/v1/members", "DELETE /admin/v1/members/node-1", "POST /admin/v1/members/node-1/drain"]
             {
-                let problem = server.ask(request, &[&header], body.as_bytes()).await.problem(400, "invalid-header");
+                let problem = server.call(request, &[&header], body.as_bytes()).await.problem(400, "invalid-header");
                 assert_eq!(problem["header"], "annulus-operator-fence", "{value}");
             }
         }
         let twice = ["Annulus-Operator-Fence: 7", "Annulus-Operator-Fence: 7"];
-        server.ask("PUT /admin/v1/members", &twice, body.as_bytes()).await.problem(400, "invalid-header");
-        assert!(server.fake.asked.borrow().is_empty());
+        server.call("PUT /admin/v1/members", &twice, body.as_bytes()).await.problem(400, "invalid-header");
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
 #[test]
-fn a_method_that_a_path_of_members_does_not_take_is_405_with_those_it_takes() {
+fn an_unsupported_method_is_405_with_allow() {
     admin_port(async |server| {
         for (request, allow) in [
             ("GET /admin/v1/members", "PUT"),
@@ -429,9 +430,9 @@ fn a_method_that_a_path_of_members_does_not_take_is_405_with_those_it_takes() {
             ("GET /admin/v1/members/node-1", "DELETE"),
             ("PUT /admin/v1/members/node-1/drain", "POST, DELETE"),
         ] {
-            let answer = server.ask(request, &[], b"").await;
-            answer.problem(405, "method-not-allowed");
-            assert_eq!(answer.header("allow"), Some(allow), "{request}");
+            let response = server.call(request, &[], b"").await;
+            response.problem(405, "method-not-allowed");
+            assert_eq!(response.header("allow"), Some(allow), "{request}");
         }
     });
 }

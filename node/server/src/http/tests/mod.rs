@@ -1,4 +1,4 @@
-//! The edge over a real socket, before a router that is scripted: every test speaks bytes and reads bytes.
+//! Tests of the HTTP API. They send raw bytes over a real socket to a server with a fake router.
 
 mod admin;
 mod connections;
@@ -11,10 +11,10 @@ mod lock_machine;
 mod locks;
 mod malformed;
 mod members;
+mod multi_key;
 mod plan;
 mod probes;
 mod renewals;
-mod several;
 mod txn_machine;
 mod txns;
 mod txns_malformed;
@@ -51,30 +51,30 @@ use crate::router::{BootstrapError, DiskSpace, Identified, Leadership, NodeStatu
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 const PARTITIONS: u32 = 8;
 
-/// A store in memory that does what it is told, and otherwise what a partition does.
+/// An in-memory store. It returns scripted replies first, and otherwise behaves like a partition.
 struct Fake {
     map: RefCell<Option<Arc<Map>>>,
     keys: RefCell<BTreeMap<Bytes, Item>>,
     locks: LockMachine,
     txns: TxnMachine,
     version: Cell<u64>,
-    /// Answers to give instead of doing anything.
+    /// Replies to return instead of executing operations.
     scripted: RefCell<VecDeque<Reply>>,
-    asked: RefCell<Vec<(GroupId, Operation, Duration)>>,
-    /// Most keys that it gives in one page, whatever the limit.
+    submitted: RefCell<Vec<(GroupId, Operation, Duration)>>,
+    /// Maximum number of keys in one page, regardless of the requested limit.
     page_keys: Cell<usize>,
-    /// Keys of transactions that are prepared and end while a page is read: one for each partition that is asked.
+    /// Keys of transactions that are prepared and end while a page is read: one for each partition that is read.
     txn_keys: RefCell<VecDeque<Bytes>>,
-    /// It never answers.
+    /// If set, operations never complete.
     silent: Cell<bool>,
-    elsewhere: Cell<Option<MemberId>>,
+    other_leader: Cell<Option<MemberId>>,
     not_ready: RefCell<Vec<String>>,
     first_map: RefCell<Option<Map>>,
-    /// Who the nodes say they are, by admin address. Nobody listens at any other.
+    /// Identities of nodes by admin address. Other addresses are unreachable.
     nodes: RefCell<BTreeMap<String, Identified>>,
-    /// How many nodes are being asked now, and how many were at most.
-    asking: Cell<(usize, usize)>,
-    /// For how long leaders are to be handed over.
+    /// Current and highest number of concurrent `identify` calls.
+    identify_calls: Cell<(usize, usize)>,
+    /// Duration of the current eviction.
     evicted: Cell<Option<Duration>>,
 }
 
@@ -87,15 +87,15 @@ impl Fake {
             txns: TxnMachine::default(),
             version: Cell::new(16),
             scripted: RefCell::default(),
-            asked: RefCell::default(),
+            submitted: RefCell::default(),
             page_keys: Cell::new(usize::MAX),
             txn_keys: RefCell::default(),
             silent: Cell::new(false),
-            elsewhere: Cell::new(None),
+            other_leader: Cell::new(None),
             not_ready: RefCell::default(),
             first_map: RefCell::default(),
             nodes: RefCell::default(),
-            asking: Cell::default(),
+            identify_calls: Cell::default(),
             evicted: Cell::default(),
         })
     }
@@ -163,7 +163,7 @@ impl Fake {
         Page { items: items.collect(), more: rest.next().is_some(), txns: scan.txns.map(|query| self.report(query)) }
     }
 
-    /// What a leader reports about transactions: the next of `txn_keys`, or none.
+    /// Builds a transaction report with the next of `txn_keys`, if any.
     fn report(&self, query: TxnQuery) -> TxnReport {
         let key = self.txn_keys.borrow_mut().pop_front();
         let ended = key.iter().map(|key| EndedKey { key: key.clone(), age_us: 0, is_local: false }).collect();
@@ -183,7 +183,7 @@ impl Fake {
 
 impl Router for Fake {
     async fn submit(&self, group: GroupId, operation: Operation, timeout: Duration) -> Reply {
-        self.asked.borrow_mut().push((group, operation.clone(), timeout));
+        self.submitted.borrow_mut().push((group, operation.clone(), timeout));
         if self.silent.get() {
             pending::<()>().await;
         }
@@ -199,9 +199,9 @@ impl Router for Fake {
             Operation::ChangeMap(_) => Reply::Changed(Ok(Changed { epoch: 6, ..Changed::default() })),
             Operation::ReadLock { name, .. } => Reply::LockView(self.locks.view(&name)),
             Operation::ListLocks { scan, .. } => self.list_locks(group, &scan),
-            Operation::Lock(command) => self.locks.ask(command).await,
+            Operation::Lock(command) => self.locks.submit(command).await,
             Operation::Txn(_) | Operation::GetMany { .. } | Operation::ReadTxn { .. } | Operation::ListTxns { .. } => {
-                self.txns.ask(group, operation, timeout).await
+                self.txns.submit(group, operation, timeout).await
             }
             Operation::ReadPolicy { .. } => Reply::Policy(None),
             Operation::ReadPlan | Operation::ReadHistory { .. } | Operation::ReplacePolicy(_) => {
@@ -219,7 +219,7 @@ impl Router for Fake {
     }
 
     fn other_leader(&self, _: GroupId) -> Option<MemberId> {
-        self.elsewhere.get()
+        self.other_leader.get()
     }
 
     fn status(&self) -> NodeStatus {
@@ -259,16 +259,16 @@ impl Router for Fake {
     }
 
     async fn identify(&self, admin_address: &str) -> Result<Identified, String> {
-        let (now, most) = self.asking.get();
-        self.asking.set((now + 1, most.max(now + 1)));
+        let (now, most) = self.identify_calls.get();
+        self.identify_calls.set((now + 1, most.max(now + 1)));
         tokio::task::yield_now().await;
-        let (now, most) = self.asking.get();
-        self.asking.set((now - 1, most));
-        self.nodes.borrow().get(admin_address).cloned().ok_or_else(|| "nobody listens there".to_owned())
+        let (now, most) = self.identify_calls.get();
+        self.identify_calls.set((now - 1, most));
+        self.nodes.borrow().get(admin_address).cloned().ok_or_else(|| "connection refused".to_owned())
     }
 
-    async fn evict(&self, lasts: Duration) -> usize {
-        self.evicted.set(Some(lasts));
+    async fn evict(&self, duration: Duration) -> usize {
+        self.evicted.set(Some(duration));
         3
     }
 
@@ -317,7 +317,7 @@ fn map() -> Map {
     }
 }
 
-/// A running edge, and the store behind it.
+/// A running HTTP server and its fake store.
 struct Server {
     address: SocketAddr,
     fake: Rc<Fake>,
@@ -326,7 +326,7 @@ struct Server {
     serving: JoinHandle<()>,
 }
 
-/// Runs a test against an edge with these limits.
+/// Runs a test against a server with these limits.
 fn with_limits<F: Future<Output = ()>>(port: Port, limits: Limits, test: impl FnOnce(Server) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     LocalSet::new().block_on(&runtime, async {
@@ -355,7 +355,7 @@ impl Server {
         Self { address, fake, resources, shutdown, serving }
     }
 
-    /// What another I/O thread of the same member serves.
+    /// Starts a second server, like another I/O thread of the same member.
     async fn another_thread(&self) -> Self {
         Self::serve(Port::Client, Rc::clone(&self.fake), Arc::clone(&self.resources)).await
     }
@@ -364,18 +364,18 @@ impl Server {
         Client { stream: TcpStream::connect(self.address).await.unwrap(), unread: Vec::new() }
     }
 
-    /// One request on a connection of its own: `"PUT /v1/kv/a"`, header lines, body.
-    async fn ask(&self, request: &str, headers: &[&str], body: &[u8]) -> Answer {
+    /// Sends one request, such as `"PUT /v1/kv/a"`, on a new connection.
+    async fn call(&self, request: &str, headers: &[&str], body: &[u8]) -> RawResponse {
         let mut client = self.connect().await;
-        client.ask(request, headers, body).await
+        client.call(request, headers, body).await
     }
 
-    async fn get(&self, path: &str) -> Answer {
-        self.ask(&format!("GET {path}"), &[], b"").await
+    async fn get(&self, path: &str) -> RawResponse {
+        self.call(&format!("GET {path}"), &[], b"").await
     }
 }
 
-/// A connection that sends any bytes.
+/// A connection that sends raw bytes.
 struct Client {
     stream: TcpStream,
     unread: Vec<u8>,
@@ -386,44 +386,44 @@ impl Client {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    async fn ask(&mut self, request: &str, headers: &[&str], body: &[u8]) -> Answer {
+    async fn call(&mut self, request: &str, headers: &[&str], body: &[u8]) -> RawResponse {
         let mut head = format!("{request} HTTP/1.1\r\nHost: test\r\n");
         headers.iter().for_each(|header| head.push_str(&format!("{header}\r\n")));
         if !body.is_empty() {
             head.push_str(&format!("Content-Length: {}\r\n", body.len()));
         }
         self.send(&[head.as_bytes(), b"\r\n", body].concat()).await;
-        self.answer_to(request.starts_with("HEAD")).await
+        self.read_response(request.starts_with("HEAD")).await
     }
 
-    async fn answer(&mut self) -> Answer {
-        self.answer_to(false).await
+    async fn response(&mut self) -> RawResponse {
+        self.read_response(false).await
     }
 
-    async fn answer_to(&mut self, head: bool) -> Answer {
+    async fn read_response(&mut self, head: bool) -> RawResponse {
         let end = loop {
             if let Some(at) = self.unread.windows(4).position(|window| window == b"\r\n\r\n") {
                 break at;
             }
-            assert!(self.read().await, "closed before an answer: {:?}", String::from_utf8_lossy(&self.unread));
+            assert!(self.read().await, "closed before a response: {:?}", String::from_utf8_lossy(&self.unread));
         };
         let text = String::from_utf8(self.unread.drain(..end + 4).collect()).unwrap();
         let mut lines = text.lines();
         let status = lines.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
         let headers = lines.filter_map(|line| line.split_once(": "));
         let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let mut answer = Answer { status, headers, body: Vec::new() };
-        let length = answer.header("content-length").map_or(0, |length| length.parse().unwrap());
+        let mut response = RawResponse { status, headers, body: Vec::new() };
+        let length = response.header("content-length").map_or(0, |length| length.parse().unwrap());
         while !head && self.unread.len() < length {
             assert!(self.read().await, "closed within a body");
         }
-        answer.body = self.unread.drain(..if head { 0 } else { length }).collect();
-        if !head && answer.header("transfer-encoding") == Some("chunked") {
+        response.body = self.unread.drain(..if head { 0 } else { length }).collect();
+        if !head && response.header("transfer-encoding") == Some("chunked") {
             while let Some(chunk) = self.chunk().await {
-                answer.body.extend(chunk);
+                response.body.extend(chunk);
             }
         }
-        answer
+        response
     }
 
     /// The next part of a chunked body; `None` at its end.
@@ -449,21 +449,21 @@ impl Client {
         read > 0
     }
 
-    /// Waits until the server closes; it must send nothing more before.
+    /// Waits until the server closes the connection. Panics if more data arrives.
     async fn closed(&mut self) {
-        assert!(!self.read().await, "more came: {:?}", String::from_utf8_lossy(&self.unread));
+        assert!(!self.read().await, "unexpected data: {:?}", String::from_utf8_lossy(&self.unread));
     }
 }
 
-/// What came back.
+/// A parsed HTTP response.
 #[derive(Debug)]
-struct Answer {
+struct RawResponse {
     status: u16,
     headers: Vec<(String, String)>,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl RawResponse {
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
@@ -472,7 +472,7 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// Checks that this is the problem with this slug, and gives its JSON.
+    /// Asserts the status and the problem type, and returns the JSON.
     #[track_caller]
     fn problem(&self, status: u16, slug: &str) -> Value {
         assert_eq!(self.status, status, "{self:?}");

@@ -1,6 +1,6 @@
-//! What is about to happen to the ring.
+//! `/admin/v1/plan`.
 
-use annulus_core::map::plan::{Gate, GateKind, Heard, Plan, Planned, Step};
+use annulus_core::map::plan::{Gate, GateKind, MemberStatus, Plan, Planned, Step};
 
 use super::*;
 
@@ -10,9 +10,9 @@ fn planned(step: Step, gate: Option<GateKind>) -> Planned {
 }
 
 #[test]
-fn the_plan_tells_what_moves_and_how_every_member_is() {
+fn the_plan_lists_moves_and_members() {
     admin_port(async |server| {
-        let heard = |number, ago_ms| Heard { member: member(number), ago_ms, epoch: 4, leads: 2 };
+        let heard = |number, ago_ms| MemberStatus { member: member(number), ago_ms, epoch: 4, leads: 2 };
         let waits = Some(Gate { kind: GateKind::NotKnownYet, member: None });
         let of_map = Planned { group: GroupId::MAP, from: None, gate: waits, ..planned(Step::Adding, None) };
         server.fake.script(Reply::Plan(Plan {
@@ -39,14 +39,14 @@ fn the_plan_tells_what_moves_and_how_every_member_is() {
                 {
                     "group": 7, "partition": 6, "from": two, "to": three, "step": "copying", "bytes": 1000,
                     "bytes_sent": 10, "gate": {
-                        "name": "catching-up", "member": three, "message": "node-3 has not got all of partition 6 yet",
+                        "name": "catching-up", "member": three, "message": "node-3 has not received all data of partition 6 yet",
                     },
                 },
                 {
                     "group": 0, "partition": null, "from": null, "to": three, "step": "adding", "bytes": 1000,
                     "bytes_sent": 10, "gate": {
                         "name": "not-known-yet", "member": null,
-                        "message": "the leader of the map is new, and has not heard of everybody yet",
+                        "message": "the leader of the map is new, and not all members have reported to it yet",
                     },
                 },
             ])
@@ -96,16 +96,16 @@ fn every_step_and_every_gate_has_a_name() {
         let plan = server.get("/admin/v1/plan").await.json();
         assert_eq!(plan["seconds_left"], Value::Null);
         let moves = plan["moves"].as_array().unwrap();
-        let names: Vec<_> = moves[..6].iter().map(|told| told["step"].as_str().unwrap()).collect();
+        let names: Vec<_> = moves[..6].iter().map(|entry| entry["step"].as_str().unwrap()).collect();
         assert_eq!(names, steps.map(|(_, name)| name));
-        let names: Vec<_> = moves[6..].iter().map(|told| told["gate"]["name"].as_str().unwrap()).collect();
+        let names: Vec<_> = moves[6..].iter().map(|entry| entry["gate"]["name"].as_str().unwrap()).collect();
         assert_eq!(names, gates.map(|(_, name)| name));
-        assert!(moves[6..].iter().all(|told| !told["gate"]["message"].as_str().unwrap().is_empty()));
+        assert!(moves[6..].iter().all(|entry| !entry["gate"]["message"].as_str().unwrap().is_empty()));
     });
 }
 
 #[test]
-fn members_that_this_member_has_not_heard_of_yet_are_read_from_the_leader() {
+fn a_newer_map_is_read_from_the_leader() {
     admin_port(async |server| {
         let mut newer = map();
         newer.epoch = 6;
@@ -122,7 +122,7 @@ fn members_that_this_member_has_not_heard_of_yet_are_read_from_the_leader() {
 }
 
 #[test]
-fn a_plan_that_nobody_gives_is_503_and_one_that_is_wrongly_asked_for_400_or_405() {
+fn unavailable_plans_and_invalid_requests_are_errors() {
     admin_port(async |server| {
         for (refusal, slug) in [
             (Refusal::NotLeader { leader: None }, "no-leader"),
@@ -130,16 +130,16 @@ fn a_plan_that_nobody_gives_is_503_and_one_that_is_wrongly_asked_for_400_or_405(
             (Refusal::TimedOut, "timed-out"),
         ] {
             server.fake.script(Reply::Refused(refusal));
-            let answer = server.get("/admin/v1/plan").await;
-            assert!(answer.problem(503, slug)["detail"].as_str().unwrap().contains("the map"), "{answer:?}");
-            assert_eq!(answer.header("retry-after"), Some("1"));
+            let response = server.get("/admin/v1/plan").await;
+            assert!(response.problem(503, slug)["detail"].as_str().unwrap().contains("the map"), "{response:?}");
+            assert_eq!(response.header("retry-after"), Some("1"));
         }
         server.fake.script(Reply::OutcomeUnknown(UnknownCause::LeaderLost));
         server.get("/admin/v1/plan").await.problem(504, "outcome-unknown");
         server.get("/admin/v1/plan?limit=1").await.problem(400, "unknown-parameter");
-        let answer = server.ask("POST /admin/v1/plan", &[], b"").await;
-        answer.problem(405, "method-not-allowed");
-        assert_eq!(answer.header("allow"), Some("GET, HEAD"));
+        let response = server.call("POST /admin/v1/plan", &[], b"").await;
+        response.problem(405, "method-not-allowed");
+        assert_eq!(response.header("allow"), Some("GET, HEAD"));
         *server.fake.map.borrow_mut() = None;
         for path in ["/admin/v1/plan", "/admin/v1/history"] {
             server.get(path).await.problem(503, "not-bootstrapped");

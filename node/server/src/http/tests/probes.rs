@@ -1,16 +1,16 @@
-//! What is not about keys: probes, metrics, the ring, the description, and paths that are not there.
+//! Probes, metrics, the ring, the API description, and unknown paths.
 
 use super::*;
 
 #[test]
-fn health_and_readiness_are_told_on_both_ports() {
+fn both_ports_serve_health_and_readiness() {
     for port in [Port::Client, Port::Admin] {
         with_limits(port, Limits::default(), async |server| {
             assert_eq!(server.get("/healthz").await.body, b"ok\n");
             assert_eq!(server.get("/readyz").await.status, 200);
             *server.fake.not_ready.borrow_mut() = vec!["not bootstrapped".to_owned(), "p3 is behind".to_owned()];
-            let answer = server.get("/readyz").await;
-            let problem = answer.problem(503, "not-ready");
+            let response = server.get("/readyz").await;
+            let problem = response.problem(503, "not-ready");
             assert_eq!(problem["reasons"], serde_json::json!(["not bootstrapped", "p3 is behind"]));
             assert_eq!(problem["detail"], "not bootstrapped; p3 is behind");
             assert_eq!(server.get("/healthz").await.status, 200);
@@ -22,10 +22,10 @@ fn health_and_readiness_are_told_on_both_ports() {
 fn metrics_are_openmetrics_and_count_the_requests() {
     client_port(async |server| {
         server.get("/v1/kv/a").await;
-        let answer = server.get("/metrics").await;
+        let response = server.get("/metrics").await;
         let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-        assert_eq!((answer.status, answer.header("content-type")), (200, Some(content_type)));
-        let text = String::from_utf8(answer.body).unwrap();
+        assert_eq!((response.status, response.header("content-type")), (200, Some(content_type)));
+        let text = String::from_utf8(response.body).unwrap();
         assert!(text.contains(r#"annulus_http_requests_total{route="key",method="GET",status="4xx"} 1"#), "{text}");
         assert!(text.contains("annulus_http_client_connections"), "{text}");
     });
@@ -34,9 +34,9 @@ fn metrics_are_openmetrics_and_count_the_requests() {
 #[test]
 fn the_ring_shows_members_assignments_and_leaders() {
     client_port(async |server| {
-        let answer = server.get("/v1/ring").await;
-        assert_eq!(answer.header("annulus-epoch"), Some("5"));
-        let ring = answer.json();
+        let response = server.get("/v1/ring").await;
+        assert_eq!(response.header("annulus-epoch"), Some("5"));
+        let ring = response.json();
         assert_eq!(ring["cluster"], CLUSTER.to_string());
         assert_eq!(
             (&ring["epoch"], &ring["partitions"], &ring["replication_factor"]),
@@ -62,7 +62,7 @@ fn the_ring_shows_members_assignments_and_leaders() {
 }
 
 #[test]
-fn the_ring_tells_what_moves_and_where_each_member_is_in_its_life() {
+fn the_ring_shows_moves_and_member_states() {
     client_port(async |server| {
         let mut moving = map();
         let states = [MemberState::Joining, MemberState::Leaving, MemberState::Draining];
@@ -86,7 +86,7 @@ fn the_ring_tells_what_moves_and_where_each_member_is_in_its_life() {
 }
 
 #[test]
-fn an_unknown_path_says_where_to_look() {
+fn an_unknown_path_points_to_the_api_description() {
     client_port(async |server| {
         for path in ["/", "/v1", "/v2/kv/a", "/v1/ring/", "/admin/v1/status", "/v1/kv2"] {
             let problem = server.get(path).await.problem(404, "unknown-path");
@@ -97,7 +97,7 @@ fn an_unknown_path_says_where_to_look() {
 }
 
 #[test]
-fn a_method_that_a_path_does_not_take_is_405_with_those_it_takes() {
+fn an_unsupported_method_is_405_with_allow() {
     client_port(async |server| {
         for (request, allow) in [
             ("POST /v1/kv/a", "GET, HEAD, PUT, DELETE"),
@@ -105,9 +105,9 @@ fn a_method_that_a_path_does_not_take_is_405_with_those_it_takes() {
             ("BREW /v1/ring", "GET, HEAD"),
             ("DELETE /healthz", "GET, HEAD"),
         ] {
-            let answer = server.ask(request, &[], b"").await;
-            answer.problem(405, "method-not-allowed");
-            assert_eq!(answer.header("allow"), Some(allow));
+            let response = server.call(request, &[], b"").await;
+            response.problem(405, "method-not-allowed");
+            assert_eq!(response.header("allow"), Some(allow));
         }
     });
 }
@@ -115,9 +115,9 @@ fn a_method_that_a_path_does_not_take_is_405_with_those_it_takes() {
 #[test]
 fn the_description_is_served_and_head_has_its_length() {
     client_port(async |server| {
-        let answer = server.get("/openapi.json").await;
-        assert_eq!((answer.status, &answer.json()["openapi"]), (200, &"3.1.0".into()));
-        let head = server.ask("HEAD /openapi.json", &[], b"").await;
-        assert_eq!(head.header("content-length"), answer.header("content-length"));
+        let response = server.get("/openapi.json").await;
+        assert_eq!((response.status, &response.json()["openapi"]), (200, &"3.1.0".into()));
+        let head = server.call("HEAD /openapi.json", &[], b"").await;
+        assert_eq!(head.header("content-length"), response.header("content-length"));
     });
 }

@@ -1,5 +1,5 @@
-//! The transactions of the store behind the edge: the real machine for each partition, whose clocks stand still unless a test
-//! moves them. Who must wait for an open transaction waits, as at a leader.
+//! Transactions of the fake store. Each partition has a real state machine, and only tests advance the clock.
+//! Operations that an open transaction blocks wait, as on a leader.
 
 use std::collections::HashMap;
 
@@ -16,9 +16,9 @@ use super::*;
 pub(super) struct TxnMachine {
     machines: RefCell<HashMap<GroupId, Machine>>,
     pub(super) clock_ms: Cell<u64>,
-    /// Something was applied: whoever waits may try again.
+    /// Wakes blocked operations, so that they retry.
     applied: Notify,
-    /// Groups that nobody can ask.
+    /// Unreachable groups.
     pub(super) cut: RefCell<Vec<GroupId>>,
 }
 
@@ -46,10 +46,10 @@ impl TxnMachine {
         })
     }
 
-    /// Does a command to a transaction at once.
+    /// Applies a transaction command without waiting.
     pub(super) fn command(&self, group: GroupId, command: Command) -> Outcome {
         let Applied::Txn(applied) = self.apply(group, partition::Command::Txn(command)) else {
-            panic!("a transaction is a transaction")
+            panic!("expected Applied::Txn")
         };
         if !applied.released.is_empty() {
             self.applied.notify_waiters();
@@ -57,7 +57,7 @@ impl TxnMachine {
         applied.outcome
     }
 
-    /// Has a lock held by nobody in particular; its token.
+    /// Acquires a lock, and returns its token.
     pub(super) fn lock(&self, name: &str) -> u64 {
         let name = lock::Name::new(Bytes::copy_from_slice(name.as_bytes())).unwrap();
         let group = map().partition_of(name.bytes()).group();
@@ -76,7 +76,7 @@ impl TxnMachine {
         }
     }
 
-    /// The value of a key now, whoever holds it.
+    /// Returns the current value of a key, ignoring holds.
     pub(super) fn value(&self, key: &str) -> Option<String> {
         let key = Key::new(Bytes::copy_from_slice(key.as_bytes())).unwrap();
         let group = map().partition_of(key.bytes()).group();
@@ -84,13 +84,13 @@ impl TxnMachine {
         item.map(|item| String::from_utf8(item.value.to_vec()).unwrap())
     }
 
-    /// How many transactions are open.
+    /// Returns the number of open transactions.
     pub(super) fn open(&self) -> usize {
         self.machines.borrow().values().map(|machine| machine.partition.open_count()).sum()
     }
 
-    /// What a group answers, unless it must wait; then nothing.
-    fn try_answer(&self, group: GroupId, operation: &Operation) -> Option<Reply> {
+    /// Executes an operation. Returns `None` if it is blocked.
+    fn try_execute(&self, group: GroupId, operation: &Operation) -> Option<Reply> {
         let clock_ms = self.clock_ms.get();
         match operation {
             Operation::Txn(command) => match self.command(group, command.clone()) {
@@ -110,19 +110,19 @@ impl TxnMachine {
             Operation::ListTxns { .. } => self.with(group, |Machine { partition, state, .. }| {
                 Some(Reply::Txns(partition.open_txns(state, clock_ms, 0, 256).unwrap()))
             }),
-            other => panic!("not of transactions: {other:?}"),
+            other => panic!("not a transaction operation: {other:?}"),
         }
     }
 
-    pub(super) async fn ask(&self, group: GroupId, operation: Operation, timeout: Duration) -> Reply {
+    pub(super) async fn submit(&self, group: GroupId, operation: Operation, timeout: Duration) -> Reply {
         let deadline = Instant::now() + timeout;
         if self.cut.borrow().contains(&group) {
             return Reply::Refused(Refusal::NotLeader { leader: None });
         }
         loop {
-            // Registered before the look, so that nothing is missed.
+            // Register first, so that no notification is missed.
             let applied = self.applied.notified();
-            if let Some(reply) = self.try_answer(group, &operation) {
+            if let Some(reply) = self.try_execute(group, &operation) {
                 return reply;
             }
             if timeout_at(deadline, applied).await.is_err() {
@@ -132,7 +132,7 @@ impl TxnMachine {
     }
 }
 
-/// Keys in as many different partitions.
+/// Returns `count` keys, each in a different partition.
 pub(super) fn keys_apart(count: usize) -> Vec<String> {
     let mut found = BTreeMap::<PartitionId, String>::new();
     let mut numbers = 0..;

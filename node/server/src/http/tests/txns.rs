@@ -10,34 +10,35 @@ use super::txn_machine::{key_beside, keys_apart};
 use super::*;
 
 impl Server {
-    async fn txn(&self, body: &Value) -> Answer {
-        self.ask("POST /v1/txn", &[], body.to_string().as_bytes()).await
+    async fn txn(&self, body: &Value) -> RawResponse {
+        self.call("POST /v1/txn", &[], body.to_string().as_bytes()).await
     }
 
-    /// The groups that were asked for transactions since the last time.
-    fn take_asked(&self) -> Vec<Operation> {
-        self.fake.asked.take().into_iter().map(|(_, operation, _)| operation).collect()
+    /// Returns the operations that were submitted since the last call.
+    fn take_submitted(&self) -> Vec<Operation> {
+        self.fake.submitted.take().into_iter().map(|(_, operation, _)| operation).collect()
     }
 
     /// The last fence that was sent to a partition.
     fn last_part_fence(&self) -> Option<Fence> {
-        let asked = self.fake.asked.borrow();
-        asked.iter().rev().find_map(|(_, operation, _)| match operation {
+        let submitted = self.fake.submitted.borrow();
+        submitted.iter().rev().find_map(|(_, operation, _)| match operation {
             Operation::Txn(Command::Alone(alone)) => alone.part.fence.clone(),
             Operation::Txn(Command::Prepare(prepare)) => prepare.part.fence.clone(),
             _ => None,
         })
     }
 
-    /// Waits until what is left of transactions is done.
-    async fn at_rest(&self) {
+    /// Waits until no transaction is open.
+    async fn wait_until_idle(&self) {
         let mut tick = tokio::time::interval(Duration::from_millis(1));
         while self.fake.txns.open() > 0 {
             tick.tick().await;
         }
     }
 
-    /// Prepares a put of each key under this name, as a coordinator that is gone then. The first key's partition decides.
+    /// Prepares puts of the first `prepared` keys, like a coordinator that then crashes. The first key's partition is
+    /// the anchor.
     fn abandon(&self, name: &str, keys: &[String], prepared: usize) -> Vec<GroupId> {
         let key = |key: &String| Key::new(Bytes::copy_from_slice(key.as_bytes())).unwrap();
         let partitions: Vec<_> = keys.iter().map(|key| map().partition_of(key.as_bytes())).collect();
@@ -62,7 +63,7 @@ impl Server {
 }
 
 #[test]
-fn keys_of_several_partitions_change_together_and_the_results_come_in_order() {
+fn a_transaction_spans_partitions_and_returns_ordered_results() {
     client_port(async |server| {
         let [a, b, c] = &keys_apart(3)[..] else { panic!("three") };
         let body = json!({
@@ -71,12 +72,12 @@ fn keys_of_several_partitions_change_together_and_the_results_come_in_order() {
             "then": [{"put": {"key": c, "value": "1"}}, {"get": {"key": b}}, {"delete": {"key": a}}],
             "else": [{"get": {"key": c}}, {"delete": {"key": b}}],
         });
-        let answer = server.txn(&body).await;
-        assert_eq!((answer.status, answer.header("annulus-epoch")), (200, Some("5")));
-        assert_eq!(answer.header("content-type"), Some("application/json"));
+        let response = server.txn(&body).await;
+        assert_eq!((response.status, response.header("annulus-epoch")), (200, Some("5")));
+        assert_eq!(response.header("content-type"), Some("application/json"));
         let results = json!([{"version": 1}, {"key": b, "version": null, "value": null}, {"deleted": false}]);
-        assert_eq!(answer.json(), json!({"id": "t-1", "committed": true, "results": results}));
-        server.at_rest().await;
+        assert_eq!(response.json(), json!({"id": "t-1", "committed": true, "results": results}));
+        server.wait_until_idle().await;
         assert_eq!(server.fake.txns.value(c).as_deref(), Some("1"));
 
         let body = json!({
@@ -89,7 +90,7 @@ fn keys_of_several_partitions_change_together_and_the_results_come_in_order() {
         assert_eq!(json["committed"], false);
         assert_eq!(json["results"][0], json!({"key": c, "version": 1, "value": "1"}));
         assert_eq!(json["results"][2], json!({"deleted": false}));
-        server.at_rest().await;
+        server.wait_until_idle().await;
         assert_eq!(server.fake.txns.value(a), None);
         let read = server.txn(&json!({"then": [{"get": {"key_base64": "/w=="}}]})).await.json();
         assert_eq!(read["results"][0]["key_base64"], "/w==");
@@ -99,7 +100,7 @@ fn keys_of_several_partitions_change_together_and_the_results_come_in_order() {
 }
 
 #[test]
-fn one_partition_does_all_of_it_at_once() {
+fn a_single_partition_transaction_is_one_command() {
     client_port(async |server| {
         let body = json!({"then": [{"put": {"key": "a", "value": "1", "ttl_ms": 1000}}, {"get": {"key": "a2"}}]});
         let one = map().partition_of(b"a");
@@ -107,7 +108,7 @@ fn one_partition_does_all_of_it_at_once() {
         let body = json!(body.to_string().replace("a2", &other)).as_str().unwrap().parse::<Value>().unwrap();
         let json = server.txn(&body).await.json();
         assert_eq!(json["results"], json!([{"version": 1}, {"key": other, "version": null, "value": null}]));
-        let [Operation::Txn(Command::Alone(alone))] = &server.take_asked()[..] else { panic!("one command") };
+        let [Operation::Txn(Command::Alone(alone))] = &server.take_submitted()[..] else { panic!("one command") };
         assert!(matches!(&alone.part.then[0], Action::Put { ttl_ms: Some(1000), .. }));
         // A condition that fails, and nothing else to do.
         let failed = server.txn(&json!({"if": [{"key": "a", "version": 7}]})).await.json();
@@ -118,21 +119,21 @@ fn one_partition_does_all_of_it_at_once() {
 }
 
 #[test]
-fn under_its_id_it_is_done_once_and_told_the_same_again() {
+fn a_transaction_with_an_id_is_idempotent() {
     client_port(async |server| {
         let [a, b] = &keys_apart(2)[..] else { panic!("two") };
         let body = json!({"id": "t", "then": [{"put": {"key": a, "value": "1"}}, {"put": {"key": b, "value": "1"}}]});
         let first = server.txn(&body).await;
         for _ in 0..2 {
-            server.at_rest().await;
+            server.wait_until_idle().await;
             let again = server.txn(&body).await;
             assert_eq!((again.status, &again.body), (200, &first.body));
         }
-        // What was asked under an id stays its own, also over several partitions, and after it is known everywhere.
+        // The id stays bound to its first transaction, also after all partitions have finished it.
         let other = json!({"id": "t", "then": [{"put": {"key": a, "value": "9"}}, {"put": {"key": b, "value": "9"}}]});
         for _ in 0..2 {
             server.txn(&other).await.problem(409, "idempotency-conflict");
-            server.at_rest().await;
+            server.wait_until_idle().await;
         }
         assert_eq!(server.fake.txns.value(b).as_deref(), Some("1"));
         server.txn(&json!({"id": "one", "then": [{"put": {"key": a, "value": "2"}}]})).await;
@@ -140,7 +141,8 @@ fn under_its_id_it_is_done_once_and_told_the_same_again() {
         let problem = server.txn(&other).await.problem(409, "idempotency-conflict");
         assert!(problem["detail"].as_str().unwrap().contains("`id`"), "{problem}");
         assert_eq!(server.fake.txns.value(a).as_deref(), Some("2"));
-        // That a condition did not hold is told again, though it holds by now: another try of it may still be on its way.
+        // A retry reports the failed condition again, even if it is true by now. Another attempt may still be in
+        // flight.
         let absent =
             json!({"id": "f", "if": [{"key": a, "exists": false}], "then": [{"put": {"key": b, "value": "8"}}]});
         let alone =
@@ -150,7 +152,7 @@ fn under_its_id_it_is_done_once_and_told_the_same_again() {
                 let failed = server.txn(body).await.json();
                 assert_eq!((&failed["committed"], &failed["results"]), (&json!(false), &json!([])), "round {round}");
             }
-            server.at_rest().await;
+            server.wait_until_idle().await;
             server.txn(&json!({"then": [{"delete": {"key": a}}]})).await;
         }
         assert_eq!(server.fake.txns.value(b).as_deref(), Some("1"));
@@ -162,7 +164,7 @@ fn under_its_id_it_is_done_once_and_told_the_same_again() {
 }
 
 #[test]
-fn an_id_is_rejected_for_another_transaction_whatever_its_keys_are() {
+fn a_reused_id_is_rejected_for_any_keys() {
     client_port(async |server| {
         let keys = keys_apart(4);
         let payment = |key: &String| json!({"id": "r", "then": [{"put": {"key": key, "value": "1"}}]});
@@ -170,7 +172,7 @@ fn an_id_is_rejected_for_another_transaction_whatever_its_keys_are() {
         assert_eq!(first.status, 200);
         for key in &keys[1..] {
             server.txn(&payment(key)).await.problem(409, "idempotency-conflict");
-            server.at_rest().await;
+            server.wait_until_idle().await;
             assert_eq!(server.fake.txns.value(key), None);
         }
         assert_eq!(server.txn(&payment(&keys[0])).await.body, first.body);
@@ -187,54 +189,57 @@ fn an_increment_returns_the_new_number() {
         for (first, second) in [("1", "-5"), ("2", "-10")] {
             let results = server.txn(&body).await.json()["results"].take();
             assert_eq!((&results[0]["value"], &results[1]["value"]), (&json!(first), &json!(second)));
-            server.at_rest().await;
+            server.wait_until_idle().await;
         }
         server.txn(&json!({"then": [{"put": {"key": a, "value": "two"}}]})).await;
         let problem = server.txn(&body).await.problem(422, "not-a-number");
         assert!(problem["detail"].as_str().unwrap().ends_with("nothing was changed"), "{problem}");
-        server.at_rest().await;
+        server.wait_until_idle().await;
         assert_eq!(server.fake.txns.value(b).as_deref(), Some("-10"));
     });
 }
 
 #[test]
-fn results_that_were_too_long_to_be_kept_are_null_the_second_time() {
+fn results_too_large_to_store_are_null_on_retry() {
     client_port(async |server| {
         let [a, b] = &keys_apart(2)[..] else { panic!("two") };
         let long = "x".repeat(5000);
         server.txn(&json!({"then": [{"put": {"key": a, "value": long}}]})).await;
         let body = json!({"id": "t", "then": [{"get": {"key": a}}, {"put": {"key": b, "value": "1"}}]});
         assert_eq!(server.txn(&body).await.json()["results"][0]["value"], long);
-        server.at_rest().await;
+        server.wait_until_idle().await;
         assert_eq!(server.txn(&body).await.json(), json!({"id": "t", "committed": true, "results": null}));
-        let fate = server.get("/v1/txn/t").await.json();
+        let status = server.get("/v1/txn/t").await.json();
         let expected =
             json!({"id": "t", "state": "committed", "outcome": "committed", "committed": true, "results": null});
-        assert_eq!(fate, expected);
+        assert_eq!(status, expected);
     });
 }
 
 #[test]
-fn what_only_reads_holds_nothing_unless_it_has_an_id() {
+fn a_read_only_transaction_takes_holds_only_with_an_id() {
     client_port(async |server| {
         let [a, b] = &keys_apart(2)[..] else { panic!("two") };
         let reads = json!([{"get": {"key": a}}, {"get": {"key": b}}]);
         let json = server.txn(&json!({"then": reads})).await.json();
         let absent = |key| json!({"key": key, "version": null, "value": null});
         assert_eq!((&json["committed"], &json["results"]), (&json!(true), &json!([absent(a), absent(b)])));
-        let asked = server.take_asked();
-        assert!(asked.len() == 4 && asked.iter().all(|asked| matches!(asked, Operation::GetMany { .. })), "{asked:?}");
+        let submitted = server.take_submitted();
+        assert!(
+            submitted.len() == 4 && submitted.iter().all(|submitted| matches!(submitted, Operation::GetMany { .. })),
+            "{submitted:?}"
+        );
         server.get(&format!("/v1/txn/{}", json["id"].as_str().unwrap())).await.problem(404, "txn-not-found");
-        server.take_asked();
+        server.take_submitted();
         server.txn(&json!({"id": "r", "then": reads})).await.json();
-        assert!(server.take_asked().iter().all(|asked| matches!(asked, Operation::Txn(_))));
-        server.at_rest().await;
+        assert!(server.take_submitted().iter().all(|submitted| matches!(submitted, Operation::Txn(_))));
+        server.wait_until_idle().await;
         assert_eq!(server.get("/v1/txn/r").await.json()["state"], "committed");
     });
 }
 
 #[test]
-fn a_snapshot_of_what_changes_all_the_time_is_taken_with_a_hold_on_the_keys() {
+fn a_snapshot_of_changing_keys_falls_back_to_holds() {
     client_port(async |server| {
         let [a, b] = &keys_apart(2)[..] else { panic!("two") };
         let item = |version| Some(Item { version, value: Bytes::from_static(b"v"), ttl_ms: None });
@@ -243,9 +248,12 @@ fn a_snapshot_of_what_changes_all_the_time_is_taken_with_a_hold_on_the_keys() {
         }
         let json = server.txn(&json!({"then": [{"get": {"key": a}}, {"get": {"key": b}}]})).await.json();
         assert_eq!(json["committed"], true);
-        let asked = server.take_asked();
-        assert_eq!(asked.iter().filter(|asked| matches!(asked, Operation::GetMany { .. })).count(), 16);
-        assert_eq!(asked.iter().filter(|asked| matches!(asked, Operation::Txn(Command::Prepare(_)))).count(), 2);
+        let submitted = server.take_submitted();
+        assert_eq!(submitted.iter().filter(|submitted| matches!(submitted, Operation::GetMany { .. })).count(), 16);
+        assert_eq!(
+            submitted.iter().filter(|submitted| matches!(submitted, Operation::Txn(Command::Prepare(_)))).count(),
+            2
+        );
         let text = server.resources.metrics.encode().unwrap();
         assert!(text.contains(r#"annulus_txns_total{outcome="conflict",kind="snapshot"} 1"#), "{text}");
         assert!(text.contains(r#"annulus_txns_total{outcome="committed",kind="several"} 1"#), "{text}");
@@ -262,8 +270,9 @@ fn a_snapshot_of_what_changes_all_the_time_is_taken_with_a_hold_on_the_keys() {
 fn a_lock_that_is_named_in_if_must_be_held_with_its_token() {
     client_port(async |server| {
         let token = server.fake.txns.lock("jobs");
-        for (asked, committed) in [(token, true), (token + 1, false)] {
-            let body = json!({"if": [{"lock": "jobs", "token": asked}], "then": [{"put": {"key": "k", "value": "1"}}]});
+        for (sent_token, committed) in [(token, true), (token + 1, false)] {
+            let body =
+                json!({"if": [{"lock": "jobs", "token": sent_token}], "then": [{"put": {"key": "k", "value": "1"}}]});
             assert_eq!(server.txn(&body).await.json()["committed"], committed);
         }
         let body = json!({"if": [{"lock_base64": "am9icw==", "token": token}]});
@@ -274,36 +283,36 @@ fn a_lock_that_is_named_in_if_must_be_held_with_its_token() {
 #[test]
 fn a_fence_goes_with_the_writes_of_a_transaction() {
     client_port(async |server| {
-        let granted = server.ask("POST /v1/locks/l", &[], br#"{"owner": "p", "ttl_ms": 1000}"#).await.json();
+        let granted = server.call("POST /v1/locks/l", &[], br#"{"owner": "p", "ttl_ms": 1000}"#).await.json();
         let token = granted["token"].as_u64().unwrap();
         let fence = format!("Annulus-Fence: l={token}");
-        let ask =
-            async |fence: &str, body: &Value| server.ask("POST /v1/txn", &[fence], body.to_string().as_bytes()).await;
+        let call =
+            async |fence: &str, body: &Value| server.call("POST /v1/txn", &[fence], body.to_string().as_bytes()).await;
         let key = key_beside("one");
         let put = |id: Option<&str>| json!({"id": id, "then": [{"put": {"key": key, "value": "1"}}]});
-        let done = ask(&fence, &put(Some("one"))).await;
+        let done = call(&fence, &put(Some("one"))).await;
         assert_eq!(done.status, 200);
         let carried = server.last_part_fence().unwrap();
         assert_eq!((&carried.lock.bytes()[..], carried.token, carried.is_held), (&b"l"[..], token, true));
-        // A token that never was: without an id nothing is asked of the partitions.
-        server.take_asked();
-        let problem = ask("Annulus-Fence: l=99", &put(None)).await.problem(409, "stale-token");
+        // An invalid token without an id: no write reaches a partition.
+        server.take_submitted();
+        let problem = call("Annulus-Fence: l=99", &put(None)).await.problem(409, "stale-token");
         assert_eq!((&problem["lock"], &problem["token"]), (&json!("l"), &json!(99)));
-        assert!(server.take_asked().iter().all(|asked| matches!(asked, Operation::ReadLock { .. })));
-        // With one it was done before, or never is.
-        let again = ask("Annulus-Fence: l=99", &put(Some("one"))).await;
+        assert!(server.take_submitted().iter().all(|submitted| matches!(submitted, Operation::ReadLock { .. })));
+        // With an id, an earlier result is replayed, and nothing new is applied.
+        let again = call("Annulus-Fence: l=99", &put(Some("one"))).await;
         assert_eq!((again.status, again.body), (200, done.body));
         assert!(!server.last_part_fence().unwrap().is_held);
-        ask("Annulus-Fence: l=99", &put(Some("two"))).await.problem(409, "stale-token");
+        call("Annulus-Fence: l=99", &put(Some("two"))).await.problem(409, "stale-token");
         let reads = json!({"then": [{"get": {"key": "k"}}]});
-        let problem = ask(&fence, &reads).await.problem(400, "invalid-header");
+        let problem = call(&fence, &reads).await.problem(400, "invalid-header");
         assert_eq!(problem["header"], "annulus-fence");
-        ask("Annulus-Fence: l", &put(None)).await.problem(400, "invalid-header");
+        call("Annulus-Fence: l", &put(None)).await.problem(400, "invalid-header");
     });
 }
 
 #[test]
-fn what_partitions_refuse_has_a_problem_of_its_own() {
+fn each_rejection_has_its_own_problem() {
     client_port(async |server| {
         let body = json!({"then": [{"put": {"key": "a", "value": "1"}}]});
         for (reply, status, slug, retry) in [
@@ -318,10 +327,10 @@ fn what_partitions_refuse_has_a_problem_of_its_own() {
             (Reply::Refused(Refusal::NoReplica), 503, "no-leader", Some("1")),
         ] {
             server.fake.script(reply);
-            let answer = server.txn(&body).await;
-            let problem = answer.problem(status, slug);
+            let response = server.txn(&body).await;
+            let problem = response.problem(status, slug);
             assert!(problem["detail"].as_str().unwrap().ends_with("nothing was changed"), "{problem}");
-            assert_eq!(answer.header("retry-after"), retry, "{problem}");
+            assert_eq!(response.header("retry-after"), retry, "{problem}");
         }
         assert_eq!(server.fake.txns.value("a"), None);
         *server.fake.map.borrow_mut() = None;
@@ -332,15 +341,15 @@ fn what_partitions_refuse_has_a_problem_of_its_own() {
 }
 
 #[test]
-fn an_outcome_that_is_not_known_is_504_with_the_id_that_settles_it() {
+fn an_unknown_outcome_is_504_with_the_id() {
     client_port(async |server| {
         for id in [json!("mine"), json!(null)] {
             server.fake.script(Reply::OutcomeUnknown(UnknownCause::LeaderLost));
             let body = json!({"id": id, "then": [{"put": {"key": key_beside("mine"), "value": "1"}}]});
             let problem = server.txn(&body).await.problem(504, "outcome-unknown");
-            let told = problem["id"].as_str().unwrap();
-            assert!(if id.is_null() { told.starts_with('~') } else { told == "mine" }, "{problem}");
-            assert!(problem["detail"].as_str().unwrap().contains(&format!("`GET /v1/txn/{told}`")), "{problem}");
+            let returned_id = problem["id"].as_str().unwrap();
+            assert!(if id.is_null() { returned_id.starts_with('~') } else { returned_id == "mine" }, "{problem}");
+            assert!(problem["detail"].as_str().unwrap().contains(&format!("`GET /v1/txn/{returned_id}`")), "{problem}");
         }
         let text = server.resources.metrics.encode().unwrap();
         assert!(text.contains(r#"annulus_txns_total{outcome="unknown",kind="one"} 2"#), "{text}");
@@ -348,14 +357,14 @@ fn an_outcome_that_is_not_known_is_504_with_the_id_that_settles_it() {
 }
 
 #[test]
-fn one_that_others_are_in_the_way_of_is_409_when_its_time_is_over_and_nothing_is_left_of_it() {
+fn a_blocked_transaction_times_out_with_409_and_leaves_no_holds() {
     client_port(async |server| {
         let keys = keys_apart(2);
         server.abandon("old", &keys, 2);
         let body = json!({"then": [{"put": {"key": keys[0], "value": "1"}}, {"put": {"key": keys[1], "value": "1"}}]});
-        let answer = server.ask("POST /v1/txn?timeout=50ms", &[], body.to_string().as_bytes()).await;
-        answer.problem(409, "txn-conflict");
-        assert_eq!(answer.header("retry-after"), Some("1"));
+        let response = server.call("POST /v1/txn?timeout=50ms", &[], body.to_string().as_bytes()).await;
+        response.problem(409, "txn-conflict");
+        assert_eq!(response.header("retry-after"), Some("1"));
         assert_eq!(server.fake.txns.open(), 2);
         let text = server.resources.metrics.encode().unwrap();
         assert!(text.contains(r#"annulus_txns_total{outcome="conflict",kind="several"} 1"#), "{text}");
@@ -363,7 +372,7 @@ fn one_that_others_are_in_the_way_of_is_409_when_its_time_is_over_and_nothing_is
 }
 
 #[test]
-fn a_client_that_goes_away_leaves_its_transaction_to_go_on() {
+fn a_transaction_continues_after_its_client_disconnects() {
     client_port(async |server| {
         let keys = keys_apart(2);
         let groups = server.abandon("old", &keys, 2);
@@ -373,14 +382,14 @@ fn a_client_that_goes_away_leaves_its_transaction_to_go_on() {
         let head = format!("POST /v1/txn HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
         client.send(&[head.as_bytes(), body.as_bytes()].concat()).await;
         let mut tick = tokio::time::interval(Duration::from_millis(1));
-        while server.fake.asked.borrow().is_empty() {
+        while server.fake.submitted.borrow().is_empty() {
             tick.tick().await;
         }
         drop(client);
         while server.resources.metrics.http.client_connections.get() > 0 {
             tick.tick().await;
         }
-        // The one in its way ends.
+        // Abort the blocking transaction.
         let id = Id { name: Name::new(Bytes::from_static(b"old")).unwrap(), coordinator: 1, attempt: 0 };
         for group in groups {
             let abort = FinishStep::Decide { id: id.clone(), decision: Decision::Abort, results: None };
@@ -390,30 +399,30 @@ fn a_client_that_goes_away_leaves_its_transaction_to_go_on() {
         while server.fake.txns.value(&keys[0]).as_deref() != Some("1") {
             tick.tick().await;
         }
-        server.at_rest().await;
+        server.wait_until_idle().await;
         assert_eq!(server.fake.txns.value(&keys[1]).as_deref(), Some("1"));
     });
 }
 
 #[test]
-fn what_became_of_a_transaction_is_found_wherever_it_was() {
+fn the_outcome_of_a_transaction_is_found_by_its_id() {
     client_port(async |server| {
         let [a, b] = &keys_apart(2)[..] else { panic!("two") };
         let then = json!([{"put": {"key": a, "value": "1"}}, {"get": {"key": b}}, {"get": {"key": "none"}}]);
         server.txn(&json!({"id": "t.~_-", "then": then})).await;
-        let answer = server.get("/v1/txn/t.%7E_-").await;
-        assert_eq!((answer.status, answer.header("annulus-epoch")), (200, Some("5")));
+        let response = server.get("/v1/txn/t.%7E_-").await;
+        assert_eq!((response.status, response.header("annulus-epoch")), (200, Some("5")));
         let absent = json!({"version": null, "value": null});
         let results = json!([{"version": 1}, absent, absent]);
         let expected =
             json!({"id": "t.~_-", "state": "committed", "outcome": "committed", "committed": true, "results": results});
-        assert_eq!(answer.json(), expected);
+        assert_eq!(response.json(), expected);
         let body = json!({"id": "u", "if": [{"key": a, "exists": false}], "else": [{"get": {"key": a}}]});
         server.txn(&body).await;
         let results = json!([{"version": 1, "value": "1"}]);
         let expected = json!({"id": "u", "state": "committed", "outcome": "condition-failed", "committed": false, "results": results});
         assert_eq!(server.get("/v1/txn/u").await.json(), expected);
-        let head = server.ask("HEAD /v1/txn/u", &[], b"").await;
+        let head = server.call("HEAD /v1/txn/u", &[], b"").await;
         assert_eq!((head.status, head.body.len()), (200, 0));
         let problem = server.get("/v1/txn/other").await.problem(404, "txn-not-found");
         assert!(problem["detail"].as_str().unwrap().contains("10 minutes"), "{problem}");
@@ -427,20 +436,20 @@ fn what_became_of_a_transaction_is_found_wherever_it_was() {
 }
 
 #[test]
-fn an_attempt_that_was_abandoned_is_brought_to_its_end_by_whoever_asks() {
+fn a_lookup_recovers_an_abandoned_transaction() {
     client_port(async |server| {
         let keys = keys_apart(3);
         server.abandon("all", &keys[..2], 2);
         server.fake.txns.clock_ms.set(1000);
-        let fate = server.get("/v1/txn/all").await.json();
-        assert_eq!((&fate["state"], &fate["committed"]), (&json!("committed"), &json!(true)));
+        let status = server.get("/v1/txn/all").await.json();
+        assert_eq!((&status["state"], &status["committed"]), (&json!("committed"), &json!(true)));
         assert_eq!(server.fake.txns.value(&keys[1]).as_deref(), Some("new"));
-        server.at_rest().await;
-        // One partition never was asked.
+        server.wait_until_idle().await;
+        // One partition never received the prepare.
         server.abandon("some", &keys, 2);
         server.fake.txns.clock_ms.set(2000);
-        let fate = server.get("/v1/txn/some").await.json();
-        assert_eq!(fate, json!({"id": "some", "state": "aborted", "outcome": "aborted"}));
+        let status = server.get("/v1/txn/some").await.json();
+        assert_eq!(status, json!({"id": "some", "state": "aborted", "outcome": "aborted"}));
         assert_eq!((server.fake.txns.open(), server.fake.txns.value(&keys[2])), (0, None));
         let text = server.resources.metrics.encode().unwrap();
         for line in [
@@ -453,18 +462,18 @@ fn an_attempt_that_was_abandoned_is_brought_to_its_end_by_whoever_asks() {
 }
 
 #[test]
-fn one_that_is_young_is_given_time_and_is_pending_if_that_is_not_enough() {
+fn a_lookup_waits_for_a_recent_transaction_and_then_reports_pending() {
     client_port(async |server| {
         let keys = keys_apart(2);
         let groups = server.abandon("young", &keys, 2);
-        let fate = server.get("/v1/txn/young?timeout=100ms").await.json();
-        assert_eq!(fate, json!({"id": "young", "state": "pending", "outcome": "pending"}));
+        let status = server.get("/v1/txn/young?timeout=100ms").await.json();
+        assert_eq!(status, json!({"id": "young", "state": "pending", "outcome": "pending"}));
         assert_eq!(server.fake.txns.open(), 2);
-        // Meanwhile its coordinator goes on.
-        let (asked, ()) = tokio::join!(server.get("/v1/txn/young"), async {
+        // The coordinator decides during the lookup.
+        let (lookup, ()) = tokio::join!(server.get("/v1/txn/young"), async {
             let mut tick = tokio::time::interval(Duration::from_millis(1));
-            let before = server.fake.asked.borrow().len();
-            while server.fake.asked.borrow().len() < before + PARTITIONS as usize {
+            let before = server.fake.submitted.borrow().len();
+            while server.fake.submitted.borrow().len() < before + PARTITIONS as usize {
                 tick.tick().await;
             }
             let name = Name::new(Bytes::from_static(b"young")).unwrap();
@@ -472,12 +481,12 @@ fn one_that_is_young_is_given_time_and_is_pending_if_that_is_not_enough() {
             let decide = FinishStep::Decide { id, decision: Decision::Then, results: None };
             server.fake.txns.command(groups[0], Command::Finish(vec![decide]));
         });
-        assert_eq!(asked.json()["state"], "committed");
+        assert_eq!(lookup.json()["state"], "committed");
     });
 }
 
 #[test]
-fn a_partition_that_cannot_be_asked_leaves_open_what_became_of_one_unless_another_says_it_is_committed() {
+fn an_unreachable_partition_fails_a_lookup_unless_a_commit_is_found() {
     client_port(async |server| {
         let keys = keys_apart(3);
         server.txn(&json!({"id": "t", "then": [{"put": {"key": keys[0], "value": "1"}}]})).await;
@@ -503,8 +512,8 @@ fn open_transactions_are_listed_the_oldest_first() {
             FinishStep::Decide { id: Id { name, coordinator: 1, attempt: 0 }, decision: Decision::Then, results: None };
         server.fake.txns.command(groups[0], Command::Finish(vec![decide]));
         server.fake.txns.clock_ms.set(500);
-        let answer = server.get("/v1/txns").await;
-        assert_eq!(answer.header("annulus-epoch"), Some("5"));
+        let response = server.get("/v1/txns").await;
+        assert_eq!(response.header("annulus-epoch"), Some("5"));
         let at: Vec<u32> = keys.iter().map(|key| map().partition_of(key.as_bytes()).0).collect();
         let item = |id: &str, at: usize, anchor: u32, state: &str, age_ms: u64, keys: u32, participants: &[u32]| {
             json!({
@@ -518,7 +527,7 @@ fn open_transactions_are_listed_the_oldest_first() {
             item("second", at[2] as usize, at[2], "committed", 200, 0, &at[2..]),
             item("second", at[3] as usize, at[2], "prepared", 200, 1, &[]),
         ]);
-        assert_eq!(answer.json(), json!({"items": expected, "more": false}));
+        assert_eq!(response.json(), json!({"items": expected, "more": false}));
         let first = server.get("/v1/txns?limit=1").await.json();
         assert_eq!(first, json!({"items": [expected[0]], "more": true}));
         server.get("/v1/txns?limit=0").await.problem(400, "invalid-parameter");
@@ -527,7 +536,7 @@ fn open_transactions_are_listed_the_oldest_first() {
 }
 
 #[test]
-fn what_is_committed_is_told_even_when_there_is_no_room_for_answers() {
+fn a_commit_is_reported_even_without_memory_for_responses() {
     let limits = Limits { max_bytes_in_flight: 200_000, ..Limits::default() };
     with_limits(Port::Client, limits, async |server| {
         for part in ["a", "b", "c"] {
@@ -536,8 +545,8 @@ fn what_is_committed_is_told_even_when_there_is_no_room_for_answers() {
         }
         let gets = json!([{"get": {"key": "a"}}, {"get": {"key": "b"}}, {"get": {"key": "c"}}]);
         server.txn(&json!({"then": gets})).await.problem(429, "overloaded");
-        let answer = server.txn(&json!({"id": "t", "then": gets})).await;
-        assert_eq!((answer.status, answer.json()["results"].as_array().unwrap().len()), (200, 3));
+        let response = server.txn(&json!({"id": "t", "then": gets})).await;
+        assert_eq!((response.status, response.json()["results"].as_array().unwrap().len()), (200, 3));
         assert_eq!(server.resources.metrics.http.bytes_in_flight.get(), 0);
     });
 }

@@ -1,4 +1,4 @@
-//! What cluster this member belongs to, how it comes to belong to one, and how it follows the map.
+//! Joins a store, and follows its map.
 //!
 //! ```text
 //!   no map ──first map of an operator or of a peer──▶ map file ─▶ replicas durable ─▶ cluster in the identity ─▶ member
@@ -8,9 +8,13 @@
 //!              └─ this member leads the map group: to all members
 //! ```
 //!
-//! Each step of the first can be repeated: a crash in between leaves a member that has no cluster yet and takes the same
-//! map again, but no other first one, because its replicas may have been made from it. No lane acts on a map that is not
-//! in the file: a member that came back with an older one would drop what it has got since.
+//! Each step of joining is idempotent. After a crash between two steps, the member has no cluster yet. It accepts the
+//! same map again, but no other first map, because its replicas may have been created from that one.
+//!
+//! # Invariants
+//!
+//! No member follows a map that is not on its disk, or that is older than its own. A member that restarted with an
+//! older map would drop the replicas that it has received since.
 
 mod recovery;
 
@@ -33,15 +37,15 @@ use crate::router::{BootstrapError, DiskSpace, NodeStatus};
 use crate::runtime::{Clock, LaneGauges, LaneHandle, LaneInput, Links, Shared};
 use crate::storage::{Disk, IdentityFile};
 
-/// How long a lane that is too busy for a new map is left alone.
+/// Retry interval when the inbox of a lane is full.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
-/// How long an eviction waits for the leaders to go, and for how long it waits when none goes.
-const EVICTION_PATIENCE: Duration = Duration::from_secs(5);
+/// Maximum time that an eviction waits in total, and without progress.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
 const EVICTION_STALLS_AFTER: Duration = Duration::from_millis(600);
-/// How often it is looked how many are left.
-const EVICTION_LOOK: Duration = Duration::from_millis(10);
+/// Interval at which an eviction counts the remaining leaderships.
+const EVICTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What cluster this member belongs to.
+/// Manages this member's place in its store: bootstrap, new maps, eviction and readiness.
 #[derive(Clone)]
 pub struct Membership {
     inner: Arc<Inner>,
@@ -50,25 +54,25 @@ pub struct Membership {
 struct Inner {
     disk: Arc<dyn Disk>,
     identity: Arc<IdentityFile>,
-    about: About,
+    info: MemberInfo,
     shared: Arc<Shared>,
     links: Links,
     lanes: Vec<LaneHandle>,
     /// Held while the map or the phase of a recovery changes.
     changing: Mutex<()>,
-    /// Tells the node that there is a map now.
+    /// True once this member has a map.
     joined: watch::Sender<bool>,
     stopping: AtomicBool,
-    /// Counts evictions, so that the end of one does not end a later one; 0 while none is in force.
+    /// Number of the current eviction, or 0. It keeps the timer of one eviction from ending a later one.
     eviction: AtomicU64,
     evictions: AtomicU64,
 }
 
-/// What the configuration says of this member.
+/// The configured properties of this member.
 #[derive(Debug, Clone)]
-pub(super) struct About {
+pub(super) struct MemberInfo {
     name: String,
-    /// Empty: the map says it.
+    /// If empty, the zone in the map applies.
     zone: String,
     weight: u32,
     client_address: String,
@@ -77,15 +81,15 @@ pub(super) struct About {
     data: PathBuf,
 }
 
-impl About {
-    /// The zone that this member runs in: the one that it is configured with, else the one that the map says. A pod can't
-    /// know its zone before it is scheduled, so that its operator tells it with the map.
+impl MemberInfo {
+    /// Returns the configured zone, or else the zone in the map. A pod can't know its zone before it is scheduled, so
+    /// the operator sets it in the map.
     fn zone(&self, map: Option<&Map>, member: MemberId) -> String {
-        let told = map.filter(|_| self.zone.is_empty()).and_then(|map| map.member(member));
-        told.map_or_else(|| self.zone.clone(), |told| told.zone.clone())
+        let in_map = map.filter(|_| self.zone.is_empty()).and_then(|map| map.member(member));
+        in_map.map_or_else(|| self.zone.clone(), |in_map| in_map.zone.clone())
     }
 
-    /// What the metrics say of this member.
+    /// Returns the labels of the `member` metric.
     pub(super) fn labels(&self, map: Option<&Map>, member: MemberId) -> [(&'static str, String); 4] {
         [
             ("member", member.to_string()),
@@ -104,13 +108,13 @@ impl About {
         }
     }
 
-    /// The room on the disk of the volume.
+    /// Measures the disk space of the volume.
     pub(super) fn disk(&self) -> Option<DiskSpace> {
         disk_space(&self.data)
     }
 }
 
-impl From<&Config> for About {
+impl From<&Config> for MemberInfo {
     fn from(config: &Config) -> Self {
         Self {
             name: config.name.clone(),
@@ -125,11 +129,10 @@ impl From<&Config> for About {
 }
 
 impl Membership {
-    /// The membership that the volume says.
     pub(super) fn new(
         disk: Arc<dyn Disk>,
         identity: Arc<IdentityFile>,
-        about: About,
+        info: MemberInfo,
         shared: Arc<Shared>,
         links: Links,
         lanes: Vec<LaneHandle>,
@@ -138,7 +141,7 @@ impl Membership {
         let inner = Inner {
             disk,
             identity,
-            about,
+            info,
             shared,
             links,
             lanes,
@@ -157,11 +160,11 @@ impl Membership {
         let _ = self.inner.joined.subscribe().wait_for(|joined| *joined).await;
     }
 
-    /// Takes the maps that peers and the own map group send, the newest of those that have piled up.
-    pub(super) async fn take_maps(self, mut maps: mpsc::Receiver<Arc<Map>>) {
+    /// Processes maps from peers and from the local map group. Skips to the newest one if several are queued.
+    pub(super) async fn receive_maps(self, mut maps: mpsc::Receiver<Arc<Map>>) {
         while let Some(mut map) = maps.recv().await {
             while let Ok(next) = maps.try_recv() {
-                // One of another cluster takes nobody's place, however new it is.
+                // A map of another cluster never replaces one of ours, whatever its epoch.
                 let is_ours = |map: &Map| self.inner.shared.map().is_none_or(|known| known.cluster == map.cluster);
                 if !is_ours(&map) || (is_ours(&next) && next.epoch > map.epoch) {
                     map = next;
@@ -169,14 +172,14 @@ impl Membership {
             }
             match self.inner.shared.map() {
                 Some(known) if known.cluster != map.cluster => {
-                    tracing::warn!(ours = %known.cluster, theirs = %map.cluster, "a map of another cluster is passed over");
+                    tracing::warn!(ours = %known.cluster, theirs = %map.cluster, "ignoring a map of another cluster");
                 }
                 Some(known) if known.epoch >= map.epoch => {}
                 Some(_) => self.follow(map).await,
                 None => {
                     let epoch = map.epoch;
                     if let Err(error) = self.join(map).await {
-                        tracing::warn!(%error, epoch, "the map of a peer was refused");
+                        tracing::warn!(%error, epoch, "rejected the map of a peer");
                     }
                 }
             }
@@ -186,17 +189,17 @@ impl Membership {
     /// Follows a newer map.
     async fn follow(&self, map: Arc<Map>) {
         let inner = &*self.inner;
-        let _one_at_a_time = inner.changing.lock().await;
+        let _guard = inner.changing.lock().await;
         let Some(known) = inner.shared.map().filter(|known| known.epoch < map.epoch) else { return };
         if !self.may_follow(&known, &map).await {
             return;
         }
-        self.spread(&known, &map);
+        self.broadcast(&known, &map);
         if let Err(error) = self.write(&map).await {
             tracing::error!(
                 error,
                 epoch = map.epoch,
-                "the newest map can't be written, and is not followed before it is"
+                "the newest map can't be written to disk; it takes effect only after it is written"
             );
             return;
         }
@@ -208,8 +211,8 @@ impl Membership {
         if known.member(me).is_some() && map.member(me).is_none() {
             tracing::warn!(epoch = map.epoch, "this member was removed from its store");
         }
-        if map.member(me).is_some_and(|told| known.member(me).is_none_or(|before| before.zone != told.zone)) {
-            self.tell_zone(&map);
+        if map.member(me).is_some_and(|now| known.member(me).is_none_or(|before| before.zone != now.zone)) {
+            self.log_zone(&map);
         }
         if map.level > known.level {
             tracing::info!(
@@ -223,11 +226,11 @@ impl Membership {
     async fn write(&self, map: &Arc<Map>) -> Result<(), String> {
         let (disk, map) = (Arc::clone(&self.inner.disk), Arc::clone(map));
         let written = tokio::task::spawn_blocking(move || map_file::write(&*disk, &map)).await;
-        written.map_err(|error| error.to_string())?.map_err(|error| told(&error))
+        written.map_err(|error| error.to_string())?.map_err(|error| with_causes(&error))
     }
 
-    /// Whoever leads the map group sends a new map to all that it is about, those that it leaves out included.
-    fn spread(&self, known: &Map, map: &Map) {
+    /// If this member leads the map group, sends a new map to all members, including those that it removes.
+    fn broadcast(&self, known: &Map, map: &Map) {
         let inner = &*self.inner;
         if inner.shared.leader(GroupId::MAP) != Some(inner.shared.member) {
             return;
@@ -237,129 +240,129 @@ impl Membership {
         let frame = frame.finish();
         let gone = known.members.iter().filter(|member| map.member(member.id).is_none());
         for member in map.members.iter().chain(gone).filter(|member| member.id != inner.shared.member) {
-            // Whoever is not reached asks by its next report, or hears it when its link is up again.
+            // A member that misses the map gets it after its next report, or when its link reconnects.
             let _ = inner.links.send(member.id, frame.clone());
         }
     }
 
-    /// Takes a first map from a peer: that of a new store, or that of one which this member is to join.
+    /// Accepts this member's first map from a peer. The store can be new or existing.
     async fn join(&self, map: Arc<Map>) -> Result<(), BootstrapError> {
         if map.epoch == 1 {
-            return self.begin((*map).clone()).await;
+            return self.create_store((*map).clone()).await;
         }
         let inner = &*self.inner;
-        let _one_at_a_time = inner.changing.lock().await;
-        let failed = |error: &dyn std::error::Error| BootstrapError::Unreachable { reason: told(error) };
+        let _guard = inner.changing.lock().await;
+        let failed = |error: &dyn std::error::Error| BootstrapError::Unreachable { reason: with_causes(error) };
         self.check_first(&map)?;
         map_file::write(&*inner.disk, &map).map_err(|error| failed(&error))?;
         inner.identity.set_cluster(map.cluster).map_err(|error| failed(&error))?;
         for lane in &inner.lanes {
             adopt(lane, &map).await;
         }
-        self.is_member_now(map);
+        self.complete_join(map);
         Ok(())
     }
 
-    /// A map that is to be the first of this member must name it, and must not be of another cluster than one that was
-    /// begun with.
+    /// Checks that a first map contains this member, and does not conflict with the map of an interrupted join.
     fn check_first(&self, map: &Map) -> Result<(), BootstrapError> {
         let inner = &*self.inner;
         if map.member(inner.shared.member).is_none() {
             return Err(BootstrapError::NotAMember { member: inner.shared.member });
         }
-        let begun = map_file::read(&*inner.disk);
-        let begun = begun.map_err(|error| BootstrapError::Unreachable { reason: told(&error) })?;
-        let is_other = |begun: &Map| begun.cluster != map.cluster || (map.epoch == 1 && begun != map);
-        match begun.filter(is_other) {
-            Some(begun) => Err(BootstrapError::Conflict { ours: begun.cluster, theirs: map.cluster }),
+        let stored = map_file::read(&*inner.disk);
+        let stored = stored.map_err(|error| BootstrapError::Unreachable { reason: with_causes(&error) })?;
+        let is_other = |stored: &Map| stored.cluster != map.cluster || (map.epoch == 1 && stored != map);
+        match stored.filter(is_other) {
+            Some(stored) => Err(BootstrapError::Conflict { ours: stored.cluster, theirs: map.cluster }),
             None => Ok(()),
         }
     }
 
-    /// Makes `map`, which an operator has stated, the first map of the store, or finds that it was.
+    /// Creates the store with `map` as its first map. Succeeds if that was already done.
     pub async fn bootstrap(&self, map: Map) -> Result<(), BootstrapError> {
-        let (configured, member) = (&self.inner.about.zone, self.inner.shared.member);
-        let asked = map.member(member).map(|told| &told.zone);
+        let (configured, member) = (&self.inner.info.zone, self.inner.shared.member);
+        let asked = map.member(member).map(|in_map| &in_map.zone);
         match asked.filter(|asked| !configured.is_empty() && *asked != configured) {
             Some(asked) => {
                 Err(BootstrapError::OtherZone { member, configured: configured.clone(), asked: asked.clone() })
             }
-            None => self.begin(map).await,
+            None => self.create_store(map).await,
         }
     }
 
-    async fn begin(&self, map: Map) -> Result<(), BootstrapError> {
+    async fn create_store(&self, map: Map) -> Result<(), BootstrapError> {
         let inner = &*self.inner;
-        let _one_at_a_time = inner.changing.lock().await;
+        let _guard = inner.changing.lock().await;
         if let Some(ours) = inner.shared.map() {
-            // A store that has changed since was made from a map that nobody has any more.
+            // After the first change, the first map is gone. Only the cluster id can be compared.
             let is_the_same = if ours.epoch == 1 { *ours == map } else { ours.cluster == map.cluster };
             let conflict = BootstrapError::Conflict { ours: ours.cluster, theirs: map.cluster };
             return if is_the_same { Ok(()) } else { Err(conflict) };
         }
         self.check_first(&map)?;
-        let failed = |error: &dyn std::error::Error| BootstrapError::Unreachable { reason: told(error) };
+        let failed = |error: &dyn std::error::Error| BootstrapError::Unreachable { reason: with_causes(error) };
         map_file::write(&*inner.disk, &map).map_err(|error| failed(&error))?;
         let map = Arc::new(map);
         for lane in &inner.lanes {
-            make_replicas(lane, &map).await?;
+            create_replicas(lane, &map).await?;
         }
         inner.identity.set_cluster(map.cluster).map_err(|error| failed(&error))?;
-        self.is_member_now(map);
+        self.complete_join(map);
         Ok(())
     }
 
-    fn is_member_now(&self, map: Arc<Map>) {
+    fn complete_join(&self, map: Arc<Map>) {
         tracing::info!(cluster = %map.cluster, epoch = map.epoch, members = map.members.len(), "joined");
-        self.tell_zone(&map);
+        self.log_zone(&map);
         self.inner.shared.set_map(map);
         self.inner.joined.send_replace(true);
     }
 
-    /// Says in the log which zone a map puts this member in.
-    fn tell_zone(&self, map: &Map) {
-        let (configured, member) = (&self.inner.about.zone, self.inner.shared.member);
-        let Some(told) = map.member(member) else { return };
-        if configured.is_empty() || *configured == told.zone {
-            tracing::info!(zone = told.zone, epoch = map.epoch, "this member's zone");
+    /// Logs the zone that the map assigns to this member.
+    fn log_zone(&self, map: &Map) {
+        let (configured, member) = (&self.inner.info.zone, self.inner.shared.member);
+        let Some(in_map) = map.member(member) else { return };
+        if configured.is_empty() || *configured == in_map.zone {
+            tracing::info!(zone = in_map.zone, epoch = map.epoch, "this member's zone");
         } else {
             tracing::warn!(
                 configured,
-                zone = told.zone,
-                "replicas are placed by the zone that the map says, and this member is configured with another"
+                zone = in_map.zone,
+                "this member's configured zone differs from its zone in the map; replicas are placed by the \
+                 zone in the map"
             );
         }
     }
 
-    /// Who reaches this member where, by the newest map.
+    /// Subscribes to new maps.
     pub(super) fn map_changes(&self) -> watch::Receiver<Option<Arc<Map>>> {
         self.inner.shared.map_changes()
     }
 
-    /// From now on this member is not ready: it is about to stop.
+    /// Marks this member as not ready, because it is stopping.
     pub(super) fn stop(&self) {
         self.inner.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Hands the leaders of this member over and takes none for this long. Waits until they are gone, or none goes any
-    /// more; returns how many are left.
-    pub async fn evict(&self, lasts: Duration) -> usize {
+    /// Transfers this member's leaderships, and declines new ones for `duration`. Waits until all are transferred or
+    /// progress stalls, and returns the number that remain.
+    pub async fn evict(&self, duration: Duration) -> usize {
         let inner = &*self.inner;
         let number = inner.evictions.fetch_add(1, Ordering::Relaxed) + 1;
         inner.eviction.store(number, Ordering::Relaxed);
-        self.tell_lanes(true).await;
+        self.set_evicted(true).await;
         let this = self.clone();
         tokio::task::spawn_local(async move {
-            sleep(lasts).await;
+            sleep(duration).await;
             if this.inner.eviction.load(Ordering::Relaxed) == number {
                 this.end_eviction();
             }
         });
-        let (deadline, mut moved_at) = (Instant::now() + EVICTION_PATIENCE, Instant::now());
-        let mut left = self.led();
+        let (deadline, mut moved_at) = (Instant::now() + EVICTION_TIMEOUT, Instant::now());
+        let mut left = self.leader_count();
         while left > 0 && Instant::now() < deadline && moved_at.elapsed() < EVICTION_STALLS_AFTER {
-            sleep(EVICTION_LOOK).await;
-            let now = self.led();
+            sleep(EVICTION_POLL_INTERVAL).await;
+            let now = self.leader_count();
             if now < left {
                 moved_at = Instant::now();
             }
@@ -368,15 +371,15 @@ impl Membership {
         left
     }
 
-    /// This member may lead again.
+    /// Ends an eviction, so that this member may lead again.
     pub fn end_eviction(&self) {
         if self.inner.eviction.swap(0, Ordering::Relaxed) != 0 && !self.inner.stopping.load(Ordering::Relaxed) {
             let this = self.clone();
-            tokio::task::spawn_local(async move { this.tell_lanes(false).await });
+            tokio::task::spawn_local(async move { this.set_evicted(false).await });
         }
     }
 
-    async fn tell_lanes(&self, evicted: bool) {
+    async fn set_evicted(&self, evicted: bool) {
         for lane in &self.inner.lanes {
             while lane.send(LaneInput::Evict(evicted)).is_err() {
                 sleep(BUSY_PAUSE).await;
@@ -384,11 +387,11 @@ impl Membership {
         }
     }
 
-    fn led(&self) -> usize {
+    fn leader_count(&self) -> usize {
         self.inner.shared.gauges.iter().map(|gauges| gauges.leaders.load(Ordering::Relaxed)).sum()
     }
 
-    /// How this member is.
+    /// Returns the current status of this member.
     pub fn status(&self, shared: &Shared, links: &Links, clock: &Clock) -> NodeStatus {
         let inner = &*self.inner;
         let identity = inner.identity.get();
@@ -403,16 +406,16 @@ impl Membership {
         if inner.stopping.load(Ordering::Relaxed) {
             not_ready.push("this member is stopping".to_owned());
         }
-        let about = inner.about.clone();
+        let info = inner.info.clone();
         NodeStatus {
             id: shared.member,
             name: identity.name,
-            zone: about.zone(map.as_deref(), shared.member),
-            disk: about.disk(),
-            weight: about.weight,
-            client_address: about.client_address,
-            peer_address: about.peer_address,
-            admin_address: about.admin_address,
+            zone: info.zone(map.as_deref(), shared.member),
+            disk: info.disk(),
+            weight: info.weight,
+            client_address: info.client_address,
+            peer_address: info.peer_address,
+            admin_address: info.admin_address,
             cluster: map.as_ref().map(|map| map.cluster),
             epoch: map.as_ref().map_or(0, |map| map.epoch),
             not_ready,
@@ -452,29 +455,30 @@ fn why_not_ready(
     let votes =
         map.groups().filter(|group| map.group(*group).is_some_and(|(voters, _)| voters.contains(&member))).count();
     if replicas < votes {
-        return Some(format!("{} of {votes} replicas of this member are still being made", votes - replicas));
+        return Some(format!("{} of {votes} replicas of this member are still being created", votes - replicas));
     }
     let is_joining = map.member(member).is_some_and(|member| member.state == annulus_core::map::MemberState::Joining);
-    is_joining.then(|| "this member joins, and has not received all its replicas yet".to_owned())
+    is_joining.then(|| "this member is joining, and has not received all its replicas yet".to_owned())
 }
 
-/// Has a lane follow a map. A lane without room takes it a little later; a lane that is gone ends the process itself.
+/// Sends a map to a lane, and retries while its inbox is full. A failed lane exits the process, so this can't loop
+/// forever.
 async fn adopt(lane: &LaneHandle, map: &Arc<Map>) {
     while lane.send(LaneInput::Adopt(Arc::clone(map))).is_err() {
         sleep(BUSY_PAUSE).await;
     }
 }
 
-/// Has a lane make its share of the replicas, and waits until they are durable.
-async fn make_replicas(lane: &LaneHandle, map: &Arc<Map>) -> Result<(), BootstrapError> {
+/// Creates the initial replicas of a lane, and waits until they are durable.
+async fn create_replicas(lane: &LaneHandle, map: &Arc<Map>) -> Result<(), BootstrapError> {
     let (done, durable) = oneshot::channel();
-    let busy = || BootstrapError::Unreachable { reason: "a lane is too busy to make its replicas".to_owned() };
+    let busy = || BootstrapError::Unreachable { reason: "a lane is too busy to create its replicas".to_owned() };
     lane.send(LaneInput::Bootstrap(Arc::clone(map), done)).map_err(|_| busy())?;
     durable.await.map_err(|_| busy())
 }
 
-/// An error with what lies behind it.
-fn told(error: &dyn std::error::Error) -> String {
+/// Formats an error with its chain of causes.
+fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -13,7 +13,7 @@ use annulus_core::recovery::{Phase, Plan, Rejection, Request, Step, Survey};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::{BUSY_PAUSE, Membership, told};
+use super::{BUSY_PAUSE, Membership, with_causes};
 use crate::node::map_file;
 use crate::runtime::{LaneInput, RecoveryStep};
 
@@ -31,19 +31,19 @@ pub(super) fn why_not_ready(phase: Phase) -> Option<String> {
 }
 
 impl Membership {
-    /// Takes a step, and returns the survey after it. The step continues if the caller is dropped.
+    /// Executes a step, and returns the survey after it. The step continues if the caller is dropped.
     pub async fn recovery_step(&self, request: Request) -> Result<Survey, String> {
         let this = self.clone();
-        let step = tokio::task::spawn_local(async move { this.take_step(request).await });
+        let step = tokio::task::spawn_local(async move { this.run_step(request).await });
         step.await.map_err(|error| error.to_string())?
     }
 
-    async fn take_step(&self, Request { member, step }: Request) -> Result<Survey, String> {
+    async fn run_step(&self, Request { member, step }: Request) -> Result<Survey, String> {
         let shared = &self.inner.shared;
         if member != shared.member {
             return Err(format!("the request is for member {member}, and this is member {}", shared.member));
         }
-        let _one_at_a_time = self.inner.changing.lock().await;
+        let _guard = self.inner.changing.lock().await;
         let mut map = shared.map().ok_or("this member belongs to no store")?;
         match step {
             Step::Survey => {}
@@ -66,7 +66,7 @@ impl Membership {
                 self.finish(Arc::new(plan)).await?;
             }
         }
-        let copies = self.ask_lanes(LaneInput::Survey).await?.into_iter().flatten().collect();
+        let copies = self.query_lanes(LaneInput::Survey).await?.into_iter().flatten().collect();
         Ok(Survey { phase: shared.phase(), map: Map::clone(&map), copies })
     }
 
@@ -97,16 +97,16 @@ impl Membership {
     async fn store_phase(&self, phase: Phase) -> Result<(), String> {
         let disk = Arc::clone(&self.inner.disk);
         let written = tokio::task::spawn_blocking(move || map_file::write_phase(&*disk, phase)).await;
-        written.map_err(|error| error.to_string())?.map_err(|error| told(&error))?;
+        written.map_err(|error| error.to_string())?.map_err(|error| with_causes(&error))?;
         self.inner.shared.set_phase(phase);
         Ok(())
     }
 
     async fn step_lanes(&self, step: RecoveryStep) -> Result<(), String> {
-        self.ask_lanes(|done| LaneInput::Recovery(step.clone(), done)).await.map(drop)
+        self.query_lanes(|done| LaneInput::Recovery(step.clone(), done)).await.map(drop)
     }
 
-    async fn ask_lanes<T>(&self, input: impl Fn(oneshot::Sender<T>) -> LaneInput) -> Result<Vec<T>, String> {
+    async fn query_lanes<T>(&self, input: impl Fn(oneshot::Sender<T>) -> LaneInput) -> Result<Vec<T>, String> {
         let mut replies = Vec::new();
         for lane in &self.inner.lanes {
             replies.push(loop {

@@ -1,4 +1,4 @@
-//! One lane, driven by many threads at once, with hours between its ticks: an input that was left behind stays there.
+//! Drives one lane from several threads. It ticks only once an hour, so a missed wake-up makes the test time out.
 
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{LogBudget, Operation, Refusal, Reply};
@@ -52,7 +52,7 @@ struct Store {
 }
 
 impl Store {
-    /// Starts its lane; whoever serves has these queues. Small overlays make many checkpoints.
+    /// Starts the lane with the reply queues of the I/O threads. Small overlays cause many checkpoints.
     fn start(replies: Vec<ReplyQueue>) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(Directory::open(directory.path()).unwrap());
@@ -88,14 +88,14 @@ impl Store {
         Self { lane, clock, map: Arc::new(map()), _directory: directory }
     }
 
-    /// Makes it a store, and waits for leaders; from then on it ticks once an hour.
+    /// Bootstraps the store, waits for leaders, and then slows ticks to one per hour.
     async fn settle(&self, io: &Io) {
         let (done, is_done) = oneshot::channel();
         self.lane.send(LaneInput::Bootstrap(Arc::clone(&self.map), done)).unwrap();
         is_done.await.unwrap();
         for group in 1..=PARTITIONS {
-            // Until there is a leader it is refused at once.
-            let led = async { while !matches!(io.ask(GroupId(group), put("first", 1)).await, Reply::Write(_)) {} };
+            // Writes are rejected until there is a leader.
+            let led = async { while !matches!(io.submit(GroupId(group), put("first", 1)).await, Reply::Write(_)) {} };
             timeout(LONG, led).await.expect("every group gets a leader");
         }
         let mut rounds = self.lane.driver.rounds.lock().unwrap();
@@ -104,7 +104,7 @@ impl Store {
     }
 }
 
-/// What one I/O thread has.
+/// The state of one I/O thread.
 #[derive(Clone)]
 struct Io {
     waiters: Waiters,
@@ -113,14 +113,14 @@ struct Io {
 }
 
 impl Io {
-    async fn ask(&self, group: GroupId, operation: Operation) -> Reply {
+    async fn submit(&self, group: GroupId, operation: Operation) -> Reply {
         let until = tokio::time::Instant::now() + 2 * LONG;
         let waits_for = WaitsFor { is_write: operation.is_write(), forwarded_to: None, until };
-        let (waiting, answer) = self.waiters.wait(waits_for);
+        let (waiting, receiver) = self.waiters.wait(waits_for);
         let reply_to = ReplyTo::Local(waiting.number());
         let deadline = self.clock.now() + 2 * LONG;
         self.lanes.send(0, LaneInput::Request { group, operation, deadline, reply_to }).unwrap();
-        answer.await.unwrap()
+        receiver.await.unwrap()
     }
 }
 
@@ -139,8 +139,7 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// Of a burst, some by itself and some with others, with now and then something heavy between them, that no I/O thread
-/// steps.
+/// Sends a burst of 1 to 60 requests. Some are heavy, so that only the lane's own thread may run them.
 async fn burst(thread: u16, number: usize, io: &Io) {
     let size = [1, 1, 2, 1, 5, 1, 20, 60][number % 8];
     let mut tasks = Vec::new();
@@ -152,27 +151,27 @@ async fn burst(thread: u16, number: usize, io: &Io) {
             1 => put(&format!("large-{thread}-{at}"), 8 << 10),
             _ => put(&format!("key-{thread}-{at}"), 100),
         };
-        tasks.push(tokio::task::spawn_local(async move { io.ask(group, operation).await }));
+        tasks.push(tokio::task::spawn_local(async move { io.submit(group, operation).await }));
     }
     for task in tasks {
         let reply = task.await.unwrap();
-        // The overlay may fill faster than it is written down: that is an answer, too.
+        // `Busy` is valid, because the overlay can fill faster than checkpoints write it.
         let is_busy = matches!(reply, Reply::Refused(Refusal::Busy));
         assert!(is_busy || matches!(reply, Reply::Write(Outcome::Written { .. }) | Reply::Scan(_)), "{reply:?}");
     }
 }
 
 #[test]
-fn nothing_that_many_threads_put_in_is_left_behind() {
+fn no_input_from_concurrent_threads_is_missed() {
     let (queue, queues) = std::sync::mpsc::sync_channel(usize::from(THREADS));
     let mut threads = Vec::new();
     for number in 0..THREADS {
         let queue = queue.clone();
-        let (give, store) = oneshot::channel::<(Arc<Store>, bool)>();
+        let (sender, store) = oneshot::channel::<(Arc<Store>, bool)>();
         let body = move || {
             LocalSet::new().block_on(&runtime(), async {
                 let (waiters, replies) = Waiters::start(number);
-                queue.send((number, replies, give)).unwrap();
+                queue.send((number, replies, sender)).unwrap();
                 let (store, settles) = store.await.unwrap();
                 let lanes = IoLanes::start(Arc::from([store.lane.clone()]));
                 let io = Io { waiters, lanes, clock: store.clock };
@@ -189,10 +188,10 @@ fn nothing_that_many_threads_put_in_is_left_behind() {
     }
     let mut known: Vec<_> = queues.iter().take(usize::from(THREADS)).collect();
     known.sort_by_key(|(number, ..)| *number);
-    let (replies, gives): (Vec<_>, Vec<_>) = known.into_iter().map(|(_, replies, give)| (replies, give)).unzip();
+    let (replies, senders): (Vec<_>, Vec<_>) = known.into_iter().map(|(_, replies, sender)| (replies, sender)).unzip();
     let store = Arc::new(Store::start(replies));
-    for (at, give) in gives.into_iter().enumerate() {
-        give.send((Arc::clone(&store), at == 0)).ok().unwrap();
+    for (at, sender) in senders.into_iter().enumerate() {
+        sender.send((Arc::clone(&store), at == 0)).ok().unwrap();
         if at == 0 {
             threads.remove(0).join().unwrap();
         }

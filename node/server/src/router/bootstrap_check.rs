@@ -1,5 +1,5 @@
-//! Whether a store that is to be bootstrapped has been begun by another of its members: two first maps would be two stores
-//! that take each other for one.
+//! Checks before a bootstrap that no other member already has a first map. Two first maps would create two stores that
+//! mistake each other for one.
 
 use std::time::Duration;
 
@@ -11,39 +11,40 @@ use tokio::time::timeout;
 
 use super::{BootstrapError, identify};
 
-/// How many are asked at once.
-const ASKED_AT_ONCE: usize = 128;
-/// How long all of it may take. Whoever has not answered by then may hear of the store later, as one that is not there yet.
+/// Number of members that are checked concurrently.
+const CONCURRENCY: usize = 128;
+/// Timeout of the whole check. A member that has not responded counts as not started, and can receive the map later.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Asks the others that a first map names whether they belong to a store already. One that does not answer says nothing.
+/// Fails if another member of the first map already belongs to a store. Unreachable members are ignored.
 pub(super) async fn check_others(tls: Option<&MemberTls>, map: &Map, here: MemberId) -> Result<(), BootstrapError> {
     let others = map.members.iter().filter(|member| member.id != here);
-    let asking = others.map(|member| async move {
-        match identify::ask(tls, &member.admin_address, identify::TIMEOUT).await {
-            Ok(said) => judge(map, member, &said),
+    let checks = others.map(|member| async move {
+        match identify::fetch(tls, &member.admin_address, identify::TIMEOUT).await {
+            Ok(identity) => check_member(map, member, &identity),
             Err(reason) => {
-                tracing::info!(member = %member.id, name = member.name, reason, "not there yet, and may hear of the store later");
+                tracing::info!(member = %member.id, name = member.name, reason, "a member is not reachable yet; it can join the store later");
                 Ok(())
             }
         }
     });
-    let mut asking = stream::iter(asking).buffer_unordered(ASKED_AT_ONCE);
+    let mut checks = stream::iter(checks).buffer_unordered(CONCURRENCY);
     let all = async {
-        while let Some(answer) = asking.next().await {
-            answer?;
+        while let Some(result) = checks.next().await {
+            result?;
         }
         Ok(())
     };
     timeout(TIMEOUT, all).await.unwrap_or(Ok(()))
 }
 
-fn judge(map: &Map, member: &Member, said: &super::Identified) -> Result<(), BootstrapError> {
-    match said.cluster {
+fn check_member(map: &Map, member: &Member, identity: &super::Identified) -> Result<(), BootstrapError> {
+    match identity.cluster {
         None => Ok(()),
         Some(theirs) if theirs == map.cluster => Err(BootstrapError::Unreachable {
             reason: format!(
-                "the member `{}` belongs to this store already, and tells this one of it if the first map named it",
+                "the member `{}` already belongs to this store; this member gets the map from it if the first \
+                 map included this member",
                 member.name
             ),
         }),
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_first_map_is_made_only_where_nobody_has_one() {
+    fn bootstrap_fails_if_another_member_has_a_map() {
         let member = Member {
             id: MemberId::new(1).unwrap(),
             name: "node-1".to_owned(),
@@ -72,7 +73,7 @@ mod tests {
             admin_address: "a:3".to_owned(),
         };
         let map = Map::bootstrap(ClusterId([7; 16]), 8, 1, vec![member.clone()]).unwrap();
-        let said = |cluster| Identified {
+        let identity = |cluster| Identified {
             id: member.id,
             name: member.name.clone(),
             zone: String::new(),
@@ -80,11 +81,11 @@ mod tests {
             epoch: 0,
             peer_address: None,
         };
-        assert_eq!(judge(&map, &member, &said(None)), Ok(()));
-        let again = judge(&map, &member, &said(Some(map.cluster)));
+        assert_eq!(check_member(&map, &member, &identity(None)), Ok(()));
+        let again = check_member(&map, &member, &identity(Some(map.cluster)));
         assert!(matches!(again, Err(BootstrapError::Unreachable { .. })), "{again:?}");
         let theirs = ClusterId([9; 16]);
         let taken = BootstrapError::Taken { name: member.name.clone(), theirs, asked: map.cluster };
-        assert_eq!(judge(&map, &member, &said(Some(theirs))), Err(taken));
+        assert_eq!(check_member(&map, &member, &identity(Some(theirs))), Err(taken));
     }
 }

@@ -5,8 +5,8 @@ use serde_json::json;
 use super::*;
 
 impl Server {
-    async fn touch(&self, keys: Value) -> Answer {
-        self.ask("POST /v1/touch", &[], json!({ "keys": keys }).to_string().as_bytes()).await
+    async fn touch(&self, keys: Value) -> RawResponse {
+        self.call("POST /v1/touch", &[], json!({ "keys": keys }).to_string().as_bytes()).await
     }
 
     fn keys(&self) -> Vec<String> {
@@ -33,7 +33,7 @@ fn touched_keys_get_new_times_and_keep_their_versions() {
 }
 
 #[test]
-fn a_request_to_touch_that_is_invalid_changes_nothing() {
+fn an_invalid_touch_changes_nothing() {
     client_port(async |server| {
         server.fake.set_level(3);
         for (keys, status, slug) in [
@@ -46,9 +46,9 @@ fn a_request_to_touch_that_is_invalid_changes_nothing() {
             server.touch(keys).await.problem(status, slug);
         }
         let body = br#"{"keys": [{"key": "a", "ttl_ms": 5}]}"#;
-        server.ask("POST /v1/touch", &["If-Match: \"5\""], body).await.problem(400, "invalid-condition");
-        server.ask("POST /v1/touch", &["Annulus-Fence: a=5"], body).await.problem(400, "invalid-header");
-        assert!(server.fake.asked.borrow().is_empty());
+        server.call("POST /v1/touch", &["If-Match: \"5\""], body).await.problem(400, "invalid-condition");
+        server.call("POST /v1/touch", &["Annulus-Fence: a=5"], body).await.problem(400, "invalid-header");
+        assert!(server.fake.submitted.borrow().is_empty());
     });
 }
 
@@ -58,20 +58,20 @@ fn keys_under_a_prefix_are_deleted_page_by_page() {
         server.fake.fill((0..1500).map(|n| format!("a/{n}")), "v");
         server.fake.fill(["a", "b"], "v");
         for query in ["", "?prefix=", "?limit=5"] {
-            server.ask(&format!("DELETE /v1/kv{query}"), &[], b"").await.problem(400, "invalid-parameter");
+            server.call(&format!("DELETE /v1/kv{query}"), &[], b"").await.problem(400, "invalid-parameter");
         }
-        server.ask("DELETE /v1/kv?prefix=a", &["If-Match: \"5\""], b"").await.problem(400, "invalid-condition");
+        server.call("DELETE /v1/kv?prefix=a", &["If-Match: \"5\""], b"").await.problem(400, "invalid-condition");
         assert_eq!(server.keys().len(), 1502);
-        let first = server.ask("DELETE /v1/kv?prefix=a/", &[], b"").await.json();
+        let first = server.call("DELETE /v1/kv?prefix=a/", &[], b"").await.json();
         assert_eq!(first, json!({"deleted": 1000, "more": true}));
-        let rest = server.ask("DELETE /v1/kv?prefix=a/&limit=1000", &[], b"").await.json();
+        let rest = server.call("DELETE /v1/kv?prefix=a/&limit=1000", &[], b"").await.json();
         assert_eq!(rest, json!({"deleted": 500, "more": false}));
         assert_eq!(server.keys(), ["a", "b"]);
     });
 }
 
 #[test]
-fn a_request_that_deletes_only_some_keys_says_that_there_are_more() {
+fn a_partial_delete_reports_more() {
     client_port(async |server| {
         server.fake.fill(["a/1", "a/2"], "v");
         let partitions = (0..PARTITIONS).map(|_| Reply::Scan(Page { items: Vec::new(), more: false, txns: None }));
@@ -79,13 +79,13 @@ fn a_request_that_deletes_only_some_keys_says_that_there_are_more() {
         let item = |key: &'static str| (Bytes::from(key), Item { version: 1, value: Bytes::new(), ttl_ms: None });
         pages[0] = Reply::Scan(Page { items: vec![item("a/1"), item("a/2")], more: false, txns: None });
         let no_leader = || Reply::Refused(Refusal::NotLeader { leader: None });
-        let answer = async |writes: [Reply; 2]| {
+        let delete = async |writes: [Reply; 2]| {
             pages.iter().cloned().chain(writes).for_each(|reply| server.fake.script(reply));
-            server.ask("DELETE /v1/kv?prefix=a/", &[], b"").await
+            server.call("DELETE /v1/kv?prefix=a/", &[], b"").await
         };
-        let some = answer([Reply::Write(Outcome::Deleted), no_leader()]).await;
+        let some = delete([Reply::Write(Outcome::Deleted), no_leader()]).await;
         assert_eq!(some.json(), json!({"deleted": 1, "more": true}));
-        answer([no_leader(), no_leader()]).await.problem(503, "no-leader");
+        delete([no_leader(), no_leader()]).await.problem(503, "no-leader");
     });
 }
 
@@ -93,8 +93,10 @@ fn a_request_that_deletes_only_some_keys_says_that_there_are_more() {
 fn keys_are_deleted_under_a_lock_only_while_it_is_held() {
     client_port(async |server| {
         server.fake.fill(["a/1"], "v");
-        server.ask("DELETE /v1/kv?prefix=a/", &["Annulus-Fence: a=7"], b"").await.problem(409, "stale-token");
+        server.call("DELETE /v1/kv?prefix=a/", &["Annulus-Fence: a=7"], b"").await.problem(409, "stale-token");
         assert_eq!(server.keys(), ["a/1"]);
-        assert!(!server.fake.asked.borrow().iter().any(|(_, asked, _)| matches!(asked, Operation::Write(_))));
+        assert!(
+            !server.fake.submitted.borrow().iter().any(|(_, submitted, _)| matches!(submitted, Operation::Write(_)))
+        );
     });
 }
