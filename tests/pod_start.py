@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What a sidecar adds to a pod's start: from the request for a pod to the first line of its application, without and with one, in turns.
+"""Measures how much a sidecar delays pod startup, from the create request to the application's first log line.
 
     tests/pod_start.py CLUSTER NODE IMAGE [TURNS]
 
@@ -20,7 +20,7 @@ def uptime() -> float:
 
 
 def started(name: str, node: str, image: str, annotations: dict[str, str]) -> float:
-    """Seconds from the request for the pod to its application's first line."""
+    """Returns the seconds from the create request to the application's first log line."""
     container = {"name": "application", "image": image, "imagePullPolicy": "Never", "command": ["sh", "-c", "cat /proc/uptime"]}
     pod = {
         "apiVersion": "v1",
@@ -48,7 +48,7 @@ def main() -> None:
     plain, injected = [], []
     for turn in range(turns):
         plain.append(started(f"plain-{turn}", node, image, {}))
-        # A kubelet looks at its pods each second: each turn meets it at another moment.
+        # The kubelet polls its pods once per second. Vary the delay to sample different points of that cycle.
         time.sleep(0.37 * (turn % 5))
         injected.append(started(f"injected-{turn}", node, image, {"annulus.dev/inject": cluster}))
         print(f"{plain[-1]:.2f} s, with a sidecar {injected[-1]:.2f} s", flush=True)

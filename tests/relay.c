@@ -1,5 +1,5 @@
-/* The least that a proxy does: reads what comes and writes it to the other side, one thread, one connection for each, no HTTP.
- * What tests/sidecar_cost.py measures of it is what the system calls of a proxy cost on a machine.
+/* A minimal TCP proxy: one thread, one upstream connection per client, no HTTP parsing.
+ * Measure it with tests/sidecar_cost.py to get the baseline cost of a proxy's system calls on a machine.
  *
  *     cc -O2 -o /tmp/relay tests/relay.c && /tmp/relay PORT MEMBER_PORT & tests/sidecar_cost.py 127.0.0.1:MEMBER_PORT 127.0.0.1:PORT $!
  */
@@ -11,8 +11,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { MOST = 4096 };
-static int other[MOST];
+enum { MAX_FDS = 4096 };
+static int other[MAX_FDS];
 
 static void watch(int epoll, int socket, unsigned events) {
     struct epoll_event event = {.events = events, .data.fd = socket};
@@ -37,7 +37,7 @@ int main(int count, char **arguments) {
             int from = events[at].data.fd;
             if (from == listener) {
                 int client = accept(listener, 0, 0), member = socket(AF_INET, SOCK_STREAM, 0);
-                if (client >= MOST || member >= MOST || connect(member, (void *)&there, sizeof there) != 0) return 1;
+                if (client >= MAX_FDS || member >= MAX_FDS || connect(member, (void *)&there, sizeof there) != 0) return 1;
                 other[client] = member;
                 other[member] = client;
                 watch(epoll, client, EPOLLIN | EPOLLET);

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""What a sidecar adds to a get and to a put, and what processor time each takes it.
+"""Measures the latency that a sidecar adds to a get and a put, and its CPU time per request.
 
     tests/sidecar_cost.py STORE SIDECAR PID [REQUESTS]
 
-STORE is the client address of any member, SIDECAR a sidecar's, PID its process. Requests go over kept connections, one to the key's
-leader and one to the sidecar in turns, so that both meet the same noise. Processor time is that of all of its threads, by the kernel.
+STORE is the client address of any member. SIDECAR and PID are the sidecar's address and process id. Requests use persistent connections
+and alternate between the key's leader and the sidecar, so that noise affects both equally. CPU time is summed over all threads.
 """
 
 import glob
@@ -22,8 +22,8 @@ GET = f"GET /v1/kv/{KEY} HTTP/1.1\r\nHost: x\r\n\r\n".encode()
 
 def leader(store: str) -> str:
     """The client address of the member that leads the key's partition."""
-    with urllib.request.urlopen(f"http://{store}/v1/ring") as answer:
-        ring = json.load(answer)
+    with urllib.request.urlopen(f"http://{store}/v1/ring") as response:
+        ring = json.load(response)
     bits = ring["partitions"].bit_length() - 1
     digest = hashlib.sha256(KEY.encode()).digest()
     partition = int.from_bytes(digest[:8], "big") >> (64 - bits)
@@ -38,7 +38,7 @@ def connected(address: str) -> socket.socket:
     return stream
 
 
-def ask(stream: socket.socket, request: bytes) -> None:
+def send(stream: socket.socket, request: bytes) -> None:
     stream.sendall(request)
     read = b""
     while b"\r\n\r\n" not in read:
@@ -51,17 +51,17 @@ def ask(stream: socket.socket, request: bytes) -> None:
 
 
 def latencies(streams: tuple[socket.socket, socket.socket], request: bytes, count: int) -> list[list[float]]:
-    """Seconds that each request took, for each of two streams in turns."""
+    """Alternates between two streams and returns the sorted latencies of each, in seconds."""
     took: tuple[list[float], list[float]] = ([], [])
     for at in range(count):
         for which in (0, 1) if at % 2 else (1, 0):
             began = time.perf_counter()
-            ask(streams[which], request)
+            send(streams[which], request)
             took[which].append(time.perf_counter() - began)
     return [sorted(each) for each in took]
 
 
-def processor_ns(pid: str) -> int:
+def cpu_ns(pid: str) -> int:
     return sum(int(open(path).read().split()[0]) for path in glob.glob(f"/proc/{pid}/task/*/schedstat"))
 
 
@@ -69,7 +69,7 @@ def main() -> None:
     store, sidecar, pid = sys.argv[1:4]
     count = int(sys.argv[4]) if len(sys.argv) > 4 else 4000
     streams = (connected(leader(store)), connected(sidecar))
-    ask(streams[0], PUT)
+    send(streams[0], PUT)
     for name, request in (("get", GET), ("put", PUT)):
         latencies(streams, request, 300)
         of_leader, of_sidecar = latencies(streams, request, count)
@@ -79,15 +79,15 @@ def main() -> None:
         for depth in (1, 8):
             several = [connected(sidecar) for _ in range(depth)]
             for stream in several:
-                ask(stream, request)
-            before = processor_ns(pid)
+                send(stream, request)
+            before = cpu_ns(pid)
             for _ in range(count // depth):
                 for stream in several:
                     stream.sendall(request)
                 for stream in several:
                     stream.recv(65536)
-            spent = (processor_ns(pid) - before) / (count // depth * depth) / 1000
-            print(f"{name}, {depth} connections: {spent:.1f} us of processor time each")
+            spent = (cpu_ns(pid) - before) / (count // depth * depth) / 1000
+            print(f"{name}, {depth} connections: {spent:.1f} us of CPU time per request")
 
 
 if __name__ == "__main__":

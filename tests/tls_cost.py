@@ -101,7 +101,7 @@ def measure_connections(name: str, store: Store) -> None:
     before = store.cpu_seconds()
     for _ in range(HANDSHAKES):
         store.connect().close()
-    print(f"{name}: {HANDSHAKES / (store.cpu_seconds() - before):.0f} new connections per second of processor time")
+    print(f"{name}: {HANDSHAKES / (store.cpu_seconds() - before):.0f} new connections per CPU second")
 
 
 def main() -> None:

@@ -1,6 +1,7 @@
-//! Accounts that clients move money between, each transfer a transaction under an id of its own, so that one whose answer was lost
-//! can be asked for again. Audits read all
-//! accounts at one moment, some in a transaction and some in a listing.
+//! Bank workload: clients transfer money between accounts while auditors check the total.
+//!
+//! Each transfer is a transaction with a unique id, so it can be retried if the response is lost. Audits read a
+//! snapshot of all accounts, alternating between a transaction and a listing.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,20 +14,20 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Answer, Http, until};
+use super::{Http, HttpResponse, until};
 
-/// How many accounts there are, and what is in each of them at first.
+/// Number of accounts, and the initial balance of each.
 const ACCOUNTS: u64 = 12;
-const OPENING: i64 = 1000;
-/// How many clients move money, and how many audit.
-const MOVERS: usize = 6;
+const OPENING_BALANCE: i64 = 1000;
+/// Number of clients of each kind.
+const TRANSFER_CLIENTS: usize = 6;
 const AUDITORS: usize = 2;
-/// How long a client leaves a store alone that has failed it.
+/// Backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a transfer may take to be settled, whatever was done to the store.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for learning the outcome of a transfer, even under faults.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// The clients of a bank.
+/// A running bank workload.
 pub struct Bank {
     shared: Arc<Shared>,
     stop: watch::Sender<bool>,
@@ -36,13 +37,13 @@ pub struct Bank {
 #[derive(Default)]
 struct Shared {
     addresses: Vec<String>,
-    numbers: AtomicU64,
+    next_id: AtomicU64,
     done: AtomicU64,
     audits: AtomicU64,
-    /// By transfer: from where, to where, how much; those that were told to be done.
+    /// Source, destination and amount of each committed transfer, by id.
     transfers: Mutex<BTreeMap<String, (u64, u64, i64)>>,
-    /// When an audit was last answered, and the longest time between two.
-    answered: Mutex<Option<Instant>>,
+    /// Time of the last successful audit.
+    last_audit: Mutex<Option<Instant>>,
     longest_gap: Mutex<Duration>,
 }
 
@@ -51,17 +52,17 @@ fn account(number: u64) -> String {
 }
 
 impl Bank {
-    /// Opens the accounts through the members at these client addresses, and begins.
+    /// Creates the accounts and starts the clients. `addresses` are client addresses of members.
     pub async fn open(addresses: Vec<String>) -> Self {
         let http = Http::default();
         for number in 0..ACCOUNTS {
-            let put = http.put(&addresses[0], &account(number), OPENING.to_string()).await.expect("an answer");
+            let put = http.put(&addresses[0], &account(number), OPENING_BALANCE.to_string()).await.expect("a response");
             assert_eq!(put.status, 201, "{}", put.text());
         }
         let shared = Arc::new(Shared { addresses, ..Shared::default() });
         let (stop, stopped) = watch::channel(false);
         let mut clients = JoinSet::new();
-        for number in 0..MOVERS {
+        for number in 0..TRANSFER_CLIENTS {
             clients.spawn(move_money(Arc::clone(&shared), number, stopped.clone()));
         }
         for number in 0..AUDITORS {
@@ -70,63 +71,64 @@ impl Bank {
         Self { shared, stop, clients }
     }
 
-    /// Waits until so many more transfers are done, and some audits were answered.
-    pub async fn more(&self, count: u64) {
+    /// Waits for `count` more transfers and a few more audits.
+    pub async fn until_progress(&self, count: u64) {
         let (done, audits) = (self.shared.done.load(Ordering::Relaxed), self.shared.audits.load(Ordering::Relaxed));
-        until("the bank goes on", PATIENCE, async || {
-            let more = self.shared.done.load(Ordering::Relaxed) >= done + count;
-            (more && self.shared.audits.load(Ordering::Relaxed) >= audits + 3).then_some(())
+        until("more transfers and audits succeed", WAIT_LIMIT, async || {
+            let until_progress = self.shared.done.load(Ordering::Relaxed) >= done + count;
+            (until_progress && self.shared.audits.load(Ordering::Relaxed) >= audits + 3).then_some(())
         })
         .await;
     }
 
-    /// The longest time from one answered audit to the next since this was last asked: for so long some account was held, or
-    /// had no leader.
+    /// Returns and resets the longest time between two successful audits. During that time, an account was held or had
+    /// no leader.
     pub fn take_longest_gap(&self) -> Duration {
         std::mem::take(&mut *self.shared.longest_gap.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Ends it, and holds every account against what was told. Returns how many transfers were done, and how many audits.
+    /// Stops the clients and checks every balance against the committed transfers. Returns the numbers of transfers and
+    /// audits.
     pub async fn close(mut self) -> (u64, u64) {
         self.stop.send_replace(true);
         while let Some(ended) = self.clients.join_next().await {
             ended.expect("no client of the bank panics");
         }
         let http = Http::default();
-        let balances = until("the accounts can be read", PATIENCE, async || {
+        let balances = until("the accounts can be read", WAIT_LIMIT, async || {
             read_all(&http, &self.shared.addresses[0]).await.map(|accounts| accounts.into_iter().map(|(at, _)| at))
         })
         .await;
-        let mut expected = vec![OPENING; usize::try_from(ACCOUNTS).expect("few")];
+        let mut expected = vec![OPENING_BALANCE; usize::try_from(ACCOUNTS).expect("the value is small")];
         let transfers = self.shared.transfers.lock().unwrap_or_else(PoisonError::into_inner);
         for (from, to, amount) in transfers.values() {
-            expected[usize::try_from(*from).expect("few")] -= amount;
-            expected[usize::try_from(*to).expect("few")] += amount;
+            expected[usize::try_from(*from).expect("the value is small")] -= amount;
+            expected[usize::try_from(*to).expect("the value is small")] += amount;
         }
-        assert_eq!(balances.collect::<Vec<_>>(), expected, "the accounts hold what was told, no more and no less");
+        assert_eq!(balances.collect::<Vec<_>>(), expected, "balances must match the committed transfers");
         (transfers.len() as u64, self.shared.audits.load(Ordering::Relaxed))
     }
 }
 
-/// All balances at one moment, each with its version; `None`: no answer, or a refusal.
+/// Reads all balances and their versions in one transaction. Returns `None` if the request fails.
 async fn read_all(http: &Http, address: &str) -> Option<Vec<(i64, u64)>> {
     let gets: Vec<_> = (0..ACCOUNTS).map(|number| json!({"get": {"key": account(number)}})).collect();
-    let answer = transact(http, address, &json!({ "then": gets })).await?;
-    if answer.status != 200 {
-        assert!(answer.status >= 429 || answer.status == 409, "{} {}", answer.status, answer.text());
+    let response = transact(http, address, &json!({ "then": gets })).await?;
+    if response.status != 200 {
+        assert!(response.status >= 429 || response.status == 409, "{} {}", response.status, response.text());
         return None;
     }
-    Some(balances(&answer.json()["results"]))
+    Some(balances(&response.json()["results"]))
 }
 
 /// As [`read_all`], but with a listing. Its page must not show a part of a transfer either.
 async fn list_all(http: &Http, address: &str) -> Option<Vec<(i64, u64)>> {
-    let answer = http.get(address, "/v1/kv?prefix=bank/&values=true&timeout=3s").await.ok()?;
-    if answer.status != 200 {
-        assert!(answer.status >= 429, "{} {}", answer.status, answer.text());
+    let response = http.get(address, "/v1/kv?prefix=bank/&values=true&timeout=3s").await.ok()?;
+    if response.status != 200 {
+        assert!(response.status >= 429, "{} {}", response.status, response.text());
         return None;
     }
-    Some(balances(&answer.json()["items"]))
+    Some(balances(&response.json()["items"]))
 }
 
 fn balances(accounts: &Value) -> Vec<(i64, u64)> {
@@ -137,7 +139,7 @@ fn balances(accounts: &Value) -> Vec<(i64, u64)> {
     accounts.as_array().expect("a list").iter().map(read).collect()
 }
 
-async fn transact(http: &Http, address: &str, body: &Value) -> Option<Answer> {
+async fn transact(http: &Http, address: &str, body: &Value) -> Option<HttpResponse> {
     let headers = [("content-type", "application/json")];
     http.send(Method::POST, address, "/v1/txn?timeout=3s", &headers, body.to_string()).await.ok()
 }
@@ -155,10 +157,14 @@ async fn audit(shared: Arc<Shared>, number: usize, stopped: watch::Receiver<bool
             continue;
         };
         let total: i64 = accounts.iter().map(|(balance, _)| balance).sum();
-        assert_eq!(total, OPENING * i64::try_from(ACCOUNTS).expect("few"), "no money is made or lost: {accounts:?}");
+        assert_eq!(
+            total,
+            OPENING_BALANCE * i64::try_from(ACCOUNTS).expect("the value is small"),
+            "the total balance changed: {accounts:?}"
+        );
         shared.audits.fetch_add(1, Ordering::Relaxed);
         let now = Instant::now();
-        let before = shared.answered.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
+        let before = shared.last_audit.lock().unwrap_or_else(PoisonError::into_inner).replace(now);
         let gap = before.map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
         let mut longest = shared.longest_gap.lock().unwrap_or_else(PoisonError::into_inner);
         *longest = (*longest).max(gap);
@@ -175,7 +181,7 @@ async fn move_money(shared: Arc<Shared>, number: usize, stopped: watch::Receiver
             sleep(PAUSE).await;
             continue;
         };
-        let id = format!("transfer-{}", shared.numbers.fetch_add(1, Ordering::Relaxed));
+        let id = format!("transfer-{}", shared.next_id.fetch_add(1, Ordering::Relaxed));
         let from = (turn as u64 * 7 + number as u64) % ACCOUNTS;
         let to = (from + 1 + turn as u64 % (ACCOUNTS - 1)) % ACCOUNTS;
         let amount = i64::try_from(turn % 17).expect("small");
@@ -189,7 +195,7 @@ async fn move_money(shared: Arc<Shared>, number: usize, stopped: watch::Receiver
             "if": [condition(from), condition(to)],
             "then": [put(from, -amount), put(to, amount)],
         });
-        if settle(&http, &shared.addresses, turn, &body).await {
+        if retry_until_decided(&http, &shared.addresses, turn, &body).await {
             let mut transfers = shared.transfers.lock().unwrap_or_else(PoisonError::into_inner);
             transfers.insert(id, (from, to, amount));
             shared.done.fetch_add(1, Ordering::Relaxed);
@@ -197,19 +203,22 @@ async fn move_money(shared: Arc<Shared>, number: usize, stopped: watch::Receiver
     }
 }
 
-/// Asks until it is known whether the transfer is done.
-async fn settle(http: &Http, addresses: &[String], turn: usize, body: &Value) -> bool {
+/// Retries a transfer until its outcome is known. Returns whether it committed.
+async fn retry_until_decided(http: &Http, addresses: &[String], turn: usize, body: &Value) -> bool {
     let began = Instant::now();
     for attempt in 0.. {
         let address = &addresses[(turn + attempt) % addresses.len()];
-        let answer = transact(http, address, body).await;
-        match answer.as_ref().map(|answer| answer.status) {
-            Some(200) => return answer.expect("just seen").json()["committed"] == true,
-            // Nobody knows, or not yet: whoever is asked again by the same id finds out, and does it once.
+        let response = transact(http, address, body).await;
+        match response.as_ref().map(|response| response.status) {
+            Some(200) => return response.expect("a response").json()["committed"] == true,
+            // A retry is safe on any member, because the id makes the transfer idempotent.
             Some(409 | 429 | 503 | 504) | None => sleep(PAUSE).await,
-            Some(status) => panic!("{status} {}", answer.expect("just seen").text()),
+            Some(status) => panic!("{status} {}", response.expect("a response").text()),
         }
-        assert!(began.elapsed() < PATIENCE, "a transfer is not settled within {PATIENCE:?}: {answer:?}");
+        assert!(
+            began.elapsed() < WAIT_LIMIT,
+            "the outcome of a transfer is unknown after {WAIT_LIMIT:?}: {response:?}"
+        );
     }
-    unreachable!("it asks for ever, or ends")
+    unreachable!("the loop only ends by returning")
 }

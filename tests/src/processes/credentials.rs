@@ -16,13 +16,13 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// The builder of a client with these files.
+    /// Returns a client builder that uses these files.
     pub fn builder(&self, addresses: &[String]) -> Builder {
         let builder = self.ca.iter().fold(Client::builder(addresses), Builder::ca_file);
         self.token_file.iter().fold(builder, Builder::token_file)
     }
 
-    /// The variables for the command line and for a sidecar.
+    /// Returns the environment variables for the command line and for sidecars.
     pub fn environment(&self) -> Vec<(&'static str, PathBuf)> {
         let variables = [("ANNULUS_CA", &self.ca), ("ANNULUS_TOKEN_FILE", &self.token_file)];
         variables.into_iter().filter_map(|(name, path)| Some((name, path.clone()?))).collect()

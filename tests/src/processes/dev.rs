@@ -1,4 +1,4 @@
-//! A store on this machine as `annulus dev` makes it, and the violence that can be done to it.
+//! Runs a local store with `annulus dev` and injects faults into it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -10,20 +10,19 @@ use serde::Deserialize;
 use tempfile::TempDir;
 use tokio::sync::MutexGuard;
 
-use super::reaped::{self, ALONE, Reaped, annulus};
+use super::child::{self, ChildGuard, EXCLUSIVE, annulus};
 use super::{Credentials, Http, Shell, until};
 
-/// How long a store may take to be ready.
-const START_PATIENCE: Duration = Duration::from_secs(30);
-/// How many members a store of the tests has unless it is told otherwise.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Default number of members.
 const MEMBERS: u16 = 3;
-/// The most members of a store of the tests: so many ports are looked for.
-const MOST_MEMBERS: u16 = 6;
+/// Ports are reserved for this number of members.
+const MAX_MEMBERS: u16 = 6;
 
-/// A store, running or not, with a folder and ports of its own. Dropped, it leaves nothing behind.
+/// An `annulus dev` store with its own directory and ports. Dropping it kills its processes and deletes its data.
 pub struct Dev {
     process: Option<Child>,
-    /// How often it was started.
+    /// Number of starts so far.
     starts: usize,
     members: u16,
     zones: Vec<String>,
@@ -31,18 +30,16 @@ pub struct Dev {
     file: Option<PathBuf>,
     client_port: u16,
     folder: TempDir,
-    _alone: MutexGuard<'static, ()>,
+    _exclusive: MutexGuard<'static, ()>,
 }
 
-/// A member as `dev.json` tells of it; with these fields and no others.
+/// An entry of `dev.json`. Unknown fields are rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Its name among people.
     pub name: String,
-    /// Its identity.
     pub id: String,
-    /// Its process; `None` while it does not run.
+    /// `None` while the member is not running.
     pub pid: Option<i32>,
     /// `host:port` for clients.
     pub client_address: String,
@@ -52,7 +49,7 @@ pub struct Member {
     pub admin_address: String,
     /// `host:port` for other members.
     pub peer_address: String,
-    /// Its volume.
+    /// Data directory.
     pub data: PathBuf,
 }
 
@@ -65,10 +62,10 @@ struct DevFile {
 }
 
 impl Dev {
-    /// A store that does not run yet.
+    /// Prepares a store without starting it.
     pub async fn new() -> Self {
-        let alone = ALONE.lock().await;
-        let folder = TempDir::with_prefix("annulus-").expect("a temporary folder can be made");
+        let guard = EXCLUSIVE.lock().await;
+        let folder = TempDir::with_prefix("annulus-").expect("create a temporary directory");
         let client_port = free_ports();
         Self {
             process: None,
@@ -79,22 +76,22 @@ impl Dev {
             file: None,
             client_port,
             folder,
-            _alone: alone,
+            _exclusive: guard,
         }
     }
 
-    /// From its next start on it should have this many members.
+    /// Sets `--members` for the next start.
     pub fn set_members(&mut self, members: u16) {
-        assert!((1..=MOST_MEMBERS).contains(&members), "there are ports for {MOST_MEMBERS} members");
+        assert!((1..=MAX_MEMBERS).contains(&members), "there are ports for {MAX_MEMBERS} members");
         self.members = members;
     }
 
-    /// At its next start it is told these zones.
+    /// Sets `--zones` for the next start.
     pub fn set_zones(&mut self, zones: &[&str]) {
         self.zones = zones.iter().map(|zone| (*zone).to_owned()).collect();
     }
 
-    /// Whether its next start has `--tls`.
+    /// Sets `--tls` for the next start.
     pub fn set_tls(&mut self, tls: bool) {
         self.tls = tls;
     }
@@ -104,7 +101,7 @@ impl Dev {
         fs::write(self.file.insert(self.folder.path().join("cluster.yaml")), content).expect("a file can be written");
     }
 
-    /// A store with TLS and access rules that is ready.
+    /// Starts a store with TLS and access rules, and waits until it is ready.
     pub async fn ready_with_tls() -> Self {
         let mut dev = Self::new().await;
         dev.set_tls(true);
@@ -113,7 +110,7 @@ impl Dev {
         dev
     }
 
-    /// A store that is ready.
+    /// Starts a store and waits until it is ready.
     pub async fn ready() -> Self {
         let mut dev = Self::new().await;
         dev.start();
@@ -121,24 +118,24 @@ impl Dev {
         dev
     }
 
-    /// Starts it, and waits for nothing.
+    /// Starts `dev` without waiting for it.
     pub fn start(&mut self) {
-        assert!(self.process.is_none(), "it runs already");
+        assert!(self.process.is_none(), "the process is already running");
         self.process = Some(self.spawn(&self.output_path()));
         self.starts += 1;
     }
 
-    /// Starts another `dev` on the same folder and ports, which is expected to end; what it says and ends with.
+    /// Runs a second `dev` with the same directory and ports until it exits. Returns its exit status and output.
     pub async fn start_another(&self) -> (ExitStatus, String) {
         let output = self.folder.path().join("another.out");
-        let mut another = Reaped(self.spawn(&output));
-        let ended = until("another dev on the same store ends", START_PATIENCE, async || another.ended()).await;
+        let mut another = ChildGuard(self.spawn(&output));
+        let ended = until("the second dev exits", START_TIMEOUT, async || another.ended()).await;
         (ended, fs::read_to_string(output).unwrap_or_default())
     }
 
     fn spawn(&self, output: &Path) -> Child {
-        let output = File::options().append(true).create(true).open(output).expect("its output can be kept");
-        // It stays in the tests' process group: who presses Ctrl-C at the tests ends the store too, which we then can't.
+        let output = File::options().append(true).create(true).open(output).expect("open the log file");
+        // Keep it in the tests' process group, so that Ctrl-C also stops the store. Destructors don't run in that case.
         let zones = (!self.zones.is_empty()).then(|| format!("--zones={}", self.zones.join(",")));
         let members = self
             .file
@@ -151,17 +148,17 @@ impl Dev {
             .args(zones)
             .args(self.tls.then_some("--tls"))
             .stdin(Stdio::null())
-            .stdout(output.try_clone().expect("a file can be written to in two ways"))
+            .stdout(output.try_clone().expect("clone the file handle"))
             .stderr(output)
             .spawn()
             .unwrap_or_else(|error| panic!("dev can't be started: {error}"))
     }
 
-    /// Waits until `dev` says that the store is up, and every member is ready. Members that die before that are not started
-    /// again: `dev` takes them for ones that can't be.
+    /// Waits until `dev` reports that the store is up and every member is ready. If a member exits earlier, `dev`
+    /// treats that as a startup failure and does not restart it.
     pub async fn until_ready(&mut self) {
         let http = Http::default();
-        until("every member is ready", START_PATIENCE, async || {
+        until("every member is ready", START_TIMEOUT, async || {
             self.assert_running();
             if self.output().matches("Annulus is up").count() < self.starts {
                 return None;
@@ -178,39 +175,39 @@ impl Dev {
     }
 
     fn assert_running(&mut self) {
-        let process = self.process.as_mut().expect("it was started");
-        let ended = process.try_wait().expect("a child can be waited for");
-        assert!(ended.is_none(), "dev ended ({ended:?}):\n{}", self.output());
+        let process = self.process.as_mut().expect("the process was started");
+        let ended = process.try_wait().expect("wait for the child process");
+        assert!(ended.is_none(), "dev exited ({ended:?}):\n{}", self.output());
     }
 
-    /// The folder that it is told to keep its data in.
+    /// Returns the directory passed as `--data`.
     pub fn data(&self) -> PathBuf {
         self.folder.path().join("store")
     }
 
-    /// The first member's client port; the others are as the command line documents them.
+    /// Returns the first member's client port. All other ports are at fixed offsets from it.
     pub fn client_port(&self) -> u16 {
         self.client_port
     }
 
-    /// The client address of the member at this place, from 0.
-    pub fn address(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", usize::from(self.client_port) + place)
+    /// Returns the client address of the member with this zero-based index.
+    pub fn address(&self, index: usize) -> String {
+        format!("127.0.0.1:{}", usize::from(self.client_port) + index)
     }
 
     /// The client addresses of all members.
     pub fn addresses(&self) -> Vec<String> {
-        (0..usize::from(self.members)).map(|place| self.address(place)).collect()
+        (0..usize::from(self.members)).map(|index| self.address(index)).collect()
     }
 
-    /// What `dev.json` says now.
+    /// Reads the current members from `dev.json`.
     pub fn members(&self) -> Vec<Member> {
-        self.try_members().expect("dev.json is there while dev runs")
+        self.try_members().expect("dev.json exists while dev runs")
     }
 
     /// The administrator's credentials in `dev.json`.
     pub fn credentials(&self) -> Credentials {
-        let DevFile { ca, token_file, .. } = self.dev_file().expect("dev.json is there while dev runs");
+        let DevFile { ca, token_file, .. } = self.dev_file().expect("dev.json exists while dev runs");
         Credentials { ca, token_file }
     }
 
@@ -230,7 +227,7 @@ impl Dev {
         Some(file)
     }
 
-    /// Everything that `dev` has said.
+    /// Returns the output of `dev` so far.
     pub fn output(&self) -> String {
         fs::read_to_string(self.output_path()).unwrap_or_default()
     }
@@ -239,58 +236,58 @@ impl Dev {
         self.folder.path().join("dev.out")
     }
 
-    /// Kills a member (SIGKILL). Its process.
-    pub fn kill(&self, place: usize) -> i32 {
-        self.signal(place, Signal::KILL)
+    /// Kills a member with SIGKILL and returns its process id.
+    pub fn kill(&self, index: usize) -> i32 {
+        self.signal(index, Signal::KILL)
     }
 
-    /// Stops a member in its tracks (SIGSTOP).
-    pub fn pause(&self, place: usize) {
-        self.signal(place, Signal::STOP);
+    /// Pauses a member with SIGSTOP.
+    pub fn pause(&self, index: usize) {
+        self.signal(index, Signal::STOP);
     }
 
-    /// Lets a member go on (SIGCONT).
-    pub fn resume(&self, place: usize) {
-        self.signal(place, Signal::CONT);
+    /// Resumes a member with SIGCONT.
+    pub fn resume(&self, index: usize) {
+        self.signal(index, Signal::CONT);
     }
 
-    fn signal(&self, place: usize, signal: Signal) -> i32 {
-        let number = self.members()[place].pid.expect("the member runs");
+    fn signal(&self, index: usize, signal: Signal) -> i32 {
+        let number = self.members()[index].pid.expect("the member runs");
         let pid = Pid::from_raw(number).expect("a process id is not 0");
         kill_process(pid, signal).unwrap_or_else(|error| panic!("a signal to process {number}: {error}"));
         number
     }
 
     /// Waits until a member that was killed runs again and is ready.
-    pub async fn until_back(&mut self, place: usize, killed: i32) {
+    pub async fn until_restarted(&mut self, index: usize, killed: i32) {
         let http = Http::default();
-        until("a killed member is started again and ready", START_PATIENCE, async || {
+        until("a killed member is started again and ready", START_TIMEOUT, async || {
             self.assert_running();
-            let member = self.members().swap_remove(place);
+            let member = self.members().swap_remove(index);
             let runs = member.pid.is_some_and(|pid| pid != killed);
             (runs && http.ready(&member.client_address).await).then_some(())
         })
         .await;
     }
 
-    /// Kills everything at once, as a power cut would: `dev` can neither end its members nor start them again.
+    /// Kills `dev` and all members at once, like a power failure. `dev` gets no chance to stop or restart members.
     pub fn kill_everything(&mut self) {
-        let mut process = self.process.take().expect("it runs");
+        let mut process = self.process.take().expect("the process runs");
         let dev = Pid::from_child(&process);
         kill_process(dev, Signal::STOP).expect("dev can be stopped");
-        for place in 0..self.members().len() {
-            self.kill(place);
+        for index in 0..self.members().len() {
+            self.kill(index);
         }
         kill_process(dev, Signal::KILL).expect("dev can be killed");
         process.wait().expect("a killed child ends");
     }
 
-    /// Presses Ctrl-C, and waits for `dev` to end and to have ended all members.
-    pub async fn interrupt(&mut self, patience: Duration) -> ExitStatus {
+    /// Sends SIGINT, waits until `dev` exits, and checks that it has stopped all members.
+    pub async fn interrupt(&mut self, time_limit: Duration) -> ExitStatus {
         let members = self.members();
-        let mut process = Reaped(self.process.take().expect("it runs"));
+        let mut process = ChildGuard(self.process.take().expect("the process runs"));
         kill_process(Pid::from_child(&process.0), Signal::INT).expect("dev can be interrupted");
-        let ended = until("dev ends after Ctrl-C", patience, async || process.ended()).await;
+        let ended = until("dev exits after Ctrl-C", time_limit, async || process.ended()).await;
         for member in members {
             let pid = member.pid.and_then(Pid::from_raw).expect("the member ran");
             assert!(test_kill_process(pid).is_err(), "{} outlives dev", member.name);
@@ -298,31 +295,31 @@ impl Dev {
         ended
     }
 
-    fn tell_logs(&self) {
-        let logs = (1..=MOST_MEMBERS).map(|number| self.data().join(format!("node-{number}")).join("log"));
-        [self.output_path()].into_iter().chain(logs).for_each(|path| reaped::tell_end_of(&path));
+    fn print_logs(&self) {
+        let logs = (1..=MAX_MEMBERS).map(|number| self.data().join(format!("node-{number}")).join("log"));
+        [self.output_path()].into_iter().chain(logs).for_each(|path| child::print_log_tail(&path));
     }
 }
 
 impl Drop for Dev {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.tell_logs();
+            self.print_logs();
         }
         let members = self.try_members().unwrap_or_default();
         if let Some(process) = self.process.take() {
-            // First, so that it starts nothing again.
-            drop(Reaped(process));
+            // Kill `dev` first, so that it can't restart members.
+            drop(ChildGuard(process));
         }
         for pid in members.iter().filter_map(|member| member.pid).filter_map(Pid::from_raw) {
-            // It may have ended by itself: members do when their dev is gone.
+            // The member may already have exited, because `dev` is gone.
             let _ = kill_process(pid, Signal::KILL);
         }
     }
 }
 
-/// A client port from which all ports of a store are free.
+/// Returns a client port for which all derived ports are free.
 fn free_ports() -> u16 {
-    let offsets = (0..MOST_MEMBERS).flat_map(|place| [0, 100, 200].map(|offset| offset + place));
-    reaped::free_ports(&offsets.collect::<Vec<_>>())
+    let offsets = (0..MAX_MEMBERS).flat_map(|index| [0, 100, 200].map(|offset| offset + index));
+    child::free_ports(&offsets.collect::<Vec<_>>())
 }

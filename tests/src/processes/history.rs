@@ -1,35 +1,33 @@
-//! What clients asked and what they were told, and whether it can be true.
+//! Records the operations of clients and checks them for linearizability.
 //!
-//! Every put writes a value that no other put writes, and a key's versions rise with every write; so the order of a key's
-//! writes is known, and whether its history is linearizable needs no search. Going through the versions in order, each
-//! operation takes effect as early as it can: not before it was asked for, and not before what has an older version. If
-//! one was answered before it can have taken effect, no order explains the history, and somebody was lied to. That
-//! catches an acknowledged write that was lost, a stale read, and a version that was given twice.
+//! Every put writes a unique value, and each write increases the key's version. The order of a key's writes is
+//! therefore known, and the check needs no search. It visits the versions in order and gives each operation the
+//! earliest possible time: after its invocation, and after all operations on older versions. If an operation returned
+//! before that time, the history is not linearizable. This detects lost writes, stale reads and duplicate versions.
 //!
-//! A put without a clear answer may take effect at any time after it was asked for, or never. A put that was refused has
-//! never happened: nobody may see its value.
+//! A put with an unknown outcome may take effect at any time after its invocation, or never. The value of a rejected
+//! put must never be read.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// What became of a put.
+/// The outcome of a put, as seen by its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
-    /// It has this version.
+pub enum Outcome {
+    /// Applied with this version.
     Acknowledged(u64),
-    /// It was not done and never will be.
+    /// Not applied, and never will be.
     Refused,
-    /// Nobody knows.
+    /// May or may not be applied.
     Unknown,
 }
 
-/// A value as it was read.
+/// The value that a read returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// The put that it is from.
+    /// Id of the put that wrote the value.
     pub put: usize,
-    /// Its version.
     pub version: u64,
 }
 
@@ -38,7 +36,7 @@ struct Put {
     key: String,
     invoked: Duration,
     returned: Option<Duration>,
-    fate: Fate,
+    outcome: Outcome,
 }
 
 #[derive(Debug, Clone)]
@@ -49,42 +47,42 @@ struct Read {
     through: String,
 }
 
-/// Everything that clients asked and were told. Times are since the history began, on one clock.
+/// The operations of all clients. Times are relative to the start of the history, on a single clock.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     puts: Vec<Put>,
     reads: BTreeMap<String, Vec<Read>>,
 }
 
-/// What can't be true, in words.
+/// A linearizability violation on one key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{key}: {what}")]
+#[error("{key}: {description}")]
 pub struct Violation {
     key: String,
-    what: String,
+    description: String,
 }
 
 impl History {
-    /// A client is about to put; the number that tells this put from all others.
+    /// Records the start of a put and returns its unique id.
     pub fn invoke(&mut self, key: &str, now: Duration) -> usize {
-        self.puts.push(Put { key: key.to_owned(), invoked: now, returned: None, fate: Fate::Unknown });
+        self.puts.push(Put { key: key.to_owned(), invoked: now, returned: None, outcome: Outcome::Unknown });
         self.puts.len() - 1
     }
 
-    /// The put's fate is known, or nobody will ever know it.
-    pub fn settle(&mut self, put: usize, now: Duration, fate: Fate) {
-        self.puts[put].fate = fate;
+    /// Records the end of a put.
+    pub fn settle(&mut self, put: usize, now: Duration, outcome: Outcome) {
+        self.puts[put].outcome = outcome;
         self.puts[put].returned = Some(now);
     }
 
-    /// A read was answered. `through` tells how it was asked.
-    pub fn read(&mut self, key: &str, asked: (Duration, Duration), seen: Option<Seen>, through: &str) {
-        let (invoked, returned) = asked;
+    /// Records a successful read. `through` names the member or client, for error messages.
+    pub fn read(&mut self, key: &str, interval: (Duration, Duration), seen: Option<Seen>, through: &str) {
+        let (invoked, returned) = interval;
         let read = Read { invoked, returned, seen, through: through.to_owned() };
         self.reads.entry(key.to_owned()).or_default().push(read);
     }
 
-    /// The keys that somebody has put, in order.
+    /// Returns the keys of all puts, sorted.
     pub fn keys(&self) -> Vec<String> {
         let mut keys: Vec<String> = self.puts.iter().map(|put| put.key.clone()).collect();
         keys.sort();
@@ -92,14 +90,14 @@ impl History {
         keys
     }
 
-    /// How many puts were acknowledged and how many ended without anybody knowing their fate.
+    /// Returns the number of acknowledged puts and the number of puts with an unknown outcome.
     pub fn counts(&self) -> (usize, usize) {
-        let acknowledged = self.puts.iter().filter(|put| matches!(put.fate, Fate::Acknowledged(_))).count();
-        let unknown = self.puts.iter().filter(|put| put.fate == Fate::Unknown).count();
+        let acknowledged = self.puts.iter().filter(|put| matches!(put.outcome, Outcome::Acknowledged(_))).count();
+        let unknown = self.puts.iter().filter(|put| put.outcome == Outcome::Unknown).count();
         (acknowledged, unknown)
     }
 
-    /// Everything that can't be true; at most one thing for each key.
+    /// Checks the history. Returns at most one violation per key.
     pub fn violations(&self) -> Vec<Violation> {
         let mut puts: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (number, put) in self.puts.iter().enumerate() {
@@ -109,8 +107,8 @@ impl History {
             puts.entry(key).or_default();
         }
         let check = |(key, puts): (&str, Vec<usize>)| {
-            let what = self.check_key(key, &puts).err()?;
-            Some(Violation { key: key.to_owned(), what })
+            let description = self.check_key(key, &puts).err()?;
+            Some(Violation { key: key.to_owned(), description })
         };
         puts.into_iter().filter_map(check).collect()
     }
@@ -119,31 +117,31 @@ impl History {
         let mut writers = Writers::default();
         let mut readers: BTreeMap<u64, Vec<&Read>> = BTreeMap::new();
         for &number in puts {
-            if let Fate::Acknowledged(version) = self.puts[number].fate {
+            if let Outcome::Acknowledged(version) = self.puts[number].outcome {
                 writers.learn(number, version)?;
             }
         }
         for read in self.reads.get(key).into_iter().flatten() {
             if let Some(seen) = read.seen {
                 let put = self.puts.get(seen.put).filter(|put| put.key == key);
-                let put = put.ok_or_else(|| format!("nobody has put what was seen by {read}"))?;
-                match put.fate {
-                    Fate::Refused => return Err(format!("put {} was refused, but seen by {read}", seen.put)),
-                    Fate::Acknowledged(version) if version != seen.version => {
-                        return Err(format!("put {} was told version {version}, unlike {read}", seen.put));
+                let put = put.ok_or_else(|| format!("no put wrote the value returned by {read}"))?;
+                match put.outcome {
+                    Outcome::Refused => return Err(format!("put {} was refused, but seen by {read}", seen.put)),
+                    Outcome::Acknowledged(version) if version != seen.version => {
+                        return Err(format!("put {} returned version {version}, which contradicts {read}", seen.put));
                     }
-                    Fate::Acknowledged(_) | Fate::Unknown => writers.learn(seen.put, seen.version)?,
+                    Outcome::Acknowledged(_) | Outcome::Unknown => writers.learn(seen.put, seen.version)?,
                 }
             }
-            // Versions begin at 1: before that there was nothing.
+            // Versions start at 1, so 0 means that the key did not exist.
             readers.entry(read.seen.map_or(0, |seen| seen.version)).or_default().push(read);
         }
         let versions: Vec<u64> = [0].into_iter().chain(writers.by_version.keys().copied()).collect();
-        let mut latest = Latest { at: Duration::ZERO, what: "the beginning".to_owned() };
+        let mut latest = Latest { at: Duration::ZERO, description: "the beginning".to_owned() };
         for version in versions {
             if let Some(&number) = writers.by_version.get(&version) {
                 let put = &self.puts[number];
-                let known = put.returned.filter(|_| put.fate != Fate::Unknown);
+                let known = put.returned.filter(|_| put.outcome != Outcome::Unknown);
                 latest = latest.then(put.invoked, known, || format!("put {number} as version {version} ({put})"))?;
             }
             let before = latest.clone();
@@ -158,7 +156,7 @@ impl History {
     }
 }
 
-/// Which put has which version of a key.
+/// One-to-one mapping between the puts and versions of a key.
 #[derive(Default)]
 struct Writers {
     by_version: BTreeMap<u64, usize>,
@@ -166,7 +164,7 @@ struct Writers {
 }
 
 impl Writers {
-    /// A put has one version, and a version is of one put.
+    /// Adds a pair. Fails if the put or the version is already in a different pair.
     fn learn(&mut self, put: usize, version: u64) -> Result<(), String> {
         let known = *self.by_put.entry(put).or_insert(version);
         if known != version {
@@ -180,26 +178,35 @@ impl Writers {
     }
 }
 
-/// The operation that takes effect last, of those gone through so far.
+/// The operation with the latest linearization point so far.
 #[derive(Debug, Clone)]
 struct Latest {
     at: Duration,
-    what: String,
+    description: String,
 }
 
 impl Latest {
-    /// An operation that takes effect after this one.
-    fn then(&self, invoked: Duration, returned: Option<Duration>, what: impl Fn() -> String) -> Result<Self, String> {
+    /// Orders an operation after this one. Fails if it returned too early for that.
+    fn then(
+        &self,
+        invoked: Duration,
+        returned: Option<Duration>,
+        description: impl Fn() -> String,
+    ) -> Result<Self, String> {
         if returned.is_some_and(|returned| returned < self.at) {
-            return Err(format!("{} was answered before this began, of an older version: {}", what(), self.what));
+            return Err(format!(
+                "{} returned before the start of an operation that must precede it: {}",
+                description(),
+                self.description
+            ));
         }
-        if invoked > self.at { Ok(Self { at: invoked, what: what() }) } else { Ok(self.clone()) }
+        if invoked > self.at { Ok(Self { at: invoked, description: description() }) } else { Ok(self.clone()) }
     }
 }
 
 impl fmt::Display for Put {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "asked at {:?}, {:?} at {:?}", self.invoked, self.fate, self.returned)
+        write!(f, "invoked at {:?}, {:?} at {:?}", self.invoked, self.outcome, self.returned)
     }
 }
 
@@ -208,9 +215,9 @@ impl fmt::Display for Read {
         let Self { invoked, returned, seen, through } = self;
         match seen {
             Some(seen) => write!(f, "a read of put {} as version {}", seen.put, seen.version)?,
-            None => write!(f, "a read of nothing")?,
+            None => write!(f, "a read of a missing key")?,
         }
-        write!(f, " through {through} (asked at {invoked:?}, answered at {returned:?})")
+        write!(f, " through {through} (invoked at {invoked:?}, returned at {returned:?})")
     }
 }
 
@@ -218,20 +225,20 @@ impl fmt::Display for Read {
 mod tests {
     use super::*;
 
-    /// Writes histories of one key, in milliseconds.
+    /// Builds a history of one key. Times are in milliseconds.
     #[derive(Default)]
     struct Script(History);
 
     impl Script {
-        fn put(mut self, invoked: u64, returned: u64, fate: Fate) -> Self {
+        fn put(mut self, invoked: u64, returned: u64, outcome: Outcome) -> Self {
             let put = self.0.invoke("k", Duration::from_millis(invoked));
-            self.0.settle(put, Duration::from_millis(returned), fate);
+            self.0.settle(put, Duration::from_millis(returned), outcome);
             self
         }
 
         fn read(mut self, invoked: u64, returned: u64, seen: Option<(usize, u64)>) -> Self {
-            let asked = (Duration::from_millis(invoked), Duration::from_millis(returned));
-            self.0.read("k", asked, seen.map(|(put, version)| Seen { put, version }), "node-1");
+            let interval = (Duration::from_millis(invoked), Duration::from_millis(returned));
+            self.0.read("k", interval, seen.map(|(put, version)| Seen { put, version }), "node-1");
             self
         }
 
@@ -240,24 +247,24 @@ mod tests {
         }
     }
 
-    fn acknowledged_at(version: u64) -> Fate {
-        Fate::Acknowledged(version)
+    fn acknowledged_at(version: u64) -> Outcome {
+        Outcome::Acknowledged(version)
     }
 
     #[test]
-    fn operations_that_overlap_may_take_effect_in_any_order() {
+    fn concurrent_operations_may_take_effect_in_any_order() {
         let script = Script::default().put(0, 10, acknowledged_at(1)).put(5, 9, acknowledged_at(2));
         assert_eq!(script.read(1, 8, None).read(2, 9, Some((0, 1))).read(11, 12, Some((1, 2))).verdict(), None);
     }
 
     #[test]
-    fn an_acknowledged_write_that_is_gone_is_noticed() {
+    fn detects_a_lost_write() {
         let verdict = Script::default().put(0, 1, acknowledged_at(1)).read(2, 3, None).verdict();
-        assert!(verdict.expect("it is a lie").contains("put 0 as version 1"));
+        assert!(verdict.expect("a violation").contains("put 0 as version 1"));
     }
 
     #[test]
-    fn a_stale_read_is_noticed_after_a_write_and_after_another_read() {
+    fn detects_stale_reads() {
         let two = || Script::default().put(0, 1, acknowledged_at(1)).put(2, 9, acknowledged_at(2));
         assert!(two().read(10, 11, Some((0, 1))).verdict().is_some());
         assert!(two().read(3, 4, Some((1, 2))).read(5, 6, Some((0, 1))).verdict().is_some());
@@ -265,8 +272,8 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_unknown_fate_may_take_effect_late_or_never_but_not_come_and_go() {
-        let unknown = || Script::default().put(0, 1, acknowledged_at(1)).put(2, 3, Fate::Unknown);
+    fn a_write_with_unknown_outcome_takes_effect_at_most_once() {
+        let unknown = || Script::default().put(0, 1, acknowledged_at(1)).put(2, 3, Outcome::Unknown);
         assert_eq!(unknown().read(50, 51, Some((0, 1))).verdict(), None);
         assert_eq!(unknown().read(4, 5, Some((0, 1))).read(50, 51, Some((1, 7))).verdict(), None);
         assert!(unknown().read(4, 5, Some((1, 7))).read(50, 51, Some((0, 1))).verdict().is_some());
@@ -274,11 +281,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_write_a_foreign_value_and_a_version_given_twice_are_noticed() {
-        assert!(Script::default().put(0, 1, Fate::Refused).read(2, 3, Some((0, 1))).verdict().is_some());
+    fn detects_rejected_writes_unknown_values_and_duplicate_versions() {
+        assert!(Script::default().put(0, 1, Outcome::Refused).read(2, 3, Some((0, 1))).verdict().is_some());
         assert!(Script::default().read(2, 3, Some((7, 1))).verdict().is_some());
         let twice = Script::default().put(0, 1, acknowledged_at(1)).put(2, 3, acknowledged_at(1));
-        assert!(twice.verdict().expect("it is a lie").contains("given to put 0 and to put 1"));
+        assert!(twice.verdict().expect("a violation").contains("given to put 0 and to put 1"));
         let lower = Script::default().put(0, 1, acknowledged_at(5)).put(2, 3, acknowledged_at(4));
         assert!(lower.verdict().is_some());
     }

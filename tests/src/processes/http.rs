@@ -1,4 +1,4 @@
-//! HTTP to one member, without any of our own client's cleverness: what `curl` would see.
+//! A plain HTTP client without retries or routing, which sees the same responses as `curl`.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -18,10 +18,10 @@ use tokio::time::timeout;
 
 use super::Credentials;
 
-/// How long a member may take to answer: longer than a member itself lets a request wait.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// Longer than a member's own request timeout.
+const WAIT_LIMIT: Duration = Duration::from_secs(15);
 
-/// Asks members.
+/// An HTTP client that sends each request once, to the given address.
 #[derive(Debug, Clone)]
 pub struct Http {
     client: Client<HttpConnector, Full<Bytes>>,
@@ -29,25 +29,22 @@ pub struct Http {
     token_file: Option<PathBuf>,
 }
 
-/// What a member answered.
+/// An HTTP response with its complete body.
 #[derive(Debug, Clone)]
-pub struct Answer {
-    /// The status.
+pub struct HttpResponse {
     pub status: u16,
-    /// The headers.
     pub headers: HeaderMap,
-    /// The body.
     pub body: Bytes,
 }
 
-/// Why a member did not answer.
+/// A request that got no response.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Failure {
     /// There was no connection, so nothing was sent.
     #[error("no connection: {0}")]
     NotSent(String),
-    /// It may have been received.
-    #[error("no answer: {0}")]
+    /// The member may have received the request.
+    #[error("no response: {0}")]
     Unknown(String),
 }
 
@@ -66,7 +63,7 @@ impl Http {
         Self { tls: ca.map(connector).transpose().expect("the CA file can be used"), token_file, ..Self::default() }
     }
 
-    /// Sends a request to `address` (`host:port`) and reads the whole answer.
+    /// Sends a request to `address` (`host:port`) and reads the whole response.
     pub async fn send(
         &self,
         method: Method,
@@ -74,12 +71,12 @@ impl Http {
         path: &str,
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<HttpResponse, Failure> {
         let mut request = Request::builder().method(method).uri(format!("http://{address}{path}"));
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(Full::new(body.into())).expect("tests make requests that can be made");
+        let request = request.body(Full::new(body.into())).expect("the request is valid");
         let exchange = async {
             let response = match &self.tls {
                 Some(tls) => self.request_with_tls(tls, address, request).await?,
@@ -93,9 +90,11 @@ impl Http {
             };
             let (parts, body) = response.into_parts();
             let body = body.collect().await.map_err(|error| Failure::Unknown(error.to_string()))?.to_bytes();
-            Ok(Answer { status: parts.status.as_u16(), headers: parts.headers, body })
+            Ok(HttpResponse { status: parts.status.as_u16(), headers: parts.headers, body })
         };
-        timeout(PATIENCE, exchange).await.unwrap_or_else(|_| Err(Failure::Unknown(format!("none in {PATIENCE:?}"))))
+        timeout(WAIT_LIMIT, exchange)
+            .await
+            .unwrap_or_else(|_| Err(Failure::Unknown(format!("timed out after {WAIT_LIMIT:?}"))))
     }
 
     async fn request_with_tls(
@@ -120,24 +119,24 @@ impl Http {
         sender.send_request(request).await.map_err(|error| Failure::Unknown(error.to_string()))
     }
 
-    /// Gets a path.
-    pub async fn get(&self, address: &str, path: &str) -> Result<Answer, Failure> {
+    /// Sends a GET request.
+    pub async fn get(&self, address: &str, path: &str) -> Result<HttpResponse, Failure> {
         self.send(Method::GET, address, path, &[], Bytes::new()).await
     }
 
     /// Puts a value under a key that needs no encoding.
-    pub async fn put(&self, address: &str, key: &str, value: impl Into<Bytes>) -> Result<Answer, Failure> {
+    pub async fn put(&self, address: &str, key: &str, value: impl Into<Bytes>) -> Result<HttpResponse, Failure> {
         self.send(Method::PUT, address, &format!("/v1/kv/{key}"), &[], value).await
     }
 
     /// Whether the member is ready.
     pub async fn ready(&self, client_address: &str) -> bool {
-        self.get(client_address, "/readyz").await.is_ok_and(|answer| answer.status == 200)
+        self.get(client_address, "/readyz").await.is_ok_and(|response| response.status == 200)
     }
 }
 
-impl Answer {
-    /// A header's text; empty without one.
+impl HttpResponse {
+    /// Returns the value of a header, or an empty string if it is missing.
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }

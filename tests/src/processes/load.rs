@@ -1,9 +1,11 @@
-//! Clients that put and get in a closed loop and write down what they were told, until they are told to stop.
+//! Key-value workload: clients put and get in a closed loop and record a [`History`].
 //!
-//! One writer and one reader ask each member over plain HTTP, whatever that member has to do for it, and one of each goes
-//! through our own client; where members come and go ([`Shape::each_member`]) all go through our own client. Half of the puts overwrite a few hot keys that all clients share; the other half make keys
-//! that are written once. A load that is [watched](Load::watched) also has one more client of our own for each hot key,
-//! which asks for nothing else: so it is told for how long a key could not be had.
+//! Each member gets one writer and one reader over plain HTTP. Another pair uses `annulus-client`. Tests that change
+//! the membership can send everything through `annulus-client` (see [`LoadConfig::each_member`]).
+//!
+//! Half of the puts overwrite a few hot keys that all clients share. The other half create new keys. A
+//! [watched](Load::watched) load adds a dedicated client for each hot key, which measures how long the key is
+//! unavailable.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,42 +17,40 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Credentials, Dev, Failure, Fate, History, Http, Seen, until};
+use super::{Credentials, Dev, Failure, History, Http, Outcome, Seen, until};
 
-/// How many keys everybody writes.
+/// Number of keys that all clients write.
 const HOT_KEYS: usize = 8;
-/// What all keys of the load begin with.
 const PREFIX: &str = "load/";
-/// How long a client leaves a store alone that has failed it.
+/// Backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long the store may take to acknowledge more, whatever was done to it just now.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How many keys a page of the last listing has.
+/// Time limit for making progress, even under faults.
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
+/// Page size of the final listing.
 const PAGE: usize = 500;
 
-/// How long a call through our client may take.
+/// Deadline of a call through `annulus-client`.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// How long whoever watches one key waits between two calls.
+/// Pause between two calls for a watched key.
 const WATCH_PAUSE: Duration = Duration::from_millis(5);
 
-/// How many clients of our own there are where nobody asks single members.
+/// Number of clients if [`LoadConfig::each_member`] is false.
 const CLIENTS: usize = 3;
 
-/// What a load is like.
+/// Targets and pace of a [`Load`].
 #[derive(Debug, Clone)]
-pub struct Shape {
-    /// Client addresses of members, or one that leads to any of them.
+pub struct LoadConfig {
+    /// Client addresses of members, or the address of a load balancer.
     pub addresses: Vec<String>,
-    /// Whether each of these addresses is asked itself, beside our own client. What is at an address of a member that has left
-    /// answers nothing.
+    /// Whether to also send plain HTTP requests to each address. They fail after that member has left.
     pub each_member: bool,
     /// Whether each hot key is watched.
     pub watches: bool,
-    /// How long each client waits between two calls.
+    /// Pause of each client between two calls.
     pub pause: Duration,
 }
 
-/// The load on a store.
+/// A running key-value workload.
 pub struct Load {
     shared: Arc<Shared>,
     stop: watch::Sender<bool>,
@@ -64,20 +64,20 @@ struct Shared {
     pause: Duration,
     history: Mutex<History>,
     acknowledged: AtomicU64,
-    answered_reads: AtomicU64,
+    successful_reads: AtomicU64,
     calls: Mutex<Calls>,
 }
 
-/// How the calls through our client ended.
+/// Statistics of the calls through `annulus-client`.
 #[derive(Debug, Clone, Default)]
 pub struct Calls {
-    /// How many there were, the repeated ones not counted.
+    /// Number of successful calls for watched keys, without retries.
     pub made: u64,
-    /// How those ended that failed.
+    /// Errors of first attempts.
     pub failed: Vec<String>,
-    /// How the repetition of one ended that failed too.
+    /// Errors of calls whose retry also failed.
     pub failed_again: Vec<String>,
-    /// For each watched key, the longest time from one call that was answered to the next.
+    /// Longest time between two successful calls, for each watched key.
     pub gaps: BTreeMap<String, Duration>,
 }
 
@@ -88,37 +88,37 @@ impl Calls {
     }
 }
 
-/// How a client comes to the store.
+/// The way in which a client reaches the store.
 #[derive(Clone)]
-enum Door {
+enum Route {
     Member(Http, String),
     Client(Client),
 }
 
 impl Load {
-    /// Begins on a store that `dev` has started.
+    /// Starts a load on a `dev` store.
     pub fn begin(dev: &Dev) -> Self {
         Self::on(dev.addresses())
     }
 
-    /// Begins on the members at these client addresses.
+    /// Starts a load on these client addresses.
     pub fn on(addresses: Vec<String>) -> Self {
-        Self::shaped(Shape { addresses, each_member: true, watches: false, pause: Duration::ZERO })
+        Self::with_config(LoadConfig { addresses, each_member: true, watches: false, pause: Duration::ZERO })
     }
 
-    /// Begins on the members at these client addresses, and watches each hot key.
+    /// Starts a load on these client addresses, and measures the availability of each hot key.
     pub fn watched(addresses: Vec<String>) -> Self {
-        Self::shaped(Shape { addresses, each_member: true, watches: true, pause: Duration::ZERO })
+        Self::with_config(LoadConfig { addresses, each_member: true, watches: true, pause: Duration::ZERO })
     }
 
-    /// Begins a load that is like this.
-    pub fn shaped(shape: Shape) -> Self {
-        Self::with_credentials(shape, Credentials::default())
+    /// Starts a load with a custom configuration.
+    pub fn with_config(load_config: LoadConfig) -> Self {
+        Self::with_credentials(load_config, Credentials::default())
     }
 
-    /// As [`Load::shaped`], on a store with TLS.
-    pub fn with_credentials(shape: Shape, credentials: Credentials) -> Self {
-        let Shape { addresses, each_member, watches, pause } = shape;
+    /// As [`Load::with_config`], on a store with TLS.
+    pub fn with_credentials(load_config: LoadConfig, credentials: Credentials) -> Self {
+        let LoadConfig { addresses, each_member, watches, pause } = load_config;
         let client = || credentials.builder(&addresses).deadline(DEADLINE).build().expect("valid addresses and files");
         let http = || Http::with_credentials(credentials.clone());
         let shared = Arc::new(Shared {
@@ -126,78 +126,78 @@ impl Load {
             pause,
             history: Mutex::default(),
             acknowledged: AtomicU64::new(0),
-            answered_reads: AtomicU64::new(0),
+            successful_reads: AtomicU64::new(0),
             calls: Mutex::default(),
         });
-        let doors: Vec<Door> = if each_member {
-            let members = addresses.iter().map(|address| Door::Member(http(), address.clone()));
-            members.chain([Door::Client(client())]).collect()
+        let routes: Vec<Route> = if each_member {
+            let members = addresses.iter().map(|address| Route::Member(http(), address.clone()));
+            members.chain([Route::Client(client())]).collect()
         } else {
-            (0..CLIENTS).map(|_| Door::Client(client())).collect()
+            (0..CLIENTS).map(|_| Route::Client(client())).collect()
         };
         let (stop, stopped) = watch::channel(false);
         let mut clients = JoinSet::new();
-        for (number, door) in doors.into_iter().enumerate() {
-            clients.spawn(write(Arc::clone(&shared), door.clone(), number, stopped.clone()));
-            clients.spawn(read(Arc::clone(&shared), door, number, stopped.clone()));
+        for (number, route) in routes.into_iter().enumerate() {
+            clients.spawn(write(Arc::clone(&shared), route.clone(), number, stopped.clone()));
+            clients.spawn(read(Arc::clone(&shared), route, number, stopped.clone()));
         }
         if watches {
-            let door = Door::Client(client());
+            let route = Route::Client(client());
             for key in Self::hot_keys() {
-                clients.spawn(watch_key(Arc::clone(&shared), door.clone(), key, stopped.clone()));
+                clients.spawn(watch_key(Arc::clone(&shared), route.clone(), key, stopped.clone()));
             }
         }
         Self { shared, stop, clients, http: http(), addresses }
     }
 
-    /// How many puts have been acknowledged, and how many reads answered.
+    /// Returns the numbers of successful puts and reads.
     pub fn counts(&self) -> (u64, u64) {
         let acknowledged = self.shared.acknowledged.load(Ordering::Relaxed);
-        (acknowledged, self.shared.answered_reads.load(Ordering::Relaxed))
+        (acknowledged, self.shared.successful_reads.load(Ordering::Relaxed))
     }
 
-    /// How calls through our client have ended since [`Load::take_calls`].
+    /// Returns the statistics since the last [`Load::take_calls`].
     pub fn calls(&self) -> Calls {
         self.shared.calls().clone()
     }
 
-    /// How calls through our client have ended since this was asked last.
+    /// Returns and resets the statistics.
     pub fn take_calls(&self) -> Calls {
         std::mem::take(&mut *self.shared.calls())
     }
 
-    /// Waits until this many more puts have been acknowledged, and as many reads answered.
-    pub async fn more(&self, count: u64) {
+    /// Waits until `count` more puts and `count` more reads have succeeded.
+    pub async fn until_progress(&self, count: u64) {
         let (puts, reads) = self.counts();
-        until("the store serves on", PATIENCE, async || {
+        until("more puts and reads succeed", WAIT_LIMIT, async || {
             let (puts_now, reads_now) = self.counts();
             (puts_now >= puts + count && reads_now >= reads + count).then_some(())
         })
         .await;
     }
 
-    /// The keys that everybody writes.
+    /// Returns the keys that all clients write.
     pub fn hot_keys() -> Vec<String> {
         (0..HOT_KEYS).map(hot_key).collect()
     }
 
-    /// Asks one member for a hot key, as one more of the load's readers. Ends when it is answered or has failed.
-    pub fn ask(&mut self, http: &Http, address: &str, key: &str) {
+    /// Starts a single read from one member in the background, and adds it to the history.
+    pub fn spawn_read(&mut self, http: &Http, address: &str, key: &str) {
         let (shared, key) = (Arc::clone(&self.shared), key.to_owned());
-        let door = Door::Member(http.clone(), address.to_owned());
+        let route = Route::Member(http.clone(), address.to_owned());
         self.clients.spawn(async move {
-            // One that fails tells nothing.
-            let _ = shared.get(&door, &key).await;
+            // A failed read does not constrain the history.
+            let _ = shared.get(&route, &key).await;
         });
     }
 
-    /// Ends the load, and reads every key through every member. What everybody was told from first to last.
+    /// Stops the load, reads every key through every member, and returns the complete history.
     pub async fn end(self) -> History {
         let addresses = self.addresses.clone();
         self.end_at(&addresses).await
     }
 
-    /// Ends the load as [`Load::end`] does, and reads through the members at these client addresses: those that are left.
+    /// Like [`Load::end`], but reads only through the given addresses, for tests that remove members.
     pub async fn end_at(mut self, addresses: &[String]) -> History {
         self.stop.send_replace(true);
         while let Some(ended) = self.clients.join_next().await {
@@ -205,10 +205,11 @@ impl Load {
         }
         for address in addresses {
             self.list(address).await;
-            let door = Door::Member(self.http.clone(), address.clone());
+            let route = Route::Member(self.http.clone(), address.clone());
             for key in Self::hot_keys() {
-                let answered = until("a quiet store answers", PATIENCE, async || self.shared.get(&door, &key).await);
-                answered.await;
+                let succeeded =
+                    until("the idle store serves a read", WAIT_LIMIT, async || self.shared.get(&route, &key).await);
+                succeeded.await;
             }
         }
         self.shared.history().clone()
@@ -221,8 +222,8 @@ impl Load {
         let mut cursor = String::new();
         loop {
             let path = format!("/v1/kv?prefix={PREFIX}&values=true&limit={PAGE}{cursor}");
-            let page = until("a quiet store lists its keys", PATIENCE, async || {
-                self.http.get(address, &path).await.ok().filter(|answer| answer.status == 200)
+            let page = until("the idle store lists its keys", WAIT_LIMIT, async || {
+                self.http.get(address, &path).await.ok().filter(|response| response.status == 200)
             });
             let page = page.await.json();
             for item in page["items"].as_array().expect("a page has items") {
@@ -235,12 +236,12 @@ impl Load {
                 None => break,
             }
         }
-        let asked = (began, self.shared.now());
+        let interval = (began, self.shared.now());
         let mut history = self.shared.history();
         let mut keys = history.keys();
         keys.extend(found.keys().cloned());
         for key in keys {
-            history.read(&key, asked, found.get(&key).copied(), &format!("a listing by {address}"));
+            history.read(&key, interval, found.get(&key).copied(), &format!("a listing by {address}"));
         }
     }
 }
@@ -258,24 +259,24 @@ impl Shared {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts, and through our client once more if that failed; whether the store did not fail.
-    async fn put(&self, door: &Door, key: &str) -> bool {
-        let Err(first) = self.put_once(door, key).await else { return true };
-        if !matches!(door, Door::Client(_)) {
+    /// Sends a put and returns whether it succeeded. A call through `annulus-client` is retried once.
+    async fn put(&self, route: &Route, key: &str) -> bool {
+        let Err(first) = self.put_once(route, key).await else { return true };
+        if !matches!(route, Route::Client(_)) {
             return false;
         }
-        let second = self.put_once(door, key).await;
+        let second = self.put_once(route, key).await;
         self.failed(format!("a put of {key}: {first}"), second.as_ref().err());
         second.is_ok()
     }
 
-    /// Gets, and through our client once more if that failed; `None` when the store failed.
-    async fn get(&self, door: &Door, key: &str) -> Option<()> {
-        let Err(first) = self.get_once(door, key).await else { return Some(()) };
-        if !matches!(door, Door::Client(_)) {
+    /// Sends a get and returns `None` if it failed. A call through `annulus-client` is retried once.
+    async fn get(&self, route: &Route, key: &str) -> Option<()> {
+        let Err(first) = self.get_once(route, key).await else { return Some(()) };
+        if !matches!(route, Route::Client(_)) {
             return None;
         }
-        let second = self.get_once(door, key).await;
+        let second = self.get_once(route, key).await;
         self.failed(format!("a get of {key}: {first}"), second.as_ref().err());
         second.ok()
     }
@@ -289,29 +290,29 @@ impl Shared {
         calls.failed.push(format!("{now:?}: {first}"));
     }
 
-    async fn put_once(&self, door: &Door, key: &str) -> Result<(), String> {
+    async fn put_once(&self, route: &Route, key: &str) -> Result<(), String> {
         let put = self.history().invoke(key, self.now());
-        let (fate, told) = door.put(key, put).await;
+        let (outcome, message) = route.put(key, put).await;
         let now = self.now();
-        self.history().settle(put, now, fate);
-        let acknowledged = matches!(fate, Fate::Acknowledged(_));
+        self.history().settle(put, now, outcome);
+        let acknowledged = matches!(outcome, Outcome::Acknowledged(_));
         if acknowledged {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
         }
-        if acknowledged { Ok(()) } else { Err(told) }
+        if acknowledged { Ok(()) } else { Err(message) }
     }
 
-    async fn get_once(&self, door: &Door, key: &str) -> Result<(), String> {
+    async fn get_once(&self, route: &Route, key: &str) -> Result<(), String> {
         let invoked = self.now();
-        let seen = door.get(key).await?;
+        let seen = route.get(key).await?;
         let returned = self.now();
-        self.history().read(key, (invoked, returned), seen, door.name());
-        self.answered_reads.fetch_add(1, Ordering::Relaxed);
+        self.history().read(key, (invoked, returned), seen, route.name());
+        self.successful_reads.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 }
 
-impl Door {
+impl Route {
     fn name(&self) -> &str {
         match self {
             Self::Member(_, address) => address,
@@ -319,42 +320,42 @@ impl Door {
         }
     }
 
-    /// Puts; what became of it, and what was told instead of an acknowledgement.
-    async fn put(&self, key: &str, put: usize) -> (Fate, String) {
+    /// Sends a put. Returns its outcome, and the error message if it failed.
+    async fn put(&self, key: &str, put: usize) -> (Outcome, String) {
         let value = format!("put {put}");
         match self {
             Self::Member(http, address) => match http.put(address, key, value).await {
-                Ok(answer) if matches!(answer.status, 200 | 201 | 204) => {
-                    (Fate::Acknowledged(answer.version().expect("a put is answered with its version")), String::new())
+                Ok(response) if matches!(response.status, 200 | 201 | 204) => {
+                    (Outcome::Acknowledged(response.version().expect("the response has a version")), String::new())
                 }
                 // These promise that nothing was changed.
-                Ok(answer) if matches!(answer.status, 429 | 503) => (Fate::Refused, answer.text()),
-                Ok(answer) if answer.status == 504 => (Fate::Unknown, answer.text()),
-                Ok(answer) => panic!("{key}: a put is not answered with {}: {}", answer.status, answer.text()),
-                Err(failure @ Failure::NotSent(_)) => (Fate::Refused, failure.to_string()),
-                Err(failure @ Failure::Unknown(_)) => (Fate::Unknown, failure.to_string()),
+                Ok(response) if matches!(response.status, 429 | 503) => (Outcome::Refused, response.text()),
+                Ok(response) if response.status == 504 => (Outcome::Unknown, response.text()),
+                Ok(response) => panic!("{key}: unexpected status {} for a put: {}", response.status, response.text()),
+                Err(failure @ Failure::NotSent(_)) => (Outcome::Refused, failure.to_string()),
+                Err(failure @ Failure::Unknown(_)) => (Outcome::Unknown, failure.to_string()),
             },
             Self::Client(client) => match client.put(key, value).await {
-                Ok(written) => (Fate::Acknowledged(written.version.0), String::new()),
-                Err(error @ Error::Unavailable { .. }) => (Fate::Refused, error.to_string()),
-                Err(error @ Error::OutcomeUnknown { .. }) => (Fate::Unknown, error.to_string()),
-                Err(error) if error.is_denied() => (Fate::Refused, error.to_string()),
-                Err(error) => panic!("{key}: a put does not end with {error}"),
+                Ok(written) => (Outcome::Acknowledged(written.version.0), String::new()),
+                Err(error @ Error::Unavailable { .. }) => (Outcome::Refused, error.to_string()),
+                Err(error @ Error::OutcomeUnknown { .. }) => (Outcome::Unknown, error.to_string()),
+                Err(error) if error.is_denied() => (Outcome::Refused, error.to_string()),
+                Err(error) => panic!("{key}: unexpected error for a put: {error}"),
             },
         }
     }
 
-    /// What there is, or how the store failed.
+    /// Reads a key. Returns the error message if the store is unavailable or denies access.
     async fn get(&self, key: &str) -> Result<Option<Seen>, String> {
         match self {
             Self::Member(http, address) => {
-                let answer =
+                let response =
                     http.get(address, &format!("/v1/kv/{key}")).await.map_err(|failure| failure.to_string())?;
-                match answer.status {
-                    200 => Ok(Some(seen(&answer.text(), answer.version()))),
+                match response.status {
+                    200 => Ok(Some(seen(&response.text(), response.version()))),
                     404 => Ok(None),
-                    429 | 503 | 504 => Err(answer.text()),
-                    status => panic!("{key}: a get is not answered with {status}: {}", answer.text()),
+                    429 | 503 | 504 => Err(response.text()),
+                    status => panic!("{key}: unexpected status {status} for a get: {}", response.text()),
                 }
             }
             Self::Client(client) => match client.get(key).await {
@@ -366,53 +367,54 @@ impl Door {
                 }
                 Err(error @ Error::Unavailable { .. }) => Err(error.to_string()),
                 Err(error) if error.is_denied() => Err(error.to_string()),
-                Err(error) => panic!("{key}: a get does not end with {error}"),
+                Err(error) => panic!("{key}: unexpected error for a get: {error}"),
             },
         }
     }
 }
 
-async fn write(shared: Arc<Shared>, door: Door, writer: usize, stopped: watch::Receiver<bool>) {
+async fn write(shared: Arc<Shared>, route: Route, writer: usize, stopped: watch::Receiver<bool>) {
     for round in 0.. {
         let key = if round % 2 == 0 { hot_key(round / 2 + writer) } else { format!("{PREFIX}{writer}/{round:06}") };
-        let done = shared.put(&door, &key).await;
+        let done = shared.put(&route, &key).await;
         if *stopped.borrow() {
             return;
         }
-        rest(&shared, done).await;
+        pause_after_call(&shared, done).await;
     }
 }
 
-async fn read(shared: Arc<Shared>, door: Door, reader: usize, stopped: watch::Receiver<bool>) {
+async fn read(shared: Arc<Shared>, route: Route, reader: usize, stopped: watch::Receiver<bool>) {
     for round in reader.. {
-        let answered = shared.get(&door, &hot_key(round)).await;
+        let succeeded = shared.get(&route, &hot_key(round)).await;
         if *stopped.borrow() {
             return;
         }
-        rest(&shared, answered.is_some()).await;
+        pause_after_call(&shared, succeeded.is_some()).await;
     }
 }
 
-/// Waits for the next call: a store that has failed is left alone for a while.
-async fn rest(shared: &Shared, answered: bool) {
-    let pause = if answered { shared.pause } else { shared.pause.max(PAUSE) };
+/// Pauses before the next call, with a backoff after a failure.
+async fn pause_after_call(shared: &Shared, succeeded: bool) {
+    let pause = if succeeded { shared.pause } else { shared.pause.max(PAUSE) };
     if !pause.is_zero() {
         sleep(pause).await;
     }
 }
 
-/// Puts and gets one key in turn, and takes note of how long it could not be had.
-async fn watch_key(shared: Arc<Shared>, door: Door, key: String, stopped: watch::Receiver<bool>) {
-    let mut answered_at = shared.now();
+/// Alternates puts and gets on one key, and records the longest gap between successes.
+async fn watch_key(shared: Arc<Shared>, route: Route, key: String, stopped: watch::Receiver<bool>) {
+    let mut last_success = shared.now();
     for round in 0_u64.. {
-        let done = if round % 2 == 0 { shared.put(&door, &key).await } else { shared.get(&door, &key).await.is_some() };
+        let done =
+            if round % 2 == 0 { shared.put(&route, &key).await } else { shared.get(&route, &key).await.is_some() };
         if done {
             let now = shared.now();
             let mut calls = shared.calls();
             calls.made += 1;
             let longest = calls.gaps.entry(key.clone()).or_default();
-            *longest = (*longest).max(now.saturating_sub(answered_at));
-            answered_at = now;
+            *longest = (*longest).max(now.saturating_sub(last_success));
+            last_success = now;
         }
         if *stopped.borrow() {
             return;
@@ -425,8 +427,8 @@ fn hot_key(number: usize) -> String {
     format!("{PREFIX}hot/{}", number % HOT_KEYS)
 }
 
-/// What was read; a value that is from no put is from one that does not exist.
+/// Parses a value. A malformed value gets an invalid put id, so that the check reports it.
 fn seen(value: &str, version: Option<u64>) -> Seen {
     let put = value.strip_prefix("put ").and_then(|number| number.parse().ok());
-    Seen { put: put.unwrap_or(usize::MAX), version: version.expect("a value comes with its version") }
+    Seen { put: put.unwrap_or(usize::MAX), version: version.expect("the response has a version") }
 }

@@ -1,5 +1,5 @@
-//! Clients that fight for locks, each write of a holder under its token. Some are slow to notice that their lease is over: their
-//! writes must not get through once a later holder has written.
+//! Lock workload: clients compete for locks and fence their writes with the token. Some keep writing after their lease
+//! has expired. Those writes must be rejected once a later holder has written.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,19 +13,18 @@ use tokio::time::sleep;
 
 use super::{Http, until};
 
-/// How many locks there are, and how many clients fight for each.
+/// Number of locks, and of clients per lock.
 const LOCKS: usize = 3;
 const CLIENTS: usize = 4;
-/// The lease of a lock.
 const TTL: Duration = Duration::from_millis(1500);
-/// How long a client waits for a lock before it asks again.
+/// Wait time of one lock request.
 const WAIT: Duration = Duration::from_secs(5);
-/// How long a client leaves a store alone that has failed it.
+/// Backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long the locks may be out of reach, whatever was done to the store.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for making progress, even under faults.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// The clients of some locks.
+/// A running lock workload.
 pub struct Contest {
     shared: Arc<Shared>,
     stop: watch::Sender<bool>,
@@ -37,15 +36,16 @@ struct Shared {
     addresses: Vec<String>,
     granted: AtomicU64,
     refused: AtomicU64,
-    /// By lock: every write that was acknowledged, by the version that it made and the token that it carried.
+    /// Version and token of every acknowledged write, per lock.
     writes: Vec<Mutex<Vec<(u64, u64)>>>,
-    /// By lock: from when to when a holder was sure to hold it, and its token. Whoever hears of its grant when the lease is over never
-    /// was: its answer may have waited in a stopped member until another one held the lock.
+    /// Start, end and token of each interval in which a client could rely on its lease, per lock. Grants that arrive
+    /// after their lease has expired are omitted: a paused member may delay a response until another client holds the
+    /// lock.
     held: Vec<Mutex<Vec<(Instant, Instant, u64)>>>,
 }
 
 impl Contest {
-    /// Begins, through the members at these client addresses.
+    /// Starts the clients. `addresses` are client addresses of members.
     pub fn begin(addresses: Vec<String>) -> Self {
         let lists = || (0..LOCKS).map(|_| Mutex::default()).collect();
         let shared = Arc::new(Shared {
@@ -62,17 +62,17 @@ impl Contest {
         Self { shared, stop, clients }
     }
 
-    /// Waits until locks were granted so many times more.
-    pub async fn more(&self, count: u64) {
+    /// Waits for `count` more grants.
+    pub async fn until_progress(&self, count: u64) {
         let granted = self.shared.granted.load(Ordering::Relaxed);
-        until("locks are granted", PATIENCE, async || {
+        until("locks are granted", WAIT_LIMIT, async || {
             (self.shared.granted.load(Ordering::Relaxed) >= granted + count).then_some(())
         })
         .await;
     }
 
-    /// Ends it and judges what was seen. Returns how often a lock was granted, and how many writes of former holders were
-    /// refused.
+    /// Stops the clients and checks mutual exclusion and token order. Returns the numbers of grants and of rejected
+    /// stale writes.
     pub async fn end(mut self) -> (u64, u64) {
         self.stop.send_replace(true);
         while let Some(ended) = self.clients.join_next().await {
@@ -81,14 +81,14 @@ impl Contest {
         for lock in 0..LOCKS {
             let mut writes = self.shared.writes[lock].lock().unwrap_or_else(PoisonError::into_inner);
             writes.sort_unstable();
-            let falls = writes.windows(2).find(|pair| pair[0].1 > pair[1].1);
-            assert_eq!(falls, None, "lock {lock}: a write with an older token came after one with a newer");
+            let out_of_order = writes.windows(2).find(|pair| pair[0].1 > pair[1].1);
+            assert_eq!(out_of_order, None, "lock {lock}: a write with an older token was applied after a newer one");
             let mut held = self.shared.held[lock].lock().unwrap_or_else(PoisonError::into_inner);
             held.sort_unstable();
             let overlap = held.windows(2).find(|pair| pair[0].1 > pair[1].0);
-            assert_eq!(overlap, None, "lock {lock}: two were sure to hold it at the same time");
+            assert_eq!(overlap, None, "lock {lock}: two leases overlap");
             let tokens = held.windows(2).find(|pair| pair[0].2 >= pair[1].2);
-            assert_eq!(tokens, None, "lock {lock}: tokens rise from holder to holder");
+            assert_eq!(tokens, None, "lock {lock}: tokens must increase from holder to holder");
         }
         (self.shared.granted.load(Ordering::Relaxed), self.shared.refused.load(Ordering::Relaxed))
     }
@@ -100,12 +100,12 @@ async fn compete(shared: Arc<Shared>, number: usize, stopped: watch::Receiver<bo
     let mut turn = number;
     while !*stopped.borrow() {
         turn += 1;
-        let Some((token, sure_until, granted_at)) = acquire(&shared, &http, lock, number, turn).await else {
+        let Some((token, valid_until, granted_at)) = acquire(&shared, &http, lock, number, turn).await else {
             sleep(PAUSE).await;
             continue;
         };
         shared.granted.fetch_add(1, Ordering::Relaxed);
-        // One in five is stopped until its lease is long over, and goes on as if nothing had been.
+        // Every fifth holder pauses until its lease has expired, and then keeps writing.
         let is_slow = turn.is_multiple_of(5);
         write(&shared, &http, lock, token, turn).await;
         let released_at = if is_slow {
@@ -113,22 +113,22 @@ async fn compete(shared: Arc<Shared>, number: usize, stopped: watch::Receiver<bo
             for _ in 0..3 {
                 write(&shared, &http, lock, token, turn).await;
             }
-            sure_until
+            valid_until
         } else {
-            let released_at = Instant::now().min(sure_until);
+            let released_at = Instant::now().min(valid_until);
             let path = format!("/v1/locks/contest-{lock}?token={token}");
-            // If nobody answers, the lease ends by itself.
+            // If the release fails, the lease expires.
             let address = &shared.addresses[turn % shared.addresses.len()];
             let _ = http.send(Method::DELETE, address, &path, &[], "").await;
             released_at
         };
-        if granted_at < sure_until {
+        if granted_at < valid_until {
             shared.held[lock].lock().unwrap_or_else(PoisonError::into_inner).push((granted_at, released_at, token));
         }
     }
 }
 
-/// The token, until when the lease lasts for sure, and when the grant was heard of.
+/// Returns the token, the end of the lease, and the time at which the grant arrived.
 async fn acquire(
     shared: &Shared,
     http: &Http,
@@ -144,17 +144,17 @@ async fn acquire(
         let address = &shared.addresses[(turn + attempt) % shared.addresses.len()];
         let sent = Instant::now();
         let headers = [("content-type", "application/json"), ("idempotency-key", name.as_str())];
-        let Ok(answer) = http.send(Method::POST, address, &path, &headers, body.to_string()).await else { continue };
-        match answer.status {
+        let Ok(response) = http.send(Method::POST, address, &path, &headers, body.to_string()).await else { continue };
+        match response.status {
             200 => {
-                let answer = answer.json();
-                let token = answer["token"].as_u64().expect("a token");
-                let valid = Duration::from_millis(answer["valid_ms"].as_u64().expect("how long it is valid"));
+                let response = response.json();
+                let token = response["token"].as_u64().expect("a token");
+                let valid = Duration::from_millis(response["valid_ms"].as_u64().expect("the response has valid_ms"));
                 return Some((token, sent + valid, Instant::now()));
             }
             423 => return None,
             429 | 503 | 504 => sleep(PAUSE).await,
-            status => panic!("{status} {}", answer.text()),
+            status => panic!("{status} {}", response.text()),
         }
     }
     None
@@ -165,14 +165,14 @@ async fn write(shared: &Shared, http: &Http, lock: usize, token: u64, turn: usiz
     let path = format!("/v1/kv/contest/{lock}?timeout=2s");
     let address = &shared.addresses[turn % shared.addresses.len()];
     let headers = [("annulus-fence", fence.as_str())];
-    let Ok(answer) = http.send(Method::PUT, address, &path, &headers, token.to_string()).await else { return };
-    match answer.status {
+    let Ok(response) = http.send(Method::PUT, address, &path, &headers, token.to_string()).await else { return };
+    match response.status {
         201 | 204 => {
-            let version = answer.version().expect("a version");
+            let version = response.version().expect("a version");
             shared.writes[lock].lock().unwrap_or_else(PoisonError::into_inner).push((version, token));
         }
         409 => drop(shared.refused.fetch_add(1, Ordering::Relaxed)),
         429 | 503 | 504 => {}
-        status => panic!("{status} {}", answer.text()),
+        status => panic!("{status} {}", response.text()),
     }
 }

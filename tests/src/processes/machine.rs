@@ -1,7 +1,7 @@
-//! A machine that can be suspended, as far as a process can tell.
+//! Simulates system suspend for a process.
 //!
-//! A preloaded `clock_gettime` lets CLOCK_MONOTONIC stop while the process is stopped, so that the standard library and Tokio see what
-//! they see on a laptop that was closed. CLOCK_BOOTTIME goes on.
+//! A preloaded `clock_gettime` stops CLOCK_MONOTONIC while the process is paused. The standard library and Tokio then
+//! see the same times as on a suspended laptop. CLOCK_BOOTTIME keeps running.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -44,9 +44,9 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine that was never suspended. Needs a C compiler, as the build does.
+    /// Compiles the preloaded library. Requires a C compiler, as the build does.
     pub fn new() -> Self {
-        let folder = TempDir::with_prefix("annulus-machine-").expect("a temporary folder can be made");
+        let folder = TempDir::with_prefix("annulus-machine-").expect("create a temporary directory");
         let machine = Self { folder, suspended: Duration::ZERO };
         let source = machine.folder.path().join("clock.c");
         fs::write(&source, CLOCK).expect("a file can be written");
@@ -62,17 +62,17 @@ impl Machine {
         [("LD_PRELOAD", self.library()), ("SUSPENDED", self.file())]
     }
 
-    /// Suspends the machine with this process until `meanwhile` has ended.
-    pub async fn suspend<T>(&mut self, process: Pid, meanwhile: impl Future<Output = T>) -> T {
+    /// Suspends the process until `during` completes.
+    pub async fn suspend<T>(&mut self, process: Pid, during: impl Future<Output = T>) -> T {
         kill_process(process, Signal::STOP).expect("a child can be stopped");
         let began = Instant::now();
-        let ended = meanwhile.await;
+        let output = during.await;
         self.suspended += began.elapsed();
         let nanoseconds = i64::try_from(self.suspended.as_nanos()).expect("a short time");
-        let file = File::options().write(true).open(self.file()).expect("the file is there");
+        let file = File::options().write(true).open(self.file()).expect("the file exists");
         file.write_all_at(&nanoseconds.to_ne_bytes(), 0).expect("the file can be written");
-        kill_process(process, Signal::CONT).expect("a child can go on");
-        ended
+        kill_process(process, Signal::CONT).expect("send SIGCONT");
+        output
     }
 
     fn library(&self) -> PathBuf {

@@ -1,34 +1,33 @@
-//! What the tests of real processes are made of: a store started by the real binary, clients that write down everything
-//! they were told, and the judge of what they wrote down.
+//! Harness for tests with real processes: stores, fault injection, workloads and their checkers.
 //!
 //! ```text
-//!  Dev ─ starts, kills, stops, ends ─▶ annulus dev ─▶ members
-//!  Store ─ the same, and each member by itself ─────────▶ ▲ │
-//!  Load ─ puts and gets, all the time ────────────────────┘ │
-//!   └─▶ History ◀── what was asked, when, and what came back ┘
-//!          └─▶ check: can one register per key explain it?
-//!  Sidecar ─ a store on localhost, killed and ended by itself ─▶ members
-//!  served ─ a load and a filling that are asked over HTTP: they run in a cluster, their judge does not
-//!  Counter ─ what an application would be, that counts under a lock ─▶ its sidecar
+//!  Dev ─ starts, kills, pauses, stops ─▶ annulus dev ─▶ members
+//!  Store ─ controls each member directly ───────────────▶ ▲ │
+//!  Load ─ continuous puts and gets ───────────────────────┘ │
+//!   └─▶ History ◀── requests, responses and their times ────┘
+//!          └─▶ check: is every key linearizable?
+//!  Sidecar ─ a sidecar process ─▶ members
+//!  load_server ─ runs a Load and a Dataset in a pod, controlled over HTTP
+//!  Counter ─ an application that counts under a lock ─▶ its sidecar
 //!  Machine ─ suspends the processes that run on it
-//!  Bank, Contest ─ transactions and locks, each its own judge ─▶ members
+//!  Bank, Contest ─ transaction and lock workloads with their own checks ─▶ members
 //! ```
 //!
-//! It never waits for a time to pass where it can wait for something to be so, never waits without an end, and leaves no
-//! process behind, however a test ends.
+//! The harness waits for conditions instead of sleeping wherever possible. Every wait has a timeout. No process
+//! outlives its test, even if the test fails.
 
 mod bank;
+mod child;
 mod counter;
 mod credentials;
+mod dataset;
 mod dev;
-mod filling;
 mod history;
 mod http;
 mod load;
+mod load_server;
 mod locks;
 mod machine;
-mod reaped;
-mod served;
 mod shell;
 mod sidecar;
 mod store;
@@ -39,39 +38,39 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub use self::http::{Answer, Failure, Http};
+pub use self::http::{Failure, Http, HttpResponse};
 pub use bank::Bank;
+pub use child::{annulus, free_ports};
 pub use counter::{Count, Counter};
 pub use credentials::Credentials;
+pub use dataset::Dataset;
 pub use dev::{Dev, Member};
-pub use filling::Filling;
-pub use history::{Fate, History, Seen, Violation};
-pub use load::{Calls, Load, Shape};
+pub use history::{History, Outcome, Seen, Violation};
+pub use load::{Calls, Load, LoadConfig};
+pub use load_server::{LoadServerConfig, Phase, Progress, Verdict, serve, serve_with_credentials};
 pub use locks::Contest;
 pub use machine::Machine;
-pub use reaped::{annulus, free_ports};
-pub use served::{Phase, Progress, Verdict, Wish, serve, serve_with_credentials};
 pub use shell::Shell;
 pub use sidecar::Sidecar;
 pub use store::{Store, problem};
 
-/// How often something is looked at that is waited for.
+/// Polling interval of [`until`].
 const POLL: Duration = Duration::from_millis(5);
 
-/// Waits until `attempt` gives something. Panics when that takes longer than `patience`.
-pub async fn until<T>(what: &str, patience: Duration, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + patience;
+/// Polls `attempt` until it returns a value. Panics after `time_limit`.
+pub async fn until<T>(what: &str, time_limit: Duration, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + time_limit;
     loop {
-        if let Ok(Some(there)) = timeout_at(deadline, attempt()).await {
-            return there;
+        if let Ok(Some(value)) = timeout_at(deadline, attempt()).await {
+            return value;
         }
-        assert!(Instant::now() < deadline, "waited {patience:?} in vain: {what}");
+        assert!(Instant::now() < deadline, "timed out after {time_limit:?} waiting until: {what}");
         sleep(POLL).await;
     }
 }
 
-/// Tells a figure to whoever reads the tests' output, also of tests that pass: those lose only what they print by macro.
-pub fn tell(figure: impl Display) {
-    // Nobody may be listening.
+/// Prints a line to stderr. Unlike `eprintln!`, it is not captured, so it also appears for passing tests.
+pub fn print_note(figure: impl Display) {
+    // stderr may be closed.
     let _ = writeln!(io::stderr().lock(), "{figure}");
 }

@@ -1,4 +1,4 @@
-//! A sidecar of the real binary, beside a store.
+//! Runs an `annulus sidecar` process.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -8,40 +8,40 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::reaped::{Reaped, annulus, free_ports, tell_end_of};
+use super::child::{ChildGuard, annulus, free_ports, print_log_tail};
 use super::{Credentials, Http, Machine, until};
 
-/// How long a sidecar may take to answer, or to end.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Time limit for a sidecar to start or exit.
+const WAIT_LIMIT: Duration = Duration::from_secs(20);
 
-/// A sidecar, running or not, with ports and a file for its locks of its own.
+/// A sidecar process with its own ports and state file.
 pub struct Sidecar {
     endpoints: Vec<String>,
     owner: String,
     port: u16,
     folder: TempDir,
     environment: Vec<(&'static str, PathBuf)>,
-    process: Option<Reaped>,
+    process: Option<ChildGuard>,
 }
 
 impl Sidecar {
-    /// A sidecar that answers, of the store that has these members.
+    /// Starts a sidecar for these endpoints and waits until it is healthy.
     pub async fn of(endpoints: Vec<String>, owner: &str) -> Self {
         Self::with(endpoints, owner, Vec::new()).await
     }
 
-    /// The same on this machine.
+    /// Like [`Sidecar::of`], on a machine that can be suspended.
     pub async fn on(machine: &Machine, endpoints: Vec<String>, owner: &str) -> Self {
         Self::with(endpoints, owner, machine.environment().to_vec()).await
     }
 
-    /// A sidecar of a store with TLS.
+    /// Like [`Sidecar::of`], for a store with TLS.
     pub async fn with_credentials(endpoints: Vec<String>, owner: &str, credentials: &Credentials) -> Self {
         Self::with(endpoints, owner, credentials.environment()).await
     }
 
     async fn with(endpoints: Vec<String>, owner: &str, environment: Vec<(&'static str, PathBuf)>) -> Self {
-        let folder = TempDir::new().expect("a folder can be made");
+        let folder = TempDir::new().expect("create a directory");
         let (port, owner) = (free_ports(&[0, 1]), owner.to_owned());
         let mut sidecar = Self { endpoints, owner, port, folder, environment, process: None };
         sidecar.start();
@@ -49,9 +49,9 @@ impl Sidecar {
         sidecar
     }
 
-    /// Starts it, and waits for nothing.
+    /// Starts the process without waiting for it.
     pub fn start(&mut self) {
-        let log = File::options().create(true).append(true).open(self.log_path()).expect("a log can be made");
+        let log = File::options().create(true).append(true).open(self.log_path()).expect("open the log file");
         let child = annulus()
             .arg("sidecar")
             .args(["--listen", &self.address(), "--status-listen", &self.status_address()])
@@ -66,33 +66,33 @@ impl Sidecar {
             .stderr(log)
             .spawn()
             .expect("the binary runs");
-        self.process = Some(Reaped(child));
+        self.process = Some(ChildGuard(child));
     }
 
-    /// Waits until it answers.
+    /// Waits until `/healthz` returns 200.
     pub async fn until_healthy(&self) {
         let http = Http::default();
         let is_healthy =
-            async || http.get(&self.address(), "/healthz").await.ok().filter(|answer| answer.status == 200);
-        until("the sidecar answers", PATIENCE, is_healthy).await;
+            async || http.get(&self.address(), "/healthz").await.ok().filter(|response| response.status == 200);
+        until("the sidecar is healthy", WAIT_LIMIT, is_healthy).await;
     }
 
-    /// Where its application finds it.
+    /// Returns the address for applications.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Where others look at it.
+    /// Returns the address for probes and metrics.
     pub fn status_address(&self) -> String {
         format!("127.0.0.1:{}", self.port + 1)
     }
 
-    /// The file that names its locks.
+    /// Returns the path of the file in which the sidecar records its locks.
     pub fn state(&self) -> PathBuf {
         self.folder.path().join("locks.json")
     }
 
-    /// Its Unix socket.
+    /// Returns the path of the Unix socket.
     pub fn socket(&self) -> PathBuf {
         self.folder.path().join("socket")
     }
@@ -101,40 +101,40 @@ impl Sidecar {
         self.folder.path().join("log")
     }
 
-    /// What it has logged.
+    /// Returns the log so far.
     pub fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// Kills it (SIGKILL), and waits until it is gone.
+    /// Sends SIGKILL and waits until the process has exited.
     pub fn kill(&mut self) {
         self.process = None;
     }
 
-    /// Stops it in its tracks (SIGSTOP).
+    /// Pauses the process with SIGSTOP.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets it go on (SIGCONT).
+    /// Resumes the process with SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Ends it as whoever runs its pod does (SIGTERM).
+    /// Sends SIGTERM, as the kubelet does when a pod stops.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// Waits until it has ended.
-    pub async fn until_ended(&mut self) -> ExitStatus {
-        let process = self.process.as_mut().expect("it was started");
-        until("the sidecar ends", PATIENCE, async || process.ended()).await
+    /// Waits until the process exits.
+    pub async fn until_exited(&mut self) -> ExitStatus {
+        let process = self.process.as_mut().expect("the process was started");
+        until("the sidecar exits", WAIT_LIMIT, async || process.ended()).await
     }
 
-    /// Its process.
+    /// Returns the process id. Panics if the sidecar was killed.
     pub fn pid(&self) -> Pid {
-        Pid::from_child(&self.process.as_ref().expect("it runs").0)
+        Pid::from_child(&self.process.as_ref().expect("the process runs").0)
     }
 
     fn signal(&self, signal: Signal) {
@@ -146,7 +146,7 @@ impl Drop for Sidecar {
     fn drop(&mut self) {
         self.process = None;
         if std::thread::panicking() {
-            tell_end_of(&self.log_path());
+            print_log_tail(&self.log_path());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Commands for keys, with a real store: copies of keys, deleting by prefix, jobs that run once, and exit codes.
+//! Tests of the command line against a real store: export, import, delete by prefix, run-once jobs and exit codes.
 
 use std::fs;
 use std::process::{Child, Output};
@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use annulus_tests::processes::{Dev, Shell, until};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn keys_are_copied_deleted_and_restored_with_their_remaining_times() {
+async fn export_and_import_preserve_keys_and_ttls() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
     let shell = Shell { folder: folder.path(), ..dev.shell() };
@@ -37,19 +37,19 @@ async fn keys_are_copied_deleted_and_restored_with_their_remaining_times() {
     let restored = shell.run("scan p/0007 -o json", 0).0;
     let restored: serde_json::Value = serde_json::from_str(&restored).expect("JSON");
     assert!(restored["ttl_ms"].as_u64().is_some_and(|ttl_ms| (1..3_600_000).contains(&ttl_ms)), "{restored}");
-    assert!(shell.run("import copy --if-absent", 0).1.contains("left 2500 as they were"));
+    assert!(shell.run("import copy --if-absent", 0).1.contains("skipped 2500 that already existed"));
 }
 
 #[tokio::test]
-async fn an_import_that_waits_for_input_ends_at_ctrl_c() {
+async fn ctrl_c_stops_an_import_that_waits_for_input() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
     let shell = Shell { folder: folder.path(), ..dev.shell() };
     let mut import = shell.start("import -");
     let mut input = import.stdin.take().expect("a pipe");
     std::io::Write::write_all(&mut input, b"{\"key\":\"a\",\"value\":\"1\"}\n").expect("the command reads");
-    let is_there = async || shell.run("scan a", 0).0.contains('a').then_some(());
-    until("the line is imported although no other follows", PATIENCE, is_there).await;
+    let is_imported = async || shell.run("scan a", 0).0.contains('a').then_some(());
+    until("the line is imported although no other follows", WAIT_LIMIT, is_imported).await;
     let pid = rustix::process::Pid::from_child(&import);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("the command runs");
     let interrupted = Instant::now();
@@ -72,11 +72,15 @@ async fn a_job_runs_once_although_several_machines_start_it() {
     let outputs: Vec<Output> = outputs.collect();
     assert!(outputs.iter().all(|output| output.status.success()), "{outputs:?}");
     assert_eq!(outputs.iter().filter(|output| output.stdout == b"done\n").count(), 1);
-    assert_eq!(shells[1].run("lock night --once 1ms -- echo again", 0).0, "again\n", "the last success is longer ago");
+    assert_eq!(
+        shells[1].run("lock night --once 1ms -- echo again", 0).0,
+        "again\n",
+        "the last success is older than --once"
+    );
 }
 
 #[tokio::test]
-async fn scripts_can_tell_the_reasons_of_a_failure_apart() {
+async fn exit_codes_distinguish_failures() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
     let shell = Shell { folder: folder.path(), ..dev.shell() };
@@ -91,17 +95,17 @@ async fn scripts_can_tell_the_reasons_of_a_failure_apart() {
     shell.run(&format!("--endpoint 127.0.0.1:9 get a --endpoint {here}"), 0);
 }
 
-/// With a long `--timeout`, the command waited for the store although its lock was free for a long time.
+/// Regression test: with a long `--timeout`, the command kept waiting for the store long after its lease had expired.
 #[tokio::test]
-async fn a_job_ends_with_its_lease_if_the_store_no_longer_responds() {
+async fn a_job_stops_waiting_for_the_store_when_its_lease_expires() {
     let dev = Dev::ready().await;
     let folder = tempfile::tempdir().expect("a folder");
     let shell = Shell { folder: folder.path(), ..dev.shell() };
     let job = shell.start("lock job --ttl 5s --once 20h --timeout 2m -- sleep 2");
-    until("the lock is held", PATIENCE, async || shell.run("locks job", 0).0.contains("job").then_some(())).await;
-    (0..3).for_each(|place| dev.pause(place));
+    until("the lock is held", WAIT_LIMIT, async || shell.run("locks job", 0).0.contains("job").then_some(())).await;
+    (0..3).for_each(|index| dev.pause(index));
     let paused = Instant::now();
     let output = job.wait_with_output().expect("the command ends");
-    (0..3).for_each(|place| dev.resume(place));
+    (0..3).for_each(|index| dev.resume(index));
     assert!(output.status.success() && paused.elapsed() < Duration::from_secs(20), "{output:?} {:?}", paused.elapsed());
 }

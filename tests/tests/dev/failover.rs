@@ -1,26 +1,25 @@
-//! How long writes are not possible when a member dies.
+//! Measures how long writes are unavailable after a member is killed.
 //!
-//! The bar is a median of 1 s and a 99th percentile of 2 s on a quiet machine; what is asserted is looser, so that the test
-//! tells a broken store from a busy machine.
+//! The target on an idle machine is a median of 1 s and a 99th percentile of 2 s. The asserted bound is higher, so that
+//! a busy machine does not fail the test.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use annulus_client::{Client, MemberId, Ring};
-use annulus_tests::processes::{Dev, Http, tell, until};
+use annulus_tests::processes::{Dev, Http, print_note, until};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-/// Longest that writes may not be possible.
+/// Maximum time without writes.
 const BOUND: Duration = Duration::from_secs(10);
-/// How long a store may take to be as it was before a kill.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for the store to recover fully from a kill.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a writer leaves a store alone that has refused it.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 #[tokio::test]
-async fn writes_go_on_soon_after_a_leader_was_killed() {
+async fn writes_resume_soon_after_a_leader_is_killed() {
     let kills = std::env::var("ANNULUS_KILLS").map_or(3, |text| text.parse().expect("ANNULUS_KILLS is a number"));
     let mut dev = Dev::ready().await;
     let keys = keys_of_all_partitions(settled_ring(&dev).await.as_ref());
@@ -35,7 +34,7 @@ async fn writes_go_on_soon_after_a_leader_was_killed() {
     }
     gaps.sort_unstable();
     let at = |part: f64| gaps[((gaps.len() as f64 * part).ceil() as usize).clamp(1, gaps.len()) - 1];
-    tell(format!(
+    print_note(format!(
         "failover of all partitions that a killed member led, {kills} kills of {} to {} partitions: median {:.3?}, \
          p90 {:.3?}, p99 {:.3?}, longest {:.3?}",
         led.iter().min().expect("there was a kill"),
@@ -48,64 +47,64 @@ async fn writes_go_on_soon_after_a_leader_was_killed() {
     assert!(at(1.0) <= BOUND);
 }
 
-/// Kills a leader, and tells how long it takes until all keys that it led can be written through the others.
+/// Kills a leader. Returns the time until all its keys can be written through the other members.
 async fn measure(dev: &mut Dev, leader: MemberId, keys: Vec<String>) -> Duration {
     let leader = leader.to_string();
     let members = dev.members();
-    let place = members.iter().position(|member| member.id == leader).expect("the leader is a member");
+    let index = members.iter().position(|member| member.id == leader).expect("the leader is a member");
     let others: Vec<String> =
         members.iter().filter(|member| member.id != leader).map(|member| member.client_address.clone()).collect();
     let http = Http::default();
-    // Connections that are there already: what is measured is the store.
+    // Connect first, so that connection setup is not measured.
     for address in &others {
-        until("a member answers", PATIENCE, async || http.get(address, "/healthz").await.ok()).await;
+        until("a member responds", WAIT_LIMIT, async || http.get(address, "/healthz").await.ok()).await;
     }
-    let killed = dev.kill(place);
+    let killed = dev.kill(index);
     let began = Instant::now();
     let write = async |(number, key): (usize, String)| {
         let address = &others[number % others.len()];
-        let mut told = Vec::new();
+        let mut errors = Vec::new();
         loop {
-            let answer = match http.put(address, &key, "value").await {
-                Ok(answer) if matches!(answer.status, 201 | 204) => return,
-                Ok(answer) => answer.text(),
+            let response = match http.put(address, &key, "value").await {
+                Ok(response) if matches!(response.status, 201 | 204) => return,
+                Ok(response) => response.text(),
                 Err(failure) => failure.to_string(),
             };
-            told.push(format!("{:.3?}: {answer}", began.elapsed()));
+            errors.push(format!("{:.3?}: {response}", began.elapsed()));
             if began.elapsed() > BOUND {
                 let views = join_all(members.iter().map(|member| view(&http, &member.client_address, &key))).await;
-                panic!("{key} can't be written through {address}: {told:#?}\nits partition: {views:#?}");
+                panic!("{key} can't be written through {address}: {errors:#?}\nits partition: {views:#?}");
             }
             sleep(RETRY_PAUSE).await;
         }
     };
     join_all(keys.into_iter().enumerate().map(write)).await;
     let gap = began.elapsed();
-    dev.until_back(place, killed).await;
+    dev.until_restarted(index, killed).await;
     gap
 }
 
-/// How a member sees the partition of a key, for whoever has to find out what went wrong.
+/// Describes a member's view of a key's partition, for failure messages.
 async fn view(http: &Http, address: &str, key: &str) -> String {
-    let client = Client::builder([address]).build().expect("the address is one");
+    let client = Client::builder([address]).build().expect("the address is valid");
     let seen = client
         .ring()
         .await
         .map(|ring| format!("{:?} {:?}", ring.partition_of(key.as_bytes()), ring.assignment_of(key.as_bytes())));
-    let ready = http.get(address, "/readyz").await.map(|answer| answer.text());
+    let ready = http.get(address, "/readyz").await.map(|response| response.text());
     format!("{address}: {seen:?}, {ready:?}")
 }
 
-/// The ring when every member is ready and leads its share again.
+/// Waits until all members are ready and leadership is balanced, and returns the ring.
 async fn settled_ring(dev: &Dev) -> Arc<Ring> {
     let http = Http::default();
-    until("every member leads its share", PATIENCE, async || {
+    until("every member leads its share", WAIT_LIMIT, async || {
         for address in dev.addresses() {
             if !http.ready(&address).await {
                 return None;
             }
         }
-        let client = Client::builder([dev.address(0)]).build().expect("the address is one");
+        let client = Client::builder([dev.address(0)]).build().expect("the address is valid");
         let ring = client.ring().await.ok()?;
         let partitions = ring.assignments().len();
         let leads = |id| ring.assignments().iter().filter(|assignment| assignment.leader == Some(id)).count();

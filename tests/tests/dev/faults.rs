@@ -1,85 +1,87 @@
-//! Members are killed, stopped and cut short under load. Each test ends with a look at everything that any client was told:
-//! nothing that was acknowledged is lost, no read is stale, and every member tells the same.
+//! Kills and pauses members under load. Each test then checks the history: no acknowledged write is lost, no read is
+//! stale, and all members return the same data.
 
 use std::time::{Duration, Instant};
 
 use annulus_client::{Client, MemberId};
-use annulus_tests::processes::{Dev, History, Http, Load, tell, until};
+use annulus_tests::processes::{Dev, History, Http, Load, print_note, until};
 
-/// How long a new leader may take.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a member is stopped: six times as long as a lease could last.
+/// Time limit for electing a new leader.
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
+/// Six times the maximum leader lease.
 const PAUSE: Duration = Duration::from_secs(3);
 
-fn assert_true(what: &str, history: &History) {
+fn assert_linearizable(what: &str, history: &History) {
     assert_eq!(history.violations(), []);
     let (acknowledged, unknown) = history.counts();
-    tell(format!("{what}: {acknowledged} writes acknowledged, {unknown} of unknown fate, all accounted for"));
+    print_note(format!(
+        "{what}: {acknowledged} writes acknowledged, {unknown} with unknown outcome, all accounted for"
+    ));
 }
 
 #[tokio::test]
-async fn members_killed_under_load_come_back_and_nothing_acknowledged_is_lost() {
+async fn killing_members_loses_no_acknowledged_write() {
     let mut dev = Dev::ready().await;
     let load = Load::begin(&dev);
-    load.more(200).await;
-    for place in 0..3 {
-        let killed = dev.kill(place);
-        load.more(100).await;
-        dev.until_back(place, killed).await;
-        load.more(100).await;
+    load.until_progress(200).await;
+    for index in 0..3 {
+        let killed = dev.kill(index);
+        load.until_progress(100).await;
+        dev.until_restarted(index, killed).await;
+        load.until_progress(100).await;
     }
-    assert_true("three members killed in turn", &load.end().await);
-    assert!(dev.output().contains("node-1 (pid "), "dev says who died: {}", dev.output());
+    assert_linearizable("three members killed in turn", &load.end().await);
+    assert!(dev.output().contains("node-1 (pid "), "dev must report the exit: {}", dev.output());
 }
 
 #[tokio::test]
-async fn everything_killed_at_once_under_load_starts_again_with_all_that_was_acknowledged() {
+async fn killing_all_processes_loses_no_acknowledged_write() {
     let mut dev = Dev::ready().await;
     let load = Load::begin(&dev);
     for _ in 0..2 {
-        load.more(300).await;
+        load.until_progress(300).await;
         dev.kill_everything();
         dev.start();
         dev.until_ready().await;
     }
-    load.more(100).await;
-    assert_true("everything killed twice", &load.end().await);
+    load.until_progress(100).await;
+    assert_linearizable("everything killed twice", &load.end().await);
 }
 
-/// The stopped member wakes up as a leader who knows of nothing, with questions waiting at its door.
+/// When the member resumes, it still considers itself the leader, and reads are already waiting in its sockets.
 #[tokio::test]
-async fn a_leader_that_wakes_from_a_long_stop_answers_no_read_from_the_past() {
+async fn a_resumed_leader_serves_no_stale_reads() {
     let mut dev = Dev::ready().await;
     let mut load = Load::begin(&dev);
-    load.more(200).await;
-    let (place, led) = leader_of_most(&dev).await;
-    let member = dev.members().swap_remove(place);
+    load.until_progress(200).await;
+    let (index, led) = leader_of_most(&dev).await;
+    let member = dev.members().swap_remove(index);
     let id = member.id.parse().expect("dev.json has member ids");
 
     let stopped_at = Instant::now();
-    dev.pause(place);
-    let other = dev.address((place + 1) % 3);
-    until("others lead what the stopped member led", PATIENCE, async || {
+    dev.pause(index);
+    let other = dev.address((index + 1) % 3);
+    until("other members take over leadership", WAIT_LIMIT, async || {
         (led_by(&other, id).await == Some(0)).then_some(())
     })
     .await;
-    load.more(200).await;
-    until("the stop is long", PATIENCE, async || (stopped_at.elapsed() >= PAUSE).then_some(())).await;
+    load.until_progress(200).await;
+    until("the pause is over", WAIT_LIMIT, async || (stopped_at.elapsed() >= PAUSE).then_some(())).await;
     let http = Http::default();
     for key in Load::hot_keys().iter().cycle().take(64) {
-        load.ask(&http, &member.client_address, key);
+        load.spawn_read(&http, &member.client_address, key);
     }
-    // A put that begins after these questions is answered before they are: then they have all been sent.
-    load.more(20).await;
-    dev.resume(place);
-    load.more(200).await;
+    // Once later puts have completed, all these reads have been sent.
+    load.until_progress(20).await;
+    dev.resume(index);
+    load.until_progress(200).await;
     dev.until_ready().await;
-    assert_true(&format!("a leader of {led} hot keys stopped for {PAUSE:?}"), &load.end().await);
+    assert_linearizable(&format!("a leader of {led} hot keys stopped for {PAUSE:?}"), &load.end().await);
 }
 
-/// Its connections stay open, and nothing comes on them.
+/// The connections of a paused member stay open, but it sends nothing.
 #[tokio::test]
-async fn a_member_that_hangs_is_passed_by_whoever_is_asked() {
+async fn all_members_route_around_a_hung_member() {
     let mut dev = Dev::new().await;
     dev.set_members(5);
     dev.start();
@@ -87,44 +89,47 @@ async fn a_member_that_hangs_is_passed_by_whoever_is_asked() {
     let http = Http::default();
     let keys: Vec<String> = (0..64).map(|number| format!("key-{number}")).collect();
     for key in &keys {
-        let put = http.put(&dev.address(0), key, "value").await.expect("an answer");
+        let put = http.put(&dev.address(0), key, "value").await.expect("a response");
         assert_eq!(put.status, 201, "{}", put.text());
     }
     dev.pause(4);
     let began = Instant::now();
-    for place in 0..4 {
+    for index in 0..4 {
         for key in &keys {
             let path = format!("/v1/kv/{key}?timeout=1s");
-            until("every key is read through every member", PATIENCE, async || {
-                let got = http.get(&dev.address(place), &path).await.ok()?;
+            until("every key is read through every member", WAIT_LIMIT, async || {
+                let got = http.get(&dev.address(index), &path).await.ok()?;
                 (got.status == 200).then_some(())
             })
             .await;
         }
     }
     let took = began.elapsed();
-    tell(format!("with one of five members stopped all keys were read through each of the others within {took:.1?}"));
-    assert!(took < PATIENCE, "{took:?}");
+    print_note(format!(
+        "with one of five members stopped all keys were read through each of the others within {took:.1?}"
+    ));
+    assert!(took < WAIT_LIMIT, "{took:?}");
     dev.resume(4);
     dev.until_ready().await;
 }
 
-/// The place of the member that leads most of the hot keys, and how many it leads.
+/// Returns the index of the member that leads the most hot keys, and the number of those keys.
 async fn leader_of_most(dev: &Dev) -> (usize, usize) {
     let mut leaders = Vec::new();
-    for (place, member) in dev.members().iter().enumerate() {
+    for (index, member) in dev.members().iter().enumerate() {
         let id = member.id.parse().expect("dev.json has member ids");
-        let led = until("hot keys have leaders", PATIENCE, async || led_by(&member.client_address, id).await).await;
-        leaders.push((led, place));
+        let led = until("hot keys have leaders", WAIT_LIMIT, async || led_by(&member.client_address, id).await).await;
+        leaders.push((led, index));
     }
-    let (led, place) = leaders.into_iter().max().expect("there are members");
-    assert!(led > 0, "somebody leads {:?}", Load::hot_keys());
-    (place, led)
+    let (led, index) = leaders.into_iter().max().expect("there are members");
+    assert!(led > 0, "no member leads {:?}", Load::hot_keys());
+    (index, led)
 }
 
-/// How many hot keys `leader` leads, as the member at `address` knows it; `None` while it knows no leader for one of them.
+/// Counts the hot keys that `leader` leads, according to the member at `address`. Returns `None` if a leader is
+/// unknown.
 async fn led_by(address: &str, leader: MemberId) -> Option<usize> {
-    let client = Client::builder([address]).build().expect("the address is one");
+    let client = Client::builder([address]).build().expect("the address is valid");
     let ring = client.ring().await.ok()?;
     let leaders = Load::hot_keys().into_iter().map(|key| ring.assignment_of(key.as_bytes()).leader);
     let leaders = leaders.collect::<Option<Vec<_>>>()?;

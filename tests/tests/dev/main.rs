@@ -1,18 +1,17 @@
-//! The store as a person starts it: `annulus dev`, the real binary, real processes, real disks.
+//! Tests of `annulus dev`, with real processes and disks.
 //!
-//! - [`session`]: what the README promises of a store that is well.
-//! - [`faults`]: members are killed, stopped and cut short under load; nothing that was acknowledged is lost, no read is
-//!   stale.
-//! - [`start_and_end`]: how `dev` starts, ends, and refuses to start.
-//! - [`commands`]: copies of keys, jobs that run once, and exit codes.
+//! - [`session`]: the README's requests against a healthy store.
+//! - [`faults`]: members are killed and paused under load.
+//! - [`start_and_stop`]: startup, shutdown and startup errors.
+//! - [`commands`]: export, import, run-once jobs and exit codes.
 //! - [`tls`]: `--tls`, certificates, access rules and tokens.
-//! - [`failover`]: how long writes are not possible when a member dies. `ANNULUS_KILLS` says how often to measure.
+//! - [`failover`]: write downtime after a member is killed. `ANNULUS_KILLS` sets the number of samples.
 //!
-//! The stores run one at a time. The binary is the one that was built beside these tests, or `ANNULUS_BIN`.
+//! Only one store runs at a time. The tests use `ANNULUS_BIN`, or else the binary in their target directory.
 
 mod commands;
 mod failover;
 mod faults;
 mod session;
-mod start_and_end;
+mod start_and_stop;
 mod tls;

@@ -1,32 +1,38 @@
-//! What the README promises of a store that is well, over plain HTTP and through every member.
+//! The README's requests against a healthy store, over plain HTTP and through every member.
 
 use std::time::Duration;
 
-use annulus_tests::processes::{Answer, Dev, Http, until};
+use annulus_tests::processes::{Dev, Http, HttpResponse, until};
 use bytes::Bytes;
 use http::Method;
 
-/// A request with a body and at most one header.
-async fn ask(method: Method, address: &str, path: &str, header: Option<(&str, &str)>, body: &'static str) -> Answer {
+/// Sends a request with a body and at most one header.
+async fn request(
+    method: Method,
+    address: &str,
+    path: &str,
+    header: Option<(&str, &str)>,
+    body: &'static str,
+) -> HttpResponse {
     let headers: Vec<(&str, &str)> = header.into_iter().collect();
-    let answer = Http::default().send(method, address, path, &headers, body).await;
-    answer.unwrap_or_else(|failure| panic!("{path}: {failure}"))
+    let response = Http::default().send(method, address, path, &headers, body).await;
+    response.unwrap_or_else(|failure| panic!("{path}: {failure}"))
 }
 
-async fn get(address: &str, path: &str) -> Answer {
-    ask(Method::GET, address, path, None, "").await
+async fn get(address: &str, path: &str) -> HttpResponse {
+    request(Method::GET, address, path, None, "").await
 }
 
 #[tokio::test]
-async fn what_one_member_is_told_every_member_tells() {
+async fn a_write_through_one_member_is_visible_through_all() {
     let dev = Dev::ready().await;
     let mut version = 0;
     for (number, address) in dev.addresses().iter().enumerate() {
         let value = ["hello", "hi", "good day"][number];
-        let put = ask(Method::PUT, address, "/v1/kv/greeting", None, value).await;
+        let put = request(Method::PUT, address, "/v1/kv/greeting", None, value).await;
         assert_eq!(put.status, if number == 0 { 201 } else { 204 });
         assert!(put.version() > Some(version), "versions rise: {put:?}");
-        version = put.version().expect("a put is answered with its version");
+        version = put.version().expect("the response has a version");
         for other in dev.addresses() {
             let got = get(&other, "/v1/kv/greeting").await;
             assert_eq!((got.status, &*got.text(), got.version()), (200, value, Some(version)));
@@ -36,58 +42,61 @@ async fn what_one_member_is_told_every_member_tells() {
 }
 
 #[tokio::test]
-async fn conditions_hold_writes_and_reads_to_a_version() {
+async fn conditional_requests_compare_versions() {
     let dev = Dev::ready().await;
     let [first, second, third] = dev.addresses().try_into().expect("there are three members");
     let path = "/v1/kv/greeting";
     let absent = Some(("if-none-match", "*"));
-    let created = ask(Method::PUT, &first, path, absent, "hello").await;
+    let created = request(Method::PUT, &first, path, absent, "hello").await;
     assert_eq!(created.status, 201);
     let etag = created.header("etag").to_owned();
-    let again = ask(Method::PUT, &second, path, absent, "hello").await;
+    let again = request(Method::PUT, &second, path, absent, "hello").await;
     assert_eq!((again.status, again.header("etag")), (412, &*etag));
     assert_eq!(again.header("content-type"), "application/problem+json");
-    assert_eq!(ask(Method::GET, &third, path, Some(("if-none-match", &etag)), "").await.status, 304);
+    assert_eq!(request(Method::GET, &third, path, Some(("if-none-match", &etag)), "").await.status, 304);
 
-    let replaced = ask(Method::PUT, &third, path, Some(("if-match", &etag)), "hi").await;
+    let replaced = request(Method::PUT, &third, path, Some(("if-match", &etag)), "hi").await;
     assert_eq!(replaced.status, 204);
-    let late = ask(Method::PUT, &first, path, Some(("if-match", &etag)), "late").await;
+    let late = request(Method::PUT, &first, path, Some(("if-match", &etag)), "late").await;
     assert_eq!((late.status, late.header("etag")), (412, replaced.header("etag")));
     assert_eq!(get(&second, path).await.text(), "hi");
 
-    assert_eq!(ask(Method::DELETE, &first, path, Some(("if-match", &etag)), "").await.status, 412);
-    assert_eq!(ask(Method::DELETE, &second, path, Some(("if-match", replaced.header("etag"))), "").await.status, 204);
-    assert_eq!(ask(Method::DELETE, &third, path, None, "").await.status, 404);
+    assert_eq!(request(Method::DELETE, &first, path, Some(("if-match", &etag)), "").await.status, 412);
+    assert_eq!(
+        request(Method::DELETE, &second, path, Some(("if-match", replaced.header("etag"))), "").await.status,
+        204
+    );
+    assert_eq!(request(Method::DELETE, &third, path, None, "").await.status, 404);
     for address in [&first, &second, &third] {
         assert_eq!(get(address, path).await.status, 404);
     }
-    let back = ask(Method::PUT, &first, path, None, "back").await;
+    let back = request(Method::PUT, &first, path, None, "back").await;
     assert!(back.status == 201 && back.version() > replaced.version(), "versions rise across a delete: {back:?}");
 }
 
 #[tokio::test]
-async fn a_key_with_a_time_to_live_goes_away_by_itself() {
+async fn a_key_expires_after_its_ttl() {
     let dev = Dev::ready().await;
-    let put = ask(Method::PUT, &dev.address(0), "/v1/kv/session/7?ttl=300ms", None, "x").await;
+    let put = request(Method::PUT, &dev.address(0), "/v1/kv/session/7?ttl=300ms", None, "x").await;
     assert_eq!(put.status, 201);
-    until("the key goes away", Duration::from_secs(10), async || {
+    until("the key expires", Duration::from_secs(10), async || {
         (get(&dev.address(1), "/v1/kv/session/7").await.status == 404).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
-async fn keys_of_all_partitions_are_listed_in_order_page_by_page_through_every_member() {
+async fn every_member_lists_all_keys_in_order_across_pages() {
     let dev = Dev::ready().await;
     let http = Http::default();
     let keys: Vec<String> = (0..300).map(|number| format!("list/{number:03}")).collect();
     for (number, key) in keys.iter().enumerate() {
-        let put = http.put(&dev.address(number % 3), key, format!("value of {key}")).await.expect("it is answered");
+        let put = http.put(&dev.address(number % 3), key, format!("value of {key}")).await.expect("a response");
         assert_eq!(put.status, 201, "{key}: {}", put.text());
     }
     // Neighbours of the prefix on either side.
     for key in ["list", "list.", "list0"] {
-        assert_eq!(http.put(&dev.address(0), key, Bytes::new()).await.expect("it is answered").status, 201);
+        assert_eq!(http.put(&dev.address(0), key, Bytes::new()).await.expect("a response").status, 201);
     }
     for address in dev.addresses() {
         let (mut found, mut pages, mut cursor) = (Vec::new(), 0, String::new());
@@ -112,7 +121,7 @@ async fn keys_of_all_partitions_are_listed_in_order_page_by_page_through_every_m
 }
 
 #[tokio::test]
-async fn every_member_tells_the_same_ring_and_how_it_is() {
+async fn every_member_serves_the_ring_probes_and_metrics() {
     let dev = Dev::ready().await;
     let ids: Vec<String> = dev.members().into_iter().map(|member| member.id).collect();
     for address in dev.addresses() {
@@ -125,18 +134,22 @@ async fn every_member_tells_the_same_ring_and_how_it_is() {
         assert_eq!((ring["partitions"].as_u64(), ring["replication_factor"].as_u64()), (Some(128), Some(3)));
         let members = ring["members"].as_array().expect("a ring has members");
         assert_eq!(members.len(), 3);
-        for place in dev.members() {
-            let member = members.iter().find(|member| member["id"] == place.id).expect("every member is listed");
-            assert_eq!((member["name"].as_str(), member["state"].as_str()), (Some(&*place.name), Some("active")));
-            assert_eq!(member["client_address"], place.client_address);
+        for expected in dev.members() {
+            let member = members.iter().find(|member| member["id"] == expected.id).expect("every member is listed");
+            assert_eq!((member["name"].as_str(), member["state"].as_str()), (Some(&*expected.name), Some("active")));
+            assert_eq!(member["client_address"], expected.client_address);
         }
         let assignments = ring["assignments"].as_array().expect("a ring has assignments");
         assert_eq!(assignments.len(), 128);
         for (number, assignment) in assignments.iter().enumerate() {
             assert_eq!(assignment["partition"].as_u64(), Some(number as u64));
-            let replicas: Vec<&str> =
-                assignment["replicas"].as_array().expect("it has").iter().filter_map(|id| id.as_str()).collect();
-            assert!(ids.iter().all(|id| replicas.contains(&&**id)), "three of three hold it: {assignment}");
+            let replicas: Vec<&str> = assignment["replicas"]
+                .as_array()
+                .expect("an assignment has replicas")
+                .iter()
+                .filter_map(|id| id.as_str())
+                .collect();
+            assert!(ids.iter().all(|id| replicas.contains(&&**id)), "every member must have a replica: {assignment}");
         }
 
         assert_eq!(get(&address, "/healthz").await.status, 200);
@@ -150,13 +163,13 @@ async fn every_member_tells_the_same_ring_and_how_it_is() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_request_is_said_as_a_problem() {
+async fn invalid_requests_return_problem_details() {
     let dev = Dev::ready().await;
     for (path, status) in [("/v1/kv/", 400), ("/v1/kv?limit=-1", 400), ("/v1/nothing", 404), ("/v1/kv/absent", 404)] {
-        let answer = get(&dev.address(2), path).await;
-        assert_eq!(answer.status, status, "{path}: {}", answer.text());
-        assert_eq!(answer.header("content-type"), "application/problem+json");
-        let problem = answer.json();
+        let response = get(&dev.address(2), path).await;
+        assert_eq!(response.status, status, "{path}: {}", response.text());
+        assert_eq!(response.header("content-type"), "application/problem+json");
+        let problem = response.json();
         assert!(problem["type"].is_string() && problem["detail"].is_string(), "{path}: {problem}");
     }
 }

@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use annulus_tests::processes::{Credentials, Dev, Load, Shape, Shell, annulus, until};
+use annulus_tests::processes::{Credentials, Dev, Load, LoadConfig, Shell, annulus, until};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 const ORDERS: &str = "spec:
   cluster: demo
   subjects: [{serviceAccount: orders}, {user: alice}]
@@ -17,7 +17,7 @@ const ORDERS: &str = "spec:
 ";
 
 #[tokio::test]
-async fn a_user_has_the_rights_of_the_rules_as_soon_as_a_command_returns() {
+async fn access_changes_apply_before_the_command_returns() {
     let dev = Dev::ready_with_tls().await;
     let admin = dev.shell();
     let alice = admin.add_user("alice");
@@ -82,27 +82,27 @@ async fn wrong_credentials_fail_with_their_cause() {
     let url = dev.members().remove(0).client_url.expect("a URL");
     let mut with_system_roots = annulus();
     with_system_roots.env("SSL_CERT_FILE", ca).args(["scan", "-e", &url, "--token-file"]).arg(token_file);
-    assert!(with_system_roots.status().expect("it runs").success());
+    assert!(with_system_roots.status().expect("the process runs").success());
 }
 
 #[tokio::test]
 async fn no_request_fails_while_the_token_and_the_certificates_are_renewed() {
     let dev = Dev::ready_with_tls().await;
     let admin = dev.shell();
-    let shape =
-        Shape { addresses: dev.addresses(), each_member: false, watches: false, pause: Duration::from_millis(10) };
-    let load = Load::with_credentials(shape, dev.credentials());
-    load.more(20).await;
+    let load_config =
+        LoadConfig { addresses: dev.addresses(), each_member: false, watches: false, pause: Duration::from_millis(10) };
+    let load = Load::with_credentials(load_config, dev.credentials());
+    load.until_progress(20).await;
     fs::copy(dev.data().join("tls/admin.token"), admin.folder.join("old.token")).expect("a copy");
     admin.run("access token create dev-admin --file store/tls/admin.token --overlap 5s", 0);
     admin.run("certs --dir store/tls --renew --lifetime 1d", 0);
-    until("the old token expires", PATIENCE, async || {
-        load.more(20).await;
-        let ended = admin.start("ring --token-file old.token").wait_with_output().expect("it ends");
+    until("the old token expires", WAIT_LIMIT, async || {
+        load.until_progress(20).await;
+        let ended = admin.start("ring --token-file old.token").wait_with_output().expect("the command exits");
         (!ended.status.success()).then_some(())
     })
     .await;
-    load.more(20).await;
+    load.until_progress(20).await;
     admin.check("access token list", 0, "expired");
     admin.check("status", 0, "The certificate of node-1 expires at");
     assert_eq!(load.calls().failed, Vec::<String>::new());
@@ -110,7 +110,7 @@ async fn no_request_fails_while_the_token_and_the_certificates_are_renewed() {
 }
 
 #[tokio::test]
-async fn plain_data_gets_tls_and_keeps_it() {
+async fn an_existing_store_switches_to_tls_permanently() {
     let mut dev = Dev::ready().await;
     let shell = dev.shell();
     shell.run("put greeting hello", 0);
@@ -122,7 +122,7 @@ async fn plain_data_gets_tls_and_keeps_it() {
     shell.check("security set --tls-members Accept --timeout 3s", 4, "has no certificate");
     dev.set_tls(true);
     for members in [3, 4] {
-        dev.interrupt(PATIENCE).await;
+        dev.interrupt(WAIT_LIMIT).await;
         dev.set_members(members);
         dev.start();
         dev.until_ready().await;
@@ -133,7 +133,7 @@ async fn plain_data_gets_tls_and_keeps_it() {
     admin.check("security set --tls-members Off", 1, "can't be reverted");
     admin.check("security set --clients Open --tls-clients Optional", 0, "clients: Open");
     Shell { credentials: Credentials::default(), ..admin }.check("get greeting", 0, "hello");
-    dev.interrupt(PATIENCE).await;
+    dev.interrupt(WAIT_LIMIT).await;
     dev.set_tls(false);
     let (ended, output) = dev.start_another().await;
     assert!(ended.code() == Some(1) && output.contains("Start it with --tls"), "{output}");
@@ -149,13 +149,13 @@ async fn the_rules_of_a_file_apply_only_with_tls() {
     dev.until_ready().await;
     assert!(dev.output().contains("access rules apply only with --tls"), "{}", dev.output());
     dev.shell().run("put orders/1 one", 0);
-    dev.interrupt(PATIENCE).await;
+    dev.interrupt(WAIT_LIMIT).await;
 
     dev.set_tls(true);
     dev.start();
     dev.until_ready().await;
     dev.shell().add_user("alice").check("get orders/1", 0, "one");
     dev.set_file(cluster);
-    until("the rule is deleted", PATIENCE, async || dev.output().contains("rules are in effect").then_some(())).await;
+    until("the rule is deleted", WAIT_LIMIT, async || dev.output().contains("rules are in effect").then_some(())).await;
     dev.shell().check("get orders/1 --token-file alice.token", 1, "403");
 }

@@ -1,26 +1,25 @@
-//! What an operation costs on this machine, as a store grows. More members are more processes, which share the processors;
-//! to tell what that costs from what a larger store costs, a store is measured against smaller ones that together have as
-//! many members and the same load.
+//! Measures CPU time per operation as a store grows. More members also means more processes that compete for the CPUs.
+//! To separate the two effects, compare one store with several smaller stores that have the same total members and
+//! load.
 //!
-//! - `ANNULUS_GROWTH="9/3 3+3+3/3"`: what to measure in turn: stores of so many members, at once, under so many load
-//!   processes (in all 43 clients for each member). Without it nothing is measured.
-//! - `ANNULUS_SECS=8`: for how long each load runs (5 without).
+//! - `ANNULUS_GROWTH="9/3 3+3+3/3"`: setups to measure, each as `SIZES/LOAD_PROCESSES`. Stores joined with `+` run at
+//!   the same time. There are 43 clients per member. If the variable is unset, nothing is measured.
+//! - `ANNULUS_SECS=8`: duration of each load (default: 5).
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use annulus_tests::processes::{annulus, free_ports, tell, until};
+use annulus_tests::processes::{annulus, free_ports, print_note, until};
 use rustix::param::clock_ticks_per_second;
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// Clients for each member.
 const CLIENTS: usize = 43;
-/// How long a store may take to answer.
 const STARTED_WITHIN: Duration = Duration::from_secs(20);
 
-/// A store, ended when this is dropped.
+/// An `annulus dev` process that is stopped on drop.
 struct Store {
     members: usize,
     endpoint: String,
@@ -30,7 +29,7 @@ struct Store {
 
 impl Store {
     async fn start(members: usize) -> Self {
-        let folder = TempDir::with_prefix("annulus-").expect("a temporary folder can be made");
+        let folder = TempDir::with_prefix("annulus-").expect("create a temporary directory");
         let count = u16::try_from(members).expect("few members");
         let offsets: Vec<u16> = (0..count).flat_map(|member| [0, 100, 200].map(|port| port + member)).collect();
         let port = free_ports(&offsets);
@@ -52,7 +51,7 @@ impl Store {
         store
     }
 
-    /// Its members' processes.
+    /// Returns the process ids of the members.
     fn processes(&self) -> Vec<u32> {
         let dev = self.dev.id();
         let tasks = fs::read_dir(format!("/proc/{dev}/task")).expect("dev runs");
@@ -74,11 +73,11 @@ impl Drop for Store {
     }
 }
 
-/// Seconds of processor that these processes have used.
-fn processor_time(processes: &[u32]) -> f64 {
+/// Returns the total CPU time of these processes in seconds.
+fn cpu_time(processes: &[u32]) -> f64 {
     let ticks = processes.iter().map(|pid| {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("a member runs");
-        // Behind the name, which ends with a bracket: user and system time are the fields 14 and 15 of all.
+        // User and system time are fields 14 and 15. Count from the parenthesis that ends the process name.
         let fields: Vec<&str> = stat.rsplit_once(')').expect("a name").1.split_whitespace().collect();
         fields[11].parse::<u64>().expect("ticks") + fields[12].parse::<u64>().expect("ticks")
     });
@@ -93,18 +92,18 @@ fn load(operation: &str, clients: usize, endpoint: &str) -> Command {
     load
 }
 
-/// Operations that were answered, by what a load has reported.
-fn answered(report: &[u8]) -> u64 {
+/// Returns the number of completed operations in a report of `annulus bench`.
+fn completed_operations(report: &[u8]) -> u64 {
     let report: Value = serde_json::from_slice(report).expect("a load reports");
     assert_eq!(report["errors"], serde_json::json!({}), "nothing fails");
     let operations = report["operations"].as_object().expect("by operation");
     operations.values().map(|operation| operation["count"].as_u64().expect("a count")).sum()
 }
 
-async fn measure(what: &str) {
-    let (sizes, loads) = what.split_once('/').expect("such as 3+3+3/3");
-    let loads: usize = loads.parse().expect("how many loads");
-    let sizes: Vec<usize> = sizes.split('+').map(|size| size.parse().expect("how many members")).collect();
+async fn measure(setup: &str) {
+    let (sizes, loads) = setup.split_once('/').expect("such as 3+3+3/3");
+    let loads: usize = loads.parse().expect("a number of load processes");
+    let sizes: Vec<usize> = sizes.split('+').map(|size| size.parse().expect("a number of members")).collect();
     let mut stores = Vec::new();
     for members in sizes {
         stores.push(Store::start(members).await);
@@ -112,21 +111,23 @@ async fn measure(what: &str) {
     let processes: Vec<u32> = stores.iter().flat_map(Store::processes).collect();
     for operation in ["put", "get"] {
         let clients = CLIENTS * processes.len() / loads;
-        let before = processor_time(&processes);
+        let before = cpu_time(&processes);
         let running: Vec<Child> = (0..loads)
             .map(|at| load(operation, clients, &stores[at % stores.len()].endpoint).spawn().expect("a load starts"))
             .collect();
-        let done: u64 =
-            running.into_iter().map(|load| answered(&load.wait_with_output().expect("it ends").stdout)).sum();
-        let used = processor_time(&processes) - before;
-        tell(format!("{what}: {:.0} {operation}s for each second of processor", done as f64 / used));
+        let done: u64 = running
+            .into_iter()
+            .map(|load| completed_operations(&load.wait_with_output().expect("the command exits").stdout))
+            .sum();
+        let used = cpu_time(&processes) - before;
+        print_note(format!("{setup}: {:.0} {operation}s per CPU second", done as f64 / used));
     }
 }
 
 #[tokio::test]
 async fn growth_on_this_machine() {
-    let Ok(what) = std::env::var("ANNULUS_GROWTH") else { return };
-    for what in what.split_whitespace() {
-        measure(what).await;
+    let Ok(setup) = std::env::var("ANNULUS_GROWTH") else { return };
+    for setup in setup.split_whitespace() {
+        measure(setup).await;
     }
 }

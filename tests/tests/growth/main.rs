@@ -1,7 +1,7 @@
-//! What an operation costs as a store grows.
+//! Measures the cost per operation as a store grows.
 //!
-//! - [`simulated`]: the work that is done, counted in the simulator: the same on every machine.
-//! - [`machine`]: processor time of real processes, measured only when it is asked for.
+//! - [`simulated`]: counts work in the simulator, with the same result on every machine.
+//! - [`machine`]: measures the CPU time of real processes, only if `ANNULUS_GROWTH` is set.
 
 mod machine;
 mod simulated;

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use annulus_tests::processes::Answer;
+use annulus_tests::processes::HttpResponse;
 use annulus_tls::{Connector, Options, Pem};
 use http::Request;
 use http_body_util::BodyExt;
@@ -11,9 +11,9 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use crate::cluster::{ADMIN_PORT, CLIENT_PORT, Cluster, PATIENCE, text};
+use crate::cluster::{ADMIN_PORT, CLIENT_PORT, Cluster, WAIT_LIMIT, text};
 use crate::kubernetes::Kubernetes;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -38,8 +38,8 @@ pub(crate) async fn token(
     audience: &str,
     lifetime: &str,
 ) -> String {
-    let words = ["create", "token", account, "--namespace", namespace, "--audience", audience, "--duration", lifetime];
-    kubernetes.kubectl(&words, "").await.trim().to_owned()
+    let args = ["create", "token", account, "--namespace", namespace, "--audience", audience, "--duration", lifetime];
+    kubernetes.kubectl(&args, "").await.trim().to_owned()
 }
 
 impl<'a> Caller<'a> {
@@ -60,7 +60,7 @@ impl<'a> Caller<'a> {
     /// Uses TLS with the store's current CA bundle, and has no identity. Calls the first member.
     pub(crate) async fn anonymous(store: &Cluster<'a>) -> Self {
         let (scenario, path) = (store.scenario, format!("configmaps/{}-ca", store.name));
-        let bundle = until("the CA bundle is published", PATIENCE, async || scenario.get(&path).await).await;
+        let bundle = until("the CA bundle is published", WAIT_LIMIT, async || scenario.get(&path).await).await;
         Self::plain(&scenario.kubernetes, &scenario.namespace, &store.pods_now().await[0].name)
             .with_ca(text(&bundle, "/data/ca.crt"))
             .with_host(&format!("{}.svc", store.reference()))
@@ -110,7 +110,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Sends a request such as `GET /v1/ring`. Paths outside `/v1/` go to the admin port.
-    pub(crate) async fn try_send(&self, line: &str, body: &str) -> Result<Answer, String> {
+    pub(crate) async fn try_send(&self, line: &str, body: &str) -> Result<HttpResponse, String> {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let port = if path.starts_with("/v1/") { CLIENT_PORT } else { self.admin_port };
         let request = Request::builder().method(method).uri(path).header("host", &self.host);
@@ -119,30 +119,30 @@ impl<'a> Caller<'a> {
         let sending = async {
             let mut tunnel = self.kubernetes.forward((&self.namespace, &self.pod, port)).await?;
             let stream = tunnel.take_stream(port).expect("this port is forwarded");
-            let answer = match &self.tls {
+            let response = match &self.tls {
                 Some(tls) => exchange(tls.connect(&self.host, stream).await?, request).await,
                 None => exchange(stream, request).await,
             };
             tunnel.abort();
-            answer
+            response
         };
-        let answer = timeout(TIMEOUT, sending).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        answer.map_err(|error| format!("{}: {line}: {error}", self.pod))
+        let response = timeout(TIMEOUT, sending).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        response.map_err(|error| format!("{}: {line}: {error}", self.pod))
     }
 
     /// Sends a request once. The response must have this status.
-    pub(crate) async fn expect(&self, status: u16, line: &str, body: &str) -> Answer {
-        let answer = self.try_send(line, body).await.unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(answer.status, status, "{}: {line} {body}: {}", self.pod, answer.text());
-        answer
+    pub(crate) async fn expect(&self, status: u16, line: &str, body: &str) -> HttpResponse {
+        let response = self.try_send(line, body).await.unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(response.status, status, "{}: {line} {body}: {}", self.pod, response.text());
+        response
     }
 
     /// Repeats a request until the response has this status.
-    pub(crate) async fn until(&self, status: u16, line: &str) -> Answer {
-        until(&format!("{}: {line} returns {status}", self.pod), PATIENCE, async || {
-            let answer = self.try_send(line, "").await?;
-            holds(answer.status == status, || format!("{}: {}", answer.status, answer.text()))?;
-            Ok(answer)
+    pub(crate) async fn until(&self, status: u16, line: &str) -> HttpResponse {
+        until(&format!("{}: {line} returns {status}", self.pod), WAIT_LIMIT, async || {
+            let response = self.try_send(line, "").await?;
+            ensure(response.status == status, || format!("{}: {}", response.status, response.text()))?;
+            Ok(response)
         })
         .await
     }
@@ -151,9 +151,9 @@ impl<'a> Caller<'a> {
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<String>,
-) -> Result<Answer, Box<dyn Error>> {
+) -> Result<HttpResponse, Box<dyn Error>> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let (head, body) = sender.send_request(request).await?.into_parts();
-    Ok(Answer { status: head.status.as_u16(), headers: head.headers, body: body.collect().await?.to_bytes() })
+    Ok(HttpResponse { status: head.status.as_u16(), headers: head.headers, body: body.collect().await?.to_bytes() })
 }

@@ -1,15 +1,15 @@
-//! A StorageCluster, as its user sees it.
+//! Helpers to create, change and inspect a StorageCluster as a user would.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use annulus_tests::processes::Answer;
+use annulus_tests::processes::HttpResponse;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::command::Failed;
+use crate::command::CommandError;
 use crate::scenario::Scenario;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 /// The image of members, and the same under another tag.
 pub(crate) const IMAGE: &str = "annulus/node:dev";
@@ -17,14 +17,12 @@ pub(crate) const OTHER_IMAGE: &str = "annulus/node:dev2";
 /// The ports of a member.
 pub(crate) const CLIENT_PORT: u16 = 7070;
 pub(crate) const ADMIN_PORT: u16 = 7071;
-/// How long pods and what is deleted may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+/// Time limit for pods to start and for objects to be deleted.
+pub(crate) const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
-/// A cluster by its name.
+/// A handle to a StorageCluster, which may not exist yet.
 pub(crate) struct Cluster<'a> {
-    /// Where it is.
     pub(crate) scenario: &'a Scenario,
-    /// Its name.
     pub(crate) name: String,
 }
 
@@ -39,7 +37,7 @@ pub(crate) struct Pod {
     pub(crate) is_ready: bool,
 }
 
-/// A cluster of little of everything.
+/// Returns the manifest of a StorageCluster with minimal resources.
 pub(crate) fn small(name: &str, members: u32) -> Value {
     json!({
         "apiVersion": "annulus.dev/v1alpha1",
@@ -59,7 +57,7 @@ pub(crate) fn small(name: &str, members: u32) -> Value {
     })
 }
 
-/// `whole` with what `part` says: null takes away.
+/// Applies `part` to `whole` as a JSON merge patch. Null removes a field.
 pub(crate) fn merge(whole: &mut Value, part: &Value) {
     let (Value::Object(fields), Value::Object(changes)) = (&mut *whole, part) else {
         *whole = part.clone();
@@ -74,17 +72,17 @@ pub(crate) fn merge(whole: &mut Value, part: &Value) {
     }
 }
 
-/// A text in a document; empty where there is none.
+/// Returns the string at a JSON pointer, or an empty string.
 pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// A number in a document; 0 where there is none.
+/// Returns the integer at a JSON pointer, or 0.
 pub(crate) fn number(value: &Value, pointer: &str) -> i64 {
     value.pointer(pointer).and_then(Value::as_i64).unwrap_or_default()
 }
 
-/// A list in a document; empty where there is none.
+/// Returns the array at a JSON pointer, or an empty slice.
 pub(crate) fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
     value.pointer(pointer).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
@@ -95,7 +93,7 @@ pub(crate) fn condition<'a>(resource: &'a Value, kind: &str) -> (&'a str, &'a st
     found.map_or(("", "", ""), |it| (text(it, "/status"), text(it, "/reason"), text(it, "/message")))
 }
 
-/// What a status says, in a few words.
+/// Summarises the status for failure messages.
 fn summary(resource: &Value) -> String {
     let conditions = ["Available", "Progressing", "Degraded", "SecurityReady"]
         .map(|kind| format!("{kind} {:?}", condition(resource, kind)));
@@ -113,7 +111,7 @@ fn summary(resource: &Value) -> String {
 }
 
 impl Cluster<'_> {
-    /// Makes it: a small one, with these changes to its spec.
+    /// Creates a [`small`] cluster with these changes to its spec.
     pub(crate) async fn create(&self, members: u32, changes: &Value) {
         let mut resource = small(&self.name, members);
         merge(&mut resource, &json!({"spec": changes}));
@@ -125,50 +123,51 @@ impl Cluster<'_> {
         format!("{group}/namespaces/{}/storageclusters/{}", self.scenario.namespace, self.name)
     }
 
-    /// The resource as it is now.
+    /// Reads the resource.
     pub(crate) async fn resource(&self) -> Result<Value, String> {
         self.scenario.kubernetes.get(&self.path()).await
     }
 
-    /// Changes its spec, unless that is refused.
-    pub(crate) async fn try_change(&self, spec: &Value) -> Result<String, Failed> {
+    /// Patches the spec. Returns an error if the API server rejects the patch.
+    pub(crate) async fn try_change(&self, spec: &Value) -> Result<String, CommandError> {
         let patch = json!({"spec": spec}).to_string();
-        let words = ["patch", "storagecluster", &self.name, "--namespace", &self.scenario.namespace];
-        let words: Vec<&str> = words.into_iter().chain(["--type", "merge", "--patch", &patch]).collect();
-        self.scenario.kubernetes.try_kubectl(&words, "").await
+        let args = ["patch", "storagecluster", &self.name, "--namespace", &self.scenario.namespace];
+        let args: Vec<&str> = args.into_iter().chain(["--type", "merge", "--patch", &patch]).collect();
+        self.scenario.kubernetes.try_kubectl(&args, "").await
     }
 
-    /// Changes its spec.
+    /// Patches the spec. Panics on failure.
     pub(crate) async fn change(&self, spec: &Value) {
         self.try_change(spec).await.unwrap_or_else(|failed| panic!("{failed}"));
     }
 
-    /// Scales it, as one scales anything.
+    /// Runs `kubectl scale`.
     pub(crate) async fn scale(&self, members: u32) {
         let (name, count) = (format!("storagecluster/{}", self.name), format!("--replicas={members}"));
         self.scenario.kubernetes.kubectl(&["scale", &name, &count, "--namespace", &self.scenario.namespace], "").await;
     }
 
-    /// Deletes it, and waits until it is gone.
+    /// Deletes the resource and waits until it is gone.
     pub(crate) async fn delete(&self) {
-        let words = ["delete", "storagecluster", &self.name, "--namespace", &self.scenario.namespace, "--wait=false"];
-        self.scenario.kubernetes.kubectl(&words, "").await;
-        until("the cluster goes", PATIENCE, async || self.scenario.kubernetes.is_gone(&self.path()).await).await;
+        let args = ["delete", "storagecluster", &self.name, "--namespace", &self.scenario.namespace, "--wait=false"];
+        self.scenario.kubernetes.kubectl(&args, "").await;
+        until("the cluster is deleted", WAIT_LIMIT, async || self.scenario.kubernetes.is_gone(&self.path()).await)
+            .await;
     }
 
-    /// Waits until its status is like this.
-    pub(crate) async fn until(&self, what: &str, patience: Duration, is: impl Fn(&Value) -> bool) -> Value {
-        until(&format!("{}: {what}", self.name), patience, async || {
+    /// Waits until the resource satisfies the predicate.
+    pub(crate) async fn until(&self, what: &str, time_limit: Duration, predicate: impl Fn(&Value) -> bool) -> Value {
+        until(&format!("{}: {what}", self.name), time_limit, async || {
             let resource = self.resource().await?;
-            holds(is(&resource), || summary(&resource))?;
+            ensure(predicate(&resource), || summary(&resource))?;
             Ok(resource)
         })
         .await
     }
 
-    /// Waits until it has this many members, all of them are ready, and there is nothing to do about its newest spec.
-    pub(crate) async fn until_settled(&self, members: usize, patience: Duration) -> Value {
-        self.until(&format!("it settles with {members} members"), patience, |resource| {
+    /// Waits until the latest spec is fully applied and the cluster has exactly `members` members, all ready.
+    pub(crate) async fn until_settled(&self, members: usize, time_limit: Duration) -> Value {
+        self.until(&format!("it settles with {members} members"), time_limit, |resource| {
             let count = i64::try_from(members).unwrap_or(i64::MAX);
             number(resource, "/status/observedGeneration") == number(resource, "/metadata/generation")
                 && text(resource, "/status/phase") == "Running"
@@ -184,14 +183,14 @@ impl Cluster<'_> {
 
     /// Waits until the security settings of its newest spec are in effect on all members.
     pub(crate) async fn until_secured(&self) -> Value {
-        self.until("its security settings are in effect", PATIENCE, |resource| {
+        self.until("its security settings are in effect", WAIT_LIMIT, |resource| {
             number(resource, "/status/observedGeneration") == number(resource, "/metadata/generation")
                 && condition(resource, "SecurityReady").0 == "True"
         })
         .await
     }
 
-    /// Applies a StorageAccess for it in a namespace.
+    /// Applies a StorageAccess for this cluster.
     pub(crate) async fn grant(&self, (namespace, name): (&str, &str), subject: Value, allow: Value) {
         let access = json!({
             "apiVersion": "annulus.dev/v1alpha1", "kind": "StorageAccess", "metadata": {"name": name},
@@ -203,15 +202,15 @@ impl Cluster<'_> {
     /// Waits until the newest spec of a StorageAccess has this phase.
     pub(crate) async fn until_access(&self, (namespace, name): (&str, &str), phase: &str) {
         let path = format!("/apis/annulus.dev/v1alpha1/namespaces/{namespace}/storageaccesses/{name}");
-        until(&format!("{namespace}/{name} is {phase}"), PATIENCE, async || {
+        until(&format!("{namespace}/{name} is {phase}"), WAIT_LIMIT, async || {
             let access = self.scenario.kubernetes.get(&path).await?;
             let is_current = access["status"]["observedGeneration"] == access["metadata"]["generation"];
-            holds(is_current && access["status"]["phase"] == phase, || access["status"].to_string())
+            ensure(is_current && access["status"]["phase"] == phase, || access["status"].to_string())
         })
         .await;
     }
 
-    /// Its name in other namespaces.
+    /// Returns `NAME.NAMESPACE`, as used in other namespaces.
     pub(crate) fn reference(&self) -> String {
         format!("{}.{}", self.name, self.scenario.namespace)
     }
@@ -223,7 +222,7 @@ impl Cluster<'_> {
 
     /// Sets an annotation, given as `KEY=VALUE`.
     pub(crate) async fn annotate(&self, annotation: &str) {
-        let words = [
+        let args = [
             "annotate",
             "storagecluster",
             &self.name,
@@ -232,7 +231,7 @@ impl Cluster<'_> {
             "--namespace",
             &self.scenario.namespace,
         ];
-        self.scenario.kubernetes.kubectl(&words, "").await;
+        self.scenario.kubernetes.kubectl(&args, "").await;
     }
 
     fn selector(&self) -> String {
@@ -258,9 +257,9 @@ impl Cluster<'_> {
         Ok(pods)
     }
 
-    /// The pods of its members, which the API server has to tell soon.
+    /// Like [`Self::pods`], with retries.
     pub(crate) async fn pods_now(&self) -> Vec<Pod> {
-        until("pods are listed", PATIENCE, async || self.pods().await).await
+        until("pods are listed", WAIT_LIMIT, async || self.pods().await).await
     }
 
     /// The names of its members' pods.
@@ -274,32 +273,38 @@ impl Cluster<'_> {
         Ok(list(&found, "/items").iter().map(|it| text(it, "/metadata/name").to_owned()).collect())
     }
 
-    /// Asks one of its members.
-    pub(crate) async fn ask(&self, method: Method, pod: &str, path: &str, body: &str) -> Result<Answer, String> {
+    /// Sends a request to a member's client port.
+    pub(crate) async fn request(
+        &self,
+        method: Method,
+        pod: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<HttpResponse, String> {
         let at = (self.scenario.namespace.as_str(), pod, CLIENT_PORT);
-        self.scenario.kubernetes.ask(method, at, path, &[], body).await
+        self.scenario.kubernetes.request(method, at, path, &[], body).await
     }
 
     /// Puts a key through any of its members.
     pub(crate) async fn put(&self, key: &str, value: &str) {
-        until("a key is put", PATIENCE, async || {
+        until("a key is put", WAIT_LIMIT, async || {
             let pod = self.pods().await?.into_iter().find(|pod| pod.is_ready).ok_or("no pod is ready")?;
-            let answer = self.ask(Method::PUT, &pod.name, &format!("/v1/kv/{key}"), value).await?;
-            holds(matches!(answer.status, 200 | 201 | 204), || format!("{}: {}", answer.status, answer.text()))
+            let response = self.request(Method::PUT, &pod.name, &format!("/v1/kv/{key}"), value).await?;
+            ensure(matches!(response.status, 200 | 201 | 204), || format!("{}: {}", response.status, response.text()))
         })
         .await;
     }
 
-    /// What is under a key, through any of its members.
+    /// Reads a key through any ready member.
     pub(crate) async fn value(&self, key: &str) -> Option<String> {
-        until("a key is read", PATIENCE, async || {
+        until("a key is read", WAIT_LIMIT, async || {
             let pod = self.pods().await?.into_iter().find(|pod| pod.is_ready).ok_or("no pod is ready")?;
-            let answer = self.ask(Method::GET, &pod.name, &format!("/v1/kv/{key}"), "").await?;
-            match answer.status {
-                200 => Ok(Some(answer.text())),
-                // The API server has a 404 of its own, for a pod that is gone.
-                404 if !answer.text().contains("\"kind\":\"Status\"") => Ok(None),
-                status => Err(format!("{status}: {}", answer.text())),
+            let response = self.request(Method::GET, &pod.name, &format!("/v1/kv/{key}"), "").await?;
+            match response.status {
+                200 => Ok(Some(response.text())),
+                // The API server also returns 404, if the pod no longer exists.
+                404 if !response.text().contains("\"kind\":\"Status\"") => Ok(None),
+                status => Err(format!("{status}: {}", response.text())),
             }
         })
         .await

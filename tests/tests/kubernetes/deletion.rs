@@ -1,20 +1,20 @@
-//! What stays and what goes when a cluster is deleted, and that nothing holds up its namespace.
+//! Volume retention when a cluster is deleted, and deletion of a namespace with a running store.
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_LIMIT};
 use crate::reports::has_event;
 use crate::scenario::Scenario;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 #[tokio::test]
-async fn volumes_stay_or_go_as_the_spec_says_and_a_namespace_goes_with_a_store_in_it() {
+async fn deletion_follows_volume_retention_and_does_not_block_the_namespace() {
     let Some(scenario) = Scenario::begin("deletion").await else { return };
     let (kept, gone) = (scenario.cluster("kept"), scenario.cluster("gone"));
     kept.create(1, &json!({"volumeRetention": {"whenDeleted": "Retain"}})).await;
     gone.create(1, &json!({"volumeRetention": {"whenDeleted": "Delete"}})).await;
-    kept.until_settled(1, PATIENCE).await;
-    gone.until_settled(1, PATIENCE).await;
+    kept.until_settled(1, WAIT_LIMIT).await;
+    gone.until_settled(1, WAIT_LIMIT).await;
     kept.put("key", "of the first").await;
     let volumes = volumes_of(&kept, 1).await;
 
@@ -23,36 +23,36 @@ async fn volumes_stay_or_go_as_the_spec_says_and_a_namespace_goes_with_a_store_i
     volumes_of(&gone, 0).await;
     assert_eq!(volumes_of(&kept, 1).await, volumes, "its volume stays");
     for cluster in [&kept, &gone] {
-        until("no pod is left", PATIENCE, async || {
+        until("no pod is left", WAIT_LIMIT, async || {
             let pods = cluster.pods().await?;
-            holds(pods.is_empty(), || format!("{pods:?}"))
+            ensure(pods.is_empty(), || format!("{pods:?}"))
         })
         .await;
     }
 
-    // Created again, the store continues with its volume.
+    // A recreated cluster reuses the volume.
     kept.create(1, &json!({"volumeRetention": {"whenDeleted": "Retain"}})).await;
-    kept.until_settled(1, PATIENCE).await;
+    kept.until_settled(1, WAIT_LIMIT).await;
     assert_eq!(kept.value("key").await.as_deref(), Some("of the first"));
-    has_event(&kept, &["of an earlier StorageCluster of this name continues"]).await;
+    has_event(&kept, &["left by an earlier StorageCluster with this name"]).await;
     assert_eq!(volumes_of(&kept, 1).await, volumes);
     kept.delete().await;
 
-    // Unless the spec asks for a new store. The volume of the first is left alone.
+    // With `adopt: Never`, it gets a new store, and the old volume is kept.
     kept.create(1, &json!({"volumeRetention": {"whenDeleted": "Retain", "adopt": "Never"}})).await;
-    kept.until_settled(1, PATIENCE).await;
+    kept.until_settled(1, WAIT_LIMIT).await;
     assert_eq!(kept.value("key").await, None, "it is a new store");
-    assert!(volumes_of(&kept, 2).await.is_superset(&volumes), "the volume of the first is left alone");
+    assert!(volumes_of(&kept, 2).await.is_superset(&volumes), "the old volume is kept");
 
-    // With a store in it that runs.
+    // Deletes the namespace while a store is running in it.
     scenario.end().await;
 }
 
-/// Waits until there are this many claims; their names.
+/// Waits until there are `count` claims, and returns their names.
 async fn volumes_of(cluster: &Cluster<'_>, count: usize) -> std::collections::BTreeSet<String> {
-    until(&format!("{} has {count} claims", cluster.name), PATIENCE, async || {
+    until(&format!("{} has {count} claims", cluster.name), WAIT_LIMIT, async || {
         let volumes = cluster.volumes().await?;
-        holds(volumes.len() == count, || format!("{volumes:?}"))?;
+        ensure(volumes.len() == count, || format!("{volumes:?}"))?;
         Ok(volumes)
     })
     .await

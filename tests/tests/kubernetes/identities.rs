@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use crate::application::{COUNT, template};
 use crate::caller::{Caller, token};
-use crate::cluster::{Cluster, PATIENCE, list, text};
+use crate::cluster::{Cluster, WAIT_LIMIT, list, text};
 use crate::injection::pod;
 use crate::kubernetes::root;
 use crate::reports::plugin;
 use crate::scenario::Scenario;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 const OLD_TOKEN: &str = "old-0123456789abcdef0123456789abcdef";
 const NEW_TOKEN: &str = "new-0123456789abcdef0123456789abcdef";
@@ -33,8 +33,8 @@ async fn the_first_store_accepts_only_known_identities() {
 /// The objects of a file in `charts/examples`.
 async fn example(scenario: &Scenario, name: &str) -> Vec<Value> {
     let yaml = std::fs::read_to_string(root().join("charts/examples").join(name)).expect("the example exists");
-    let words = ["create", "--dry-run=client", "--output", "json", "--namespace", &scenario.namespace, "-f", "-"];
-    let objects = scenario.kubernetes.kubectl(&words, &yaml).await;
+    let args = ["create", "--dry-run=client", "--output", "json", "--namespace", &scenario.namespace, "-f", "-"];
+    let objects = scenario.kubernetes.kubectl(&args, &yaml).await;
     serde_json::Deserializer::from_str(&objects).into_iter().collect::<Result<_, _>>().expect("kubectl writes JSON")
 }
 
@@ -48,16 +48,16 @@ async fn follow_the_readme(store: &Cluster<'_>) {
         }
         scenario.kubernetes.apply(&scenario.namespace, &object).await;
     }
-    store.until_settled(3, PATIENCE).await;
-    let name = until("the application runs", PATIENCE, async || {
+    store.until_settled(3, WAIT_LIMIT).await;
+    let name = until("the application runs", WAIT_LIMIT, async || {
         let pods = scenario.get("pods?labelSelector=app%3Dcounter&fieldSelector=status.phase%3DRunning").await?;
-        holds(list(&pods, "/items").len() == 3, || pods.to_string())?;
+        ensure(list(&pods, "/items").len() == 3, || pods.to_string())?;
         assert!(list(&pods, "/items/0/spec/containers/0/volumeMounts").is_empty(), "it has no credentials");
         Ok(text(&pods, "/items/0/metadata/name").to_owned())
     })
     .await;
     Caller::plain(&scenario.kubernetes, &scenario.namespace, &name).until(200, READ).await;
-    scenario.tell("an annotated pod wrote to the README's store", began);
+    scenario.log_elapsed("an annotated pod wrote to the README's store", began);
 }
 
 async fn reject_an_unknown_pod(store: &Cluster<'_>) {
@@ -65,10 +65,10 @@ async fn reject_an_unknown_pod(store: &Cluster<'_>) {
     let mut unknown = pod("unknown", &[], &json!({}));
     unknown["spec"]["containers"][0]["env"] = json!([{"name": "ANNULUS_ENDPOINT", "value": "http://demo:7070"}]);
     scenario.create(&unknown).await;
-    until("an unknown pod gets 401", PATIENCE, async || {
+    until("an unknown pod gets 401", WAIT_LIMIT, async || {
         let log = scenario.kubernetes.try_kubectl(&["logs", "unknown", "--namespace", &scenario.namespace], "").await;
         let log = log.map_err(|failed| failed.to_string())?;
-        holds(log.contains("\"status\":401"), || log.clone())
+        ensure(log.contains("\"status\":401"), || log.clone())
     })
     .await;
     scenario
@@ -125,7 +125,7 @@ async fn rotate_the_token_of_a_secret(store: &Cluster<'_>) {
     new.expect(200, READ, "").await;
 }
 
-/// The number of locks of all sidecars in the JSON output of `sidecars`; `None`: one number is not known.
+/// Sums the locks in the JSON output of `sidecars`. Returns `None` if the count of any sidecar is unknown.
 fn locks_in(output: &str) -> Option<u64> {
     let output: Value = serde_json::Deserializer::from_str(output).into_iter().next()?.ok()?;
     list(&output, "/sidecars").iter().map(|sidecar| sidecar["locks"].as_u64()).sum()
@@ -135,7 +135,7 @@ async fn use_the_plugin(store: &Cluster<'_>) {
     store.until_secured().await;
     let began = Instant::now();
     let status = plugin(store, &["status"]).await;
-    store.scenario.tell("kubectl annulus status", began);
+    store.scenario.log_elapsed("kubectl annulus status", began);
     assert!(
         status.contains("clients Authenticated") && !status.contains("warning") && !status.contains("not checked"),
         "{status}"
@@ -148,10 +148,10 @@ async fn use_the_plugin(store: &Cluster<'_>) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("report.tar");
     let contents = plugin(store, &["report", "--to", &path.to_string_lossy()]).await;
-    assert!(!contents.contains("\nnot in it"), "{contents}");
+    assert!(!contents.contains("\nnot included"), "{contents}");
     let report = std::fs::read_to_string(path).expect("the report is text");
     assert!(report.contains("kind: StorageAccess") && report.contains("annulus_link_up"), "{contents}");
-    // The last one begins every token of a ServiceAccount.
+    // Every ServiceAccount token starts with the last string.
     for secret in [OLD_TOKEN, NEW_TOKEN, "PRIVATE KEY", "eyJhbGci"] {
         assert!(!report.contains(secret), "the report contains {secret}");
     }
@@ -195,9 +195,9 @@ async fn use_the_plugin_with_few_permissions(store: &Cluster<'_>) {
         );
         let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "viewer"}, "rules": rules});
         kubernetes.apply(namespace, &role).await;
-        until(&format!("the plan has `{expected}`"), PATIENCE, async || {
+        until(&format!("the plan has `{expected}`"), WAIT_LIMIT, async || {
             let plan = plugin(store, &["plan", &as_viewer]).await;
-            holds(plan.contains(expected), || plan.clone())
+            ensure(plan.contains(expected), || plan.clone())
         })
         .await;
     }

@@ -1,46 +1,45 @@
-//! What becomes of pods that ask for a sidecar: jobs that end, namespaces with a default, pods that can't have one, an operator that is
-//! away, and certificates that are exchanged meanwhile.
+//! Sidecar injection: jobs, namespace defaults, rejected pods, operator downtime and certificate rotation.
 
 use std::time::{Duration, Instant};
 
-use annulus_tests::processes::tell;
+use annulus_tests::processes::print_note;
 use serde_json::{Value, json};
 
 use crate::application::{SIDECAR, inject, template};
-use crate::cluster::{Cluster, PATIENCE, list, merge, number, text};
+use crate::cluster::{Cluster, WAIT_LIMIT, list, merge, number, text};
 use crate::kubernetes::SYSTEM;
 use crate::reports::{plugin, shows};
 use crate::scenario::Scenario;
 use crate::sidecars::until_counted;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
-/// The bar for what a sidecar adds to the start of a pod.
+/// Target for the delay that a sidecar adds to pod startup.
 const START_TARGET: Duration = Duration::from_secs(1);
-/// What is asserted, for slow machines.
+/// Asserted bound, which allows for slow machines.
 const START_BOUND: Duration = Duration::from_secs(15);
 /// The Secret of the webhook's certificate.
 const SECRET: &str = "annulus-operator-webhook";
-/// How many pods are made while certificates are exchanged.
+/// Number of pods to create during certificate rotation.
 const PODS: usize = 12;
 
 #[tokio::test]
-async fn pods_get_a_sidecar_or_a_reason_and_none_is_broken_by_it() {
+async fn pods_get_a_sidecar_or_are_rejected_with_a_reason() {
     let Some(scenario) = Scenario::begin("injection").await else { return };
     let store = scenario.cluster("demo");
     store.create(3, &json!({})).await;
-    store.until_settled(3, PATIENCE).await;
+    store.until_settled(3, WAIT_LIMIT).await;
 
-    job_ends(&store).await;
-    start(&store).await;
+    job_completes(&store).await;
+    measure_startup(&store).await;
     namespace_has_a_default(&store).await;
-    refused(&store).await;
-    certificate_is_exchanged(&store).await;
-    operator_is_away(&store).await;
+    reject_invalid_pods(&store).await;
+    rotate_certificate(&store).await;
+    operator_is_down(&store).await;
     scenario.end().await;
 }
 
-pub(crate) fn pod(name: &str, words: &[&str], annotations: &Value) -> Value {
-    let mut pod = template(name, words, annotations);
+pub(crate) fn pod(name: &str, args: &[&str], annotations: &Value) -> Value {
+    let mut pod = template(name, args, annotations);
     merge(
         &mut pod,
         &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"restartPolicy": "Never"}}),
@@ -52,8 +51,8 @@ fn has_sidecar(pod: &Value) -> bool {
     list(pod, "/spec/initContainers").iter().any(|it| text(it, "/name") == SIDECAR)
 }
 
-/// A job completes although its sidecar would run for ever, and so does a pod of its own; both give their lock up.
-async fn job_ends(store: &Cluster<'_>) {
+/// The sidecar does not keep a Job or a bare pod from completing, and it releases their locks.
+async fn job_completes(store: &Cluster<'_>) {
     let began = Instant::now();
     let scenario = store.scenario;
     let mut template = template("job", &["--times", "20"], &inject("demo"));
@@ -65,33 +64,33 @@ async fn job_ends(store: &Cluster<'_>) {
         }))
         .await;
     let path = format!("/apis/batch/v1/namespaces/{}/jobs/job", scenario.namespace);
-    until("the job is done", PATIENCE, async || {
+    until("the job is done", WAIT_LIMIT, async || {
         let job = scenario.kubernetes.get(&path).await?;
-        holds(number(&job, "/status/succeeded") == 1, || job["status"].to_string())
+        ensure(number(&job, "/status/succeeded") == 1, || job["status"].to_string())
     })
     .await;
-    scenario.tell("a job with a sidecar ended", began);
+    scenario.log_elapsed("a job with a sidecar ended", began);
     scenario.create(&pod("alone", &["--times", "20", "--ttl-ms", "60000"], &inject("demo"))).await;
-    until("the pod is done", PATIENCE, async || {
+    until("the pod is done", WAIT_LIMIT, async || {
         let pod = scenario.get("pods/alone").await?;
-        holds(text(&pod, "/status/phase") == "Succeeded", || pod["status"].to_string())
+        ensure(text(&pod, "/status/phase") == "Succeeded", || pod["status"].to_string())
     })
     .await;
-    // A lock of a minute that nobody gave up would be held still.
-    let words = ["delete", "pod", "alone", "--namespace", &scenario.namespace];
-    scenario.kubernetes.kubectl(&words, "").await;
+    // The lease lasts a minute, so the next pod finishes earlier only if the lock was released.
+    let args = ["delete", "pod", "alone", "--namespace", &scenario.namespace];
+    scenario.kubernetes.kubectl(&args, "").await;
     scenario.create(&pod("alone", &["--times", "1"], &inject("demo"))).await;
     let began = Instant::now();
-    until("the next pod is done", PATIENCE, async || {
+    until("the next pod is done", WAIT_LIMIT, async || {
         let pod = scenario.get("pods/alone").await?;
-        holds(text(&pod, "/status/phase") == "Succeeded", || pod["status"].to_string())
+        ensure(text(&pod, "/status/phase") == "Succeeded", || pod["status"].to_string())
     })
     .await;
-    assert!(began.elapsed() < Duration::from_secs(50), "the lock was given up when the pod before had ended");
+    assert!(began.elapsed() < Duration::from_secs(50), "the previous pod must release its lock on exit");
 }
 
-/// How long it takes from a pod's being made to its container's start, without and with a sidecar.
-async fn start(store: &Cluster<'_>) {
+/// Measures the time from pod creation to container start, with and without a sidecar.
+async fn measure_startup(store: &Cluster<'_>) {
     let scenario = store.scenario;
     let mut took = Vec::new();
     for (name, annotations) in [("plain", json!({})), ("injected", inject("demo"))] {
@@ -102,22 +101,22 @@ async fn start(store: &Cluster<'_>) {
         );
         let began = Instant::now();
         scenario.create(&pod).await;
-        until("the application has begun", PATIENCE, async || {
+        until("the application has started", WAIT_LIMIT, async || {
             let pod = scenario.get(&format!("pods/{name}")).await?;
             let state = pod.pointer("/status/containerStatuses/0/state").cloned().unwrap_or_default();
-            holds(state.get("running").or(state.get("terminated")).is_some(), || pod["status"].to_string())
+            ensure(state.get("running").or(state.get("terminated")).is_some(), || pod["status"].to_string())
         })
         .await;
         took.push(began.elapsed());
     }
     let added = took[1].saturating_sub(took[0]);
-    tell(format!(
-        "{}: a pod's application began after {:.1?}, with a sidecar after {:.1?}",
+    print_note(format!(
+        "{}: a pod's application started after {:.1?}, with a sidecar after {:.1?}",
         scenario.namespace, took[0], took[1]
     ));
     assert!(added < START_BOUND, "{added:?}");
     if added > START_TARGET {
-        tell(format!("the target of {START_TARGET:?} more was missed"));
+        print_note(format!("the target of {START_TARGET:?} more was missed"));
     }
 }
 
@@ -128,8 +127,8 @@ async fn namespace_has_a_default(store: &Cluster<'_>) {
     for (name, annotations, expected) in
         [("by-default", json!({}), true), ("opted-out", json!({"annulus.dev/inject": "false"}), false)]
     {
-        until("the label is known to the webhook", PATIENCE, async || {
-            let words = [
+        until("the label is known to the webhook", WAIT_LIMIT, async || {
+            let args = [
                 "delete",
                 "pod",
                 name,
@@ -139,14 +138,14 @@ async fn namespace_has_a_default(store: &Cluster<'_>) {
                 "--grace-period=0",
                 "--force",
             ];
-            scenario.kubernetes.kubectl(&words, "").await;
+            scenario.kubernetes.kubectl(&args, "").await;
             scenario.create(&pod(name, &["--times", "1"], &annotations)).await;
-            let made = scenario.get(&format!("pods/{name}")).await?;
-            holds(has_sidecar(&made) == expected, || made["spec"].to_string())
+            let created = scenario.get(&format!("pods/{name}")).await?;
+            ensure(has_sidecar(&created) == expected, || created["spec"].to_string())
         })
         .await;
     }
-    // Members of the store itself have none.
+    // Member pods never get a sidecar.
     assert!(store.pods_now().await.len() == 3);
     let members =
         scenario.get("pods?labelSelector=app.kubernetes.io%2Fname%3Dannulus").await.expect("members are listed");
@@ -154,10 +153,10 @@ async fn namespace_has_a_default(store: &Cluster<'_>) {
     scenario.kubernetes.kubectl(&label("annulus.dev/inject-"), "").await;
 }
 
-/// What can't be is refused with the reason.
-async fn refused(store: &Cluster<'_>) {
+/// Invalid requests for a sidecar are rejected with a reason.
+async fn reject_invalid_pods(store: &Cluster<'_>) {
     let scenario = store.scenario;
-    let here = ["create", "--namespace", scenario.namespace.as_str(), "-f", "-"];
+    let create_args = ["create", "--namespace", scenario.namespace.as_str(), "-f", "-"];
     let mut taken = pod("taken", &[], &inject("demo"));
     merge(
         &mut taken,
@@ -177,21 +176,21 @@ async fn refused(store: &Cluster<'_>) {
     let mut image = inject("demo");
     merge(&mut image, &json!({"annulus.dev/sidecar-image": "example.com/another"}));
     for (pod, reason) in [
-        (pod("unknown", &[], &inject("nobody")), "nobody"),
+        (pod("unknown", &[], &inject("no-such-store")), "no-such-store"),
         (pod("foreign", &[], &inject("other/demo")), "namespace"),
         (pod("unlisted", &[], &inject("demo.other")), "spec.access.namespaces"),
         (taken, "7070"),
         (imitated, SIDECAR),
         (pod("image", &[], &image), "sidecar-image"),
     ] {
-        let said = scenario.kubernetes.refused(&here, &pod.to_string()).await;
-        tell(format!("{}: {}", scenario.namespace, said.trim()));
-        assert!(said.contains(reason), "{said} names {reason}");
+        let error = scenario.kubernetes.rejected(&create_args, &pod.to_string()).await;
+        print_note(format!("{}: {}", scenario.namespace, error.trim()));
+        assert!(error.contains(reason), "{error} names {reason}");
     }
 }
 
-/// Pods are made all the while, and none is without its sidecar.
-async fn certificate_is_exchanged(store: &Cluster<'_>) {
+/// Every pod that is created during the rotation gets its sidecar.
+async fn rotate_certificate(store: &Cluster<'_>) {
     let scenario = store.scenario;
     let began = Instant::now();
     let secret = format!("/api/v1/namespaces/{SYSTEM}/secrets/{SECRET}");
@@ -203,34 +202,34 @@ async fn certificate_is_exchanged(store: &Cluster<'_>) {
         }
         let name = format!("during-{at}");
         scenario.create(&pod(&name, &["--times", "1"], &inject("demo"))).await;
-        let made = scenario.get(&format!("pods/{name}")).await.expect("it was just made");
-        assert!(has_sidecar(&made), "{name} has no sidecar");
+        let created = scenario.get(&format!("pods/{name}")).await.expect("the pod exists");
+        assert!(has_sidecar(&created), "{name} has no sidecar");
         if at == PODS / 2 {
-            until("there is another certificate", PATIENCE, async || {
+            until("there is another certificate", WAIT_LIMIT, async || {
                 let now = scenario.kubernetes.get(&secret).await?;
-                holds(now["metadata"]["uid"] != before, || "it is the same".to_owned())
+                ensure(now["metadata"]["uid"] != before, || "the Secret is unchanged".to_owned())
             })
             .await;
         }
     }
-    scenario.tell("the certificate was exchanged while pods were made", began);
+    scenario.log_elapsed("the certificate was rotated while pods were created", began);
 }
 
-/// By default nobody waits for an operator that is away: pods start, without a sidecar, and one that comes back counts those there are.
-async fn operator_is_away(store: &Cluster<'_>) {
+/// By default, pods start without a sidecar while the operator is down. When it returns, it counts them.
+async fn operator_is_down(store: &Cluster<'_>) {
     let scenario = store.scenario;
     scenario.kubernetes.stop_operator().await;
     let began = Instant::now();
-    let mut meanwhile = pod("meanwhile", &["--times", "1"], &inject("demo"));
-    merge(&mut meanwhile, &json!({"spec": {"restartPolicy": "Always"}}));
-    scenario.create(&meanwhile).await;
-    let made = scenario.get("pods/meanwhile").await.expect("it was just made");
-    assert!(!has_sidecar(&made), "nobody was there to give it one");
-    scenario.tell("a pod was made without the operator", began);
-    shows(store, &["What follows is old"]).await;
+    let mut uninjected = pod("meanwhile", &["--times", "1"], &inject("demo"));
+    merge(&mut uninjected, &json!({"spec": {"restartPolicy": "Always"}}));
+    scenario.create(&uninjected).await;
+    let created = scenario.get("pods/meanwhile").await.expect("the pod exists");
+    assert!(!has_sidecar(&created), "no operator was running to inject a sidecar");
+    scenario.log_elapsed("a pod was created without the operator", began);
+    shows(store, &["The status below is stale"]).await;
     scenario.kubernetes.start_operator().await;
-    until("pods get sidecars again", PATIENCE, async || {
-        let words = [
+    until("pods get sidecars again", WAIT_LIMIT, async || {
+        let args = [
             "delete",
             "pod",
             "again",
@@ -240,21 +239,21 @@ async fn operator_is_away(store: &Cluster<'_>) {
             "--grace-period=0",
             "--force",
         ];
-        scenario.kubernetes.kubectl(&words, "").await;
+        scenario.kubernetes.kubectl(&args, "").await;
         scenario.create(&pod("again", &[], &inject("demo"))).await;
-        let made = scenario.get("pods/again").await?;
-        holds(has_sidecar(&made), || "not yet".to_owned())
+        let created = scenario.get("pods/again").await?;
+        ensure(has_sidecar(&created), || "not yet".to_owned())
     })
     .await;
-    until("it runs", PATIENCE, async || {
+    until("the process runs", WAIT_LIMIT, async || {
         let pod = scenario.get("pods/again").await?;
-        holds(text(&pod, "/status/phase") == "Running", || pod["status"].to_string())
+        ensure(text(&pod, "/status/phase") == "Running", || pod["status"].to_string())
     })
     .await;
     until_counted(store, 1).await;
     let listed = plugin(store, &["sidecars"]).await;
     assert!(listed.contains("meanwhile") && listed.contains("Delete the pod"), "{listed}");
     store
-        .until("the missing sidecar is counted", PATIENCE, |resource| resource["status"]["sidecars"]["missing"] == 1)
+        .until("the missing sidecar is counted", WAIT_LIMIT, |resource| resource["status"]["sidecars"]["missing"] == 1)
         .await;
 }

@@ -1,13 +1,12 @@
-//! The cluster that the tests run on, as `kubectl` and `helm` see it.
+//! Access to the Kubernetes cluster under test.
 //!
-//! What a person would type is typed: what is made, changed, scaled, deleted and installed goes through the two programs. What is
-//! only looked at, again and again, is read through one `kubectl proxy`.
+//! All changes use `kubectl` and `helm`, as a user would. Polling goes through a single `kubectl proxy`.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use annulus_tests::processes::{Answer, Http, tell};
+use annulus_tests::processes::{Http, HttpResponse, print_note};
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Portforwarder};
@@ -17,43 +16,42 @@ use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use crate::cluster::{PATIENCE, list};
-use crate::command::{self, Failed};
-use crate::wait::{holds, until};
+use crate::cluster::{WAIT_LIMIT, list};
+use crate::command::{self, CommandError};
+use crate::wait::{ensure, until};
 
 /// The namespace of the operator.
 pub(crate) const SYSTEM: &str = "annulus-system";
-/// The label that tells a node's name among its labels.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// How long one call of kubectl may take.
-const CALL_PATIENCE: Duration = Duration::from_secs(60);
-/// How long an installation may take, and what Helm is told of that.
-const HELM_PATIENCE: Duration = Duration::from_secs(200);
+/// Timeout of one kubectl call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of one Helm call, and the shorter timeout that is passed to Helm.
+const HELM_PROCESS_TIMEOUT: Duration = Duration::from_secs(200);
 const HELM_TIMEOUT: &str = "180s";
 
-/// The tests run one at a time: they are measured, and nodes are taken away from under them.
-static ALONE: Mutex<()> = Mutex::const_new(());
+/// Tests run one at a time, because they measure timings and take nodes down.
+static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
 
-/// A cluster that answers, with nobody else on it.
+/// Exclusive access to a reachable cluster.
 pub(crate) struct Kubernetes {
     http: Http,
     address: String,
-    /// The node that the operator and the load run on, to which nothing is done: its name among labels, and as a node.
+    /// Hostname label and name of the node that runs the operator and the load. It never gets faults.
     safe: (String, String),
     _proxy: Child,
-    _alone: MutexGuard<'static, ()>,
+    _exclusive: MutexGuard<'static, ()>,
 }
 
 impl Kubernetes {
-    /// The cluster; nothing, aloud, where there is none to be used.
-    pub(crate) async fn found() -> Option<Self> {
+    /// Connects to the cluster. Prints the reason and returns `None` if no cluster can be used.
+    pub(crate) async fn connect() -> Option<Self> {
         if !is_set("ANNULUS_E2E", "1") {
-            tell("not asked for: ANNULUS_E2E is not 1");
+            print_note("not requested: ANNULUS_E2E is not 1");
             return None;
         }
-        let alone = ALONE.lock().await;
-        match Self::reach(alone).await {
-            Ok(there) => Some(there),
+        let guard = EXCLUSIVE.lock().await;
+        match Self::try_connect(guard).await {
+            Ok(kubernetes) => Some(kubernetes),
             Err(why) => {
                 skip(&why);
                 None
@@ -61,66 +59,67 @@ impl Kubernetes {
         }
     }
 
-    async fn reach(alone: MutexGuard<'static, ()>) -> Result<Self, String> {
+    async fn try_connect(guard: MutexGuard<'static, ()>) -> Result<Self, String> {
         if std::env::var_os("KUBECONFIG").is_none() {
-            return Err("KUBECONFIG names no cluster".to_owned());
+            return Err("KUBECONFIG is not set".to_owned());
         }
-        let tool = |failed: Failed| failed.to_string();
-        command::run("helm", &["version", "--short"], "", CALL_PATIENCE).await.map_err(tool)?;
+        let tool = |failed: CommandError| failed.to_string();
+        command::run("helm", &["version", "--short"], "", CALL_TIMEOUT).await.map_err(tool)?;
         let server = ["config", "view", "--minify", "--output", "jsonpath={.clusters[0].cluster.server}"];
-        let server = command::run("kubectl", &server, "", CALL_PATIENCE).await.map_err(tool)?;
+        let server = command::run("kubectl", &server, "", CALL_TIMEOUT).await.map_err(tool)?;
         if !is_on_this_machine(&server) && !is_set("ANNULUS_E2E_SERVER", &server) {
             return Err(format!(
-                "{server} is not on this machine; tests break what they run on: set ANNULUS_E2E_SERVER to that URL if they may"
+                "{server} is not on this machine, and these tests are destructive; set ANNULUS_E2E_SERVER to \
+                 that URL to allow them"
             ));
         }
         let (proxy, address) = start_proxy().await?;
         let safe = (String::new(), String::new());
-        let mut there = Self { http: Http::default(), address, safe, _proxy: proxy, _alone: alone };
-        there.safe = safe_node(&there.get("/api/v1/nodes").await?)?;
-        Ok(there)
+        let mut kubernetes = Self { http: Http::default(), address, safe, _proxy: proxy, _exclusive: guard };
+        kubernetes.safe = safe_node(&kubernetes.get("/api/v1/nodes").await?)?;
+        Ok(kubernetes)
     }
 
-    /// The node to which nothing is done.
+    /// Returns the name of the node that never gets faults.
     pub(crate) fn safe_node(&self) -> &str {
         &self.safe.1
     }
 
-    /// What puts a pod on the node to which nothing is done.
+    /// Returns the pod spec fields that schedule a pod on the safe node.
     pub(crate) fn on_safe_node(&self) -> Value {
         json!({"nodeSelector": {HOSTNAME: self.safe.0}, "tolerations": [{"operator": "Exists"}]})
     }
 
     /// Reads an object or a list.
     pub(crate) async fn get(&self, path: &str) -> Result<Value, String> {
-        let answer = self.http.get(&self.address, path).await.map_err(|failure| failure.to_string())?;
-        if answer.status != 200 {
-            return Err(format!("{path}: {}: {}", answer.status, answer.text()));
+        let response = self.http.get(&self.address, path).await.map_err(|failure| failure.to_string())?;
+        if response.status != 200 {
+            return Err(format!("{path}: {}: {}", response.status, response.text()));
         }
-        serde_json::from_slice(&answer.body).map_err(|error| format!("{path}: {error}"))
+        serde_json::from_slice(&response.body).map_err(|error| format!("{path}: {error}"))
     }
 
-    /// Whether there is no such object. Nobody knows as long as the API server does not say so.
+    /// Succeeds only if the API server returns 404 for the object.
     pub(crate) async fn is_gone(&self, path: &str) -> Result<(), String> {
-        let answer = self.http.get(&self.address, path).await.map_err(|failure| failure.to_string())?;
-        if answer.status == 404 { Ok(()) } else { Err(format!("{path}: {}: {}", answer.status, answer.text())) }
+        let response = self.http.get(&self.address, path).await.map_err(|failure| failure.to_string())?;
+        if response.status == 404 { Ok(()) } else { Err(format!("{path}: {}: {}", response.status, response.text())) }
     }
 
-    /// Asks a pod's port through the API server.
-    pub(crate) async fn ask(
+    /// Sends a request to a pod through the API server's proxy.
+    pub(crate) async fn request(
         &self,
         method: Method,
         (namespace, pod, port): (&str, &str, u16),
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:{port}/proxy{path}");
-        let answer = self.http.send(method, &self.address, &path, headers, body.to_owned()).await;
-        answer.map_err(|failure| format!("{path}: {failure}"))
+        let response = self.http.send(method, &self.address, &path, headers, body.to_owned()).await;
+        response.map_err(|failure| format!("{path}: {failure}"))
     }
 
-    /// Forwards a port of a pod. Unlike [`Self::ask`], this reaches the pod's localhost and passes a NetworkPolicy.
+    /// Forwards a port of a pod. Unlike [`Self::request`], this reaches the pod's localhost and passes a NetworkPolicy.
     pub(crate) async fn forward(&self, (namespace, pod, port): (&str, &str, u16)) -> kube::Result<Portforwarder> {
         let url = format!("http://{}", self.address).parse().expect("the proxy has an address");
         Api::<Pod>::namespaced(kube::Config::new(url).try_into()?, namespace).portforward(pod, &[port]).await
@@ -136,9 +135,9 @@ impl Kubernetes {
         self.kubectl(&["scale", "deployment", "annulus-operator", "--replicas=0", "--namespace", SYSTEM], "").await;
         let pods =
             format!("/api/v1/namespaces/{SYSTEM}/pods?labelSelector=app.kubernetes.io%2Fname%3Dannulus-operator");
-        until("the operator has gone", PATIENCE, async || {
+        until("the operator has gone", WAIT_LIMIT, async || {
             let found = self.get(&pods).await?;
-            holds(list(&found, "/items").is_empty(), || found["items"].to_string())
+            ensure(list(&found, "/items").is_empty(), || found["items"].to_string())
         })
         .await;
     }
@@ -149,36 +148,35 @@ impl Kubernetes {
     }
 
     /// Runs kubectl.
-    pub(crate) async fn try_kubectl(&self, words: &[&str], input: &str) -> Result<String, Failed> {
-        command::run("kubectl", words, input, CALL_PATIENCE).await
+    pub(crate) async fn try_kubectl(&self, args: &[&str], input: &str) -> Result<String, CommandError> {
+        command::run("kubectl", args, input, CALL_TIMEOUT).await
     }
 
-    /// Runs kubectl, which has to succeed.
-    pub(crate) async fn kubectl(&self, words: &[&str], input: &str) -> String {
-        self.try_kubectl(words, input).await.unwrap_or_else(|failed| panic!("{failed}"))
+    /// Runs kubectl and panics if it fails.
+    pub(crate) async fn kubectl(&self, args: &[&str], input: &str) -> String {
+        self.try_kubectl(args, input).await.unwrap_or_else(|failed| panic!("{failed}"))
     }
 
-    /// Runs kubectl, which has to fail; what it says.
-    pub(crate) async fn refused(&self, words: &[&str], input: &str) -> String {
-        match self.try_kubectl(words, input).await {
-            Ok(done) => panic!("`kubectl {}` was not refused: {done}", words.join(" ")),
+    /// Runs kubectl, expects it to fail, and returns its output.
+    pub(crate) async fn rejected(&self, args: &[&str], input: &str) -> String {
+        match self.try_kubectl(args, input).await {
+            Ok(done) => panic!("`kubectl {}` was not refused: {done}", args.join(" ")),
             Err(failed) => failed.text,
         }
     }
 
-    /// Runs helm in the operator's namespace, which has to succeed.
-    pub(crate) async fn helm(&self, words: &[&str]) -> String {
-        let words: Vec<&str> =
-            words.iter().copied().chain(["--namespace", SYSTEM, "--timeout", HELM_TIMEOUT]).collect();
-        let done = command::run("helm", &words, "", HELM_PATIENCE).await;
+    /// Runs Helm in the operator's namespace and panics if it fails.
+    pub(crate) async fn helm(&self, args: &[&str]) -> String {
+        let args: Vec<&str> = args.iter().copied().chain(["--namespace", SYSTEM, "--timeout", HELM_TIMEOUT]).collect();
+        let done = command::run("helm", &args, "", HELM_PROCESS_TIMEOUT).await;
         done.unwrap_or_else(|failed| panic!("{failed}"))
     }
 
-    /// Installs both charts, or brings them to what is wanted here. `changes` are further words for the operator's.
+    /// Installs or upgrades both charts. `changes` are extra Helm arguments for the operator's chart.
     pub(crate) async fn install(&self, changes: &[&str]) {
         let chart = |name: &str| {
             let folder = root().join("charts").join(name);
-            assert!(folder.is_dir(), "{} is not there", folder.display());
+            assert!(folder.is_dir(), "{} does not exist", folder.display());
             folder.to_str().expect("the repository's path is text").to_owned()
         };
         let crds = chart("annulus-crds");
@@ -186,22 +184,24 @@ impl Kubernetes {
         let policy = "pod-security.kubernetes.io/enforce=restricted";
         self.kubectl(&["label", "namespace", SYSTEM, policy, "--overwrite"], "").await;
         let operator = chart("annulus-operator");
-        let place = self.on_safe_node();
-        let (selector, tolerations) =
-            (format!("nodeSelector={}", place["nodeSelector"]), format!("tolerations={}", place["tolerations"]));
+        let placement = self.on_safe_node();
+        let (selector, tolerations) = (
+            format!("nodeSelector={}", placement["nodeSelector"]),
+            format!("tolerations={}", placement["tolerations"]),
+        );
         let wanted = ["image.tag=dev", "image.pullPolicy=Never", "nodeImage.tag=dev"].map(|set| ["--set", set]);
-        let mut words = vec!["upgrade", "--install", "annulus-operator", &operator, "--wait"];
-        words.extend(wanted.iter().flatten());
-        words.extend(["--set-json", &selector, "--set-json", &tolerations]);
-        words.extend(changes);
-        self.helm(&words).await;
+        let mut args = vec!["upgrade", "--install", "annulus-operator", &operator, "--wait"];
+        args.extend(wanted.iter().flatten());
+        args.extend(["--set-json", &selector, "--set-json", &tolerations]);
+        args.extend(changes);
+        self.helm(&args).await;
     }
 }
 
-/// Says aloud what is not done; with `CI=true` that is a failure.
+/// Reports a skipped test. Panics if `CI=true`.
 pub(crate) fn skip(why: &str) {
-    tell(format!("skipped: {why}"));
-    assert!(!is_set("CI", "true"), "CI=true skips nothing, and {why}");
+    print_note(format!("skipped: {why}"));
+    assert!(!is_set("CI", "true"), "tests must not be skipped with CI=true: {why}");
 }
 
 fn is_set(name: &str, value: &str) -> bool {
@@ -213,13 +213,13 @@ fn is_on_this_machine(server: &str) -> bool {
     ["127.", "localhost:", "[::1]:"].iter().any(|begin| host.starts_with(begin))
 }
 
-/// A proxy that speaks for us to the API server, and where it listens.
+/// Starts `kubectl proxy` and returns it with its address.
 async fn start_proxy() -> Result<(Child, String), String> {
     let mut command = Command::new("kubectl");
     command.args(["proxy", "--port", "0"]).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut proxy = command.spawn().map_err(|error| format!("kubectl: {error}"))?;
     let mut lines = BufReader::new(proxy.stdout.take().expect("its standard output is a pipe")).lines();
-    let line = match timeout(CALL_PATIENCE, lines.next_line()).await {
+    let line = match timeout(CALL_TIMEOUT, lines.next_line()).await {
         Ok(Ok(Some(line))) => line,
         other => return Err(format!("kubectl proxy does not start: {other:?}")),
     };
@@ -227,7 +227,7 @@ async fn start_proxy() -> Result<(Child, String), String> {
     Ok((proxy, address))
 }
 
-/// A node of the control plane if there is one, for nothing may be done to it anyway; else the first.
+/// Prefers a control plane node, which must stay up anyway. Falls back to the first node.
 fn safe_node(list: &Value) -> Result<(String, String), String> {
     let nodes = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
     let is_control_plane =
@@ -238,8 +238,8 @@ fn safe_node(list: &Value) -> Result<(String, String), String> {
     Ok((label.to_owned(), name.to_owned()))
 }
 
-/// Those of a list of nodes that a member may run on.
-pub(crate) fn that_can_run(list: &Value) -> Vec<Value> {
+/// Returns the nodes that are schedulable and have no taints.
+pub(crate) fn schedulable_nodes(list: &Value) -> Vec<Value> {
     let nodes = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
     let is_open = |node: &&Value| {
         let taints = node["spec"]["taints"].as_array().map_or(0, Vec::len);
@@ -248,7 +248,7 @@ pub(crate) fn that_can_run(list: &Value) -> Vec<Value> {
     nodes.iter().filter(is_open).cloned().collect()
 }
 
-/// Where the workspace's Cargo.toml lies: one above this package.
+/// Returns the workspace root.
 pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lies below the root").to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is inside the workspace").to_path_buf()
 }

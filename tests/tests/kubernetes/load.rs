@@ -1,35 +1,35 @@
-//! The load, as a pod beside the store.
+//! Runs and controls the `annulus-load` pod.
 
 use std::time::Duration;
 
-use annulus_tests::processes::{Phase, Progress, Verdict, tell};
+use annulus_tests::processes::{Phase, Progress, Verdict, print_note};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::cluster::{CLIENT_PORT, Cluster, merge};
 use crate::scenario::Scenario;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 /// The pod's name, its image and its port.
 const POD: &str = "load";
 const IMAGE: &str = "annulus/load:dev";
 const PORT: u16 = 7080;
-/// How long the pod may take to start, to be filled, and to be judged.
-const PATIENCE: Duration = Duration::from_secs(180);
-/// How long the store may take to serve on, whatever was done to it just now.
-const MORE_PATIENCE: Duration = Duration::from_secs(60);
-/// The longest that a key may not be had while the operator does something on purpose. The bar on a quiet machine is 300 ms; a
-/// cluster of many nodes on few processors is none, and what is asserted tells a broken store from that.
+/// Time limit for starting the pod and writing its data set, and for the final check.
+const WAIT_LIMIT: Duration = Duration::from_secs(180);
+/// Time limit for making progress, even under faults.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum unavailability of a key during planned operations. The target on an idle machine is 300 ms. This bound
+/// allows for many nodes that share a few CPUs.
 const BOUND: Duration = Duration::from_secs(5);
 
-/// A load that runs.
+/// A running load pod.
 pub(crate) struct Load<'a> {
     scenario: &'a Scenario,
 }
 
 impl<'a> Load<'a> {
-    /// Fills a cluster with this many keys, and begins to put and get.
+    /// Writes `keys` keys, and then starts continuous puts and gets.
     pub(crate) async fn begin(cluster: &Cluster<'a>, keys: usize) -> Self {
         Self::start(cluster.scenario, &Self::pod(cluster, "", keys)).await
     }
@@ -80,66 +80,66 @@ impl<'a> Load<'a> {
     async fn start(scenario: &'a Scenario, pod: &Value) -> Self {
         scenario.create(pod).await;
         let load = Self { scenario };
-        until("the load is filled and begins", PATIENCE, async || {
+        until("the data set is written and the load starts", WAIT_LIMIT, async || {
             let progress = load.progress().await?;
-            holds(progress.phase == Phase::Loading, || format!("{progress:?}"))
+            ensure(progress.phase == Phase::Loading, || format!("{progress:?}"))
         })
         .await;
-        load.more(100).await;
+        load.until_progress(100).await;
         load.reset().await;
         load
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+    async fn request<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         let at = (self.scenario.namespace.as_str(), POD, PORT);
-        let answer = self.scenario.kubernetes.ask(Method::POST, at, path, &[], "").await?;
-        if answer.status != 200 {
-            return Err(format!("{path}: {}: {}", answer.status, answer.text()));
+        let response = self.scenario.kubernetes.request(Method::POST, at, path, &[], "").await?;
+        if response.status != 200 {
+            return Err(format!("{path}: {}: {}", response.status, response.text()));
         }
-        serde_json::from_slice(&answer.body).map_err(|error| format!("{path}: {error}: {}", answer.text()))
+        serde_json::from_slice(&response.body).map_err(|error| format!("{path}: {error}: {}", response.text()))
     }
 
-    /// How it goes.
+    /// Returns the current statistics.
     pub(crate) async fn progress(&self) -> Result<Progress, String> {
-        self.ask("/progress").await
+        self.request("/progress").await
     }
 
-    /// Waits until this many more puts have been acknowledged, and as many reads answered.
-    pub(crate) async fn more(&self, count: u64) {
-        let before = until("the load answers", MORE_PATIENCE, async || self.progress().await).await;
-        until("the store serves on", MORE_PATIENCE, async || {
+    /// Waits until `count` more puts and `count` more reads have succeeded.
+    pub(crate) async fn until_progress(&self, count: u64) {
+        let before = until("the load pod responds", PROGRESS_TIMEOUT, async || self.progress().await).await;
+        until("more puts and reads succeed", PROGRESS_TIMEOUT, async || {
             let now = self.progress().await?;
             let is_more = now.acknowledged >= before.acknowledged + count && now.reads >= before.reads + count;
-            holds(is_more, || format!("{now:?}, from {before:?}"))
+            ensure(is_more, || format!("{now:?}, from {before:?}"))
         })
         .await;
     }
 
     async fn reset(&self) -> Progress {
-        until("the load answers", MORE_PATIENCE, async || self.ask::<Progress>("/reset").await).await
+        until("the load pod responds", PROGRESS_TIMEOUT, async || self.request::<Progress>("/reset").await).await
     }
 
-    /// Ends a phase in which only the operator did something: nobody has missed anything for long.
-    pub(crate) async fn undisturbed(&self, what: &str) {
+    /// Ends a phase of planned operations. Checks that no retry failed and that no key was unavailable for long.
+    pub(crate) async fn assert_undisturbed(&self, what: &str) {
         let progress = self.phase(what).await;
-        assert_eq!(progress.failed_again, 0, "{what}: {:#?}", progress.told);
+        assert_eq!(progress.failed_again, 0, "{what}: {:#?}", progress.errors);
         let gap = Duration::from_millis(progress.longest_gap_ms);
-        assert!(gap <= BOUND, "{what}: a key could not be had for {gap:?}: {:#?}", progress.told);
+        assert!(gap <= BOUND, "{what}: a key was unavailable for {gap:?}: {:#?}", progress.errors);
     }
 
     /// Ends a phase in which no request may have failed, not even at its first attempt.
-    pub(crate) async fn without_failures(&self, what: &str) {
+    pub(crate) async fn assert_no_failures(&self, what: &str) {
         let progress = self.phase(what).await;
-        assert_eq!(progress.failed, 0, "{what}: {:#?}", progress.told);
+        assert_eq!(progress.failed, 0, "{what}: {:#?}", progress.errors);
         assert!(Duration::from_millis(progress.longest_gap_ms) <= BOUND, "{what}: {progress:#?}");
     }
 
-    /// Ends a phase: the store serves on, and what was missed meanwhile is told.
+    /// Ends a phase: waits for progress, then prints and resets the statistics.
     pub(crate) async fn phase(&self, what: &str) -> Progress {
-        self.more(50).await;
+        self.until_progress(50).await;
         let progress = self.reset().await;
-        tell(format!(
-            "{}: {what}: of {} calls {} failed at first and {} again; the longest gap of a key was {} ms",
+        print_note(format!(
+            "{}: {what}: {} calls, {} failed, {} failed again on retry; a key was unavailable for at most {} ms",
             self.scenario.namespace,
             progress.watched_calls,
             progress.failed,
@@ -149,11 +149,11 @@ impl<'a> Load<'a> {
         progress
     }
 
-    /// Ends it, and has it judged: nothing is lost, and nobody was lied to.
+    /// Stops the load, and checks that no key was lost and that the history is linearizable.
     pub(crate) async fn end(self) {
-        let verdict: Verdict = until("the load is judged", PATIENCE, async || self.ask("/stop").await).await;
-        tell(format!(
-            "{}: {} puts acknowledged, {} of unknown fate, {} keys filled in",
+        let verdict: Verdict = until("the history is checked", WAIT_LIMIT, async || self.request("/stop").await).await;
+        print_note(format!(
+            "{}: {} puts acknowledged, {} with unknown outcome, {} keys filled in",
             self.scenario.namespace, verdict.acknowledged, verdict.unknown, verdict.filled
         ));
         assert!(verdict.is_clean(), "{verdict:#?}");

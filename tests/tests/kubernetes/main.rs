@@ -1,5 +1,5 @@
-//! The whole of it on a real Kubernetes cluster: the charts, the operator, members in pods, and a load beside them that judges
-//! what it is told.
+//! End-to-end tests on a real Kubernetes cluster: the charts, the operator, member pods, and a load pod that verifies
+//! responses.
 //!
 //! ```text
 //!  test ─▶ helm ─────────────▶ operator ─▶ StorageClusters ─▶ pods, volumes ◀─┐
@@ -8,36 +8,44 @@
 //!    └──▶ through the API server: /progress, /reset, /stop ─▶ pod load ───────┘
 //! ```
 //!
-//! - [`life`]: made, filled, grown, shrunk, turned back half-way, rolled, a volume lost; all of it under load.
-//! - [`faults`]: nodes are killed, frozen, cut off, and gone for good.
-//! - [`refusals`]: what the API server refuses, and what it says.
-//! - [`broken`]: images, nodes and storage classes that are not there; neighbours, and what only looks like ours.
-//! - [`reports`]: status and events name the cause of each fault, also after the operator's node was lost.
+//! - [`life`]: creation, scaling, a reverted scale-down, rollouts and a lost volume, all under load.
+//! - [`faults`]: nodes are killed, frozen, partitioned and removed.
+//! - [`refusals`]: invalid resources, and the API server's error messages.
+//! - [`broken`]: missing images, nodes and storage classes; objects that the operator does not own.
+//! - [`reports`]: status and events name the cause of each fault, even after the operator's node is lost.
 //! - [`recovery`]: two of three volumes are lost.
-//! - [`zones`]: members return to a zone that was not available.
-//! - [`deletion`]: what stays and what goes.
-//! - [`sidecars`]: applications with the store on their localhost, whose locks end with their pods; [`injection`]: what becomes of pods
-//!   that ask for a sidecar.
+//! - [`zones`]: members return to a zone that was unavailable.
+//! - [`deletion`]: volume retention.
+//! - [`sidecars`]: applications whose locks are released when their pods end.
+//! - [`injection`]: the webhook that adds sidecars.
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
 //! - [`teams`]: two teams in two namespaces share a store, and neither reaches the data of the other.
 //! - [`tls`]: a plain store switches to TLS and rotates its certificate and its CA, under load.
 //! - [`metrics`]: the operator and a sidecar serve their metrics over https.
-//! - [`crowd`]: many clusters, and what one operator takes for them.
-//! - [`operators`]: the operator is upgraded, killed, doubled and uninstalled, and no member minds.
+//! - [`crowd`]: resource use of one operator with many clusters.
+//! - [`operators`]: members keep running while the operator is upgraded, killed and uninstalled.
 //! - [`releases`]: a store and its operator are updated from an older release, if `ANNULUS_OLDER_TAG` is set.
 //!
-//! `.ci/kubernetes` makes a kind cluster, brings everything there, and runs it; on a cluster of your own it is `just kubernetes`.
-//! At least three nodes that take pods are needed for [`faults`]. The images are made by `charts/images`, `TAG=dev2 charts/images`
-//! and `charts/images load`, and brought to the nodes by `kind load image-archive target/images/NAME.tar`.
+//! # Running the tests
 //!
-//! It runs when `ANNULUS_E2E=1`, on the cluster that `KUBECONFIG` names; where something is missing it is skipped aloud, and with
-//! `CI=true` that is a failure. A cluster that is not on this machine is only used when `ANNULUS_E2E_SERVER` has its URL. Its nodes
-//! need the images `annulus/node:dev`, `annulus/node:dev2` (the same under another tag), `annulus/operator:dev` and
-//! `annulus/load:dev`. Where the nodes are not kind's, `ANNULUS_E2E_NODES` names a program that is called with `kill`, `start`,
-//! `freeze`, `thaw`, `cut` or `heal` and the name of a node, with `empty`, a node and a folder, with `mount`, a node, a folder and a size,
-//! and with `crash`, a node, a pod's UID and words of a command line; without it [`faults`] is skipped.
+//! `.ci/kubernetes` creates a kind cluster, loads the images and runs the suite. For your own cluster, use `just
+//! kubernetes`. The tests run one at a time, each in a temporary namespace. If a requirement is missing, a test prints
+//! the reason and is skipped. With `CI=true`, it fails instead.
 //!
-//! The tests run one at a time, each in a namespace of its own, which is deleted at its end.
+//! - `ANNULUS_E2E=1` enables the tests, and `KUBECONFIG` selects the cluster.
+//! - A cluster on another machine is used only if `ANNULUS_E2E_SERVER` contains its URL.
+//! - The nodes need `annulus/node:dev`, `annulus/node:dev2`, `annulus/operator:dev` and `annulus/load:dev`. Build them
+//!   with `charts/images`, `TAG=dev2 charts/images` and `charts/images load`. Load them with `kind load image-archive
+//!   target/images/NAME.tar`.
+//! - [`faults`] needs at least three schedulable nodes. On clusters other than kind, `ANNULUS_E2E_NODES` must name a
+//!   program that injects the faults. It is called with these arguments:
+//!
+//! ```text
+//! kill|start|freeze|thaw|cut|heal NODE
+//! empty NODE DIRECTORY
+//! mount NODE DIRECTORY SIZE
+//! crash NODE POD_UID COMMAND_PATTERN
+//! ```
 
 mod application;
 mod broken;

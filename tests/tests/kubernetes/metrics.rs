@@ -6,11 +6,11 @@ use annulus_tls::unix_time;
 use serde_json::json;
 
 use crate::caller::Caller;
-use crate::cluster::{PATIENCE, list, text};
+use crate::cluster::{WAIT_LIMIT, list, text};
 use crate::injection::pod;
 use crate::kubernetes::SYSTEM;
 use crate::scenario::Scenario;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 const SECRET: &str = "metrics-tls";
 const OPERATOR_PORT: u16 = 8080;
@@ -33,16 +33,16 @@ async fn the_operator_and_a_sidecar_serve_https_and_reload_their_certificates() 
     let Some(scenario) = Scenario::begin("metrics").await else { return };
     let (kubernetes, store, first_ca) = (&scenario.kubernetes, scenario.cluster("demo"), issue(&scenario).await);
     kubernetes.install(&["--set", &format!("metrics.tls.secretName={SECRET}"), "--set", "replicas=1"]).await;
-    let operator = until("only the new operator runs", PATIENCE, async || {
+    let operator = until("only the new operator runs", WAIT_LIMIT, async || {
         let path =
             format!("/api/v1/namespaces/{SYSTEM}/pods?labelSelector=app.kubernetes.io%2Fname%3Dannulus-operator");
         let pods = kubernetes.get(&path).await?;
-        holds(list(&pods, "/items").len() == 1, || pods.to_string())?;
+        ensure(list(&pods, "/items").len() == 1, || pods.to_string())?;
         Ok(text(&pods, "/items/0/metadata/name").to_owned())
     })
     .await;
     store.create(3, &json!({})).await;
-    store.until_settled(3, PATIENCE).await;
+    store.until_settled(3, WAIT_LIMIT).await;
     scenario.create(&pod("app", &["--pause-ms", "1000"], &json!({INJECT: "demo", METRICS_TLS_SECRET: SECRET}))).await;
 
     let servers = [

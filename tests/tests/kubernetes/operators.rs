@@ -1,144 +1,144 @@
-//! The operator comes and goes, and members run on: it is upgraded, doubled, killed, outdated, uninstalled and installed again.
+//! Members keep running while the operator is upgraded, scaled, killed, uninstalled and reinstalled.
 
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use crate::caller::Caller;
-use crate::cluster::{Cluster, IMAGE, PATIENCE, Pod, list, number, text};
+use crate::cluster::{Cluster, IMAGE, Pod, WAIT_LIMIT, list, number, text};
 use crate::kubernetes::SYSTEM;
 use crate::reports::plugin;
 use crate::scenario::Scenario;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 /// The operator's Lease.
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/annulus-system/leases/annulus-operator";
 const CRD: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/storageclusters.annulus.dev";
-/// How long replicas may take to move, with another operator that has to wait for the lease first.
-const MOVE_PATIENCE: Duration = Duration::from_secs(180);
+/// Time limit for moves, including the wait of a new operator for the lease.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[tokio::test]
-async fn members_run_on_whatever_becomes_of_the_operator() {
+async fn members_keep_running_through_operator_changes() {
     let Some(scenario) = Scenario::begin("operators").await else { return };
-    let steady = scenario.cluster("steady");
-    // Without an image: members run what the operator's release names, and a newer operator does not change that.
-    steady.create(3, &json!({"image": null})).await;
-    steady.until_settled(3, PATIENCE).await;
-    steady.put("key", "value").await;
+    let store = scenario.cluster("steady");
+    // Without spec.image, members use the operator's default image. An operator upgrade must not change it.
+    store.create(3, &json!({"image": null})).await;
+    store.until_settled(3, WAIT_LIMIT).await;
+    store.put("key", "value").await;
 
-    upgrade(&steady).await;
-    kill_the_leader_of_two(&steady).await;
-    refuse_an_older_operator(&steady).await;
-    drain_with_the_plugin(&steady).await;
-    uninstall(&steady).await;
+    upgrade(&store).await;
+    kill_the_leader_of_two(&store).await;
+    refuse_an_older_operator(&store).await;
+    drain_with_the_plugin(&store).await;
+    uninstall(&store).await;
     scenario.end().await;
 }
 
-async fn operators(steady: &Cluster<'_>) -> Result<Vec<String>, String> {
+async fn operators(store: &Cluster<'_>) -> Result<Vec<String>, String> {
     let selector = "app.kubernetes.io%2Fname%3Dannulus-operator";
     let path = format!("/api/v1/namespaces/{SYSTEM}/pods?labelSelector={selector}");
-    let found = steady.scenario.kubernetes.get(&path).await?;
+    let found = store.scenario.kubernetes.get(&path).await?;
     let running = list(&found, "/items").iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
     Ok(running.map(|pod| text(pod, "/metadata/name").to_owned()).collect())
 }
 
-/// Who holds the lease, one of those who run.
-async fn leader(steady: &Cluster<'_>) -> Result<String, String> {
-    let lease = steady.scenario.kubernetes.get(LEASE).await?;
+/// Returns the holder of the lease, which must be a running pod.
+async fn leader(store: &Cluster<'_>) -> Result<String, String> {
+    let lease = store.scenario.kubernetes.get(LEASE).await?;
     let holder = text(&lease, "/spec/holderIdentity").to_owned();
-    let operators = operators(steady).await?;
-    holds(operators.contains(&holder), || format!("the lease is held by {holder:?}, and there are {operators:?}"))?;
+    let operators = operators(store).await?;
+    ensure(operators.contains(&holder), || format!("the lease is held by {holder:?}, and there are {operators:?}"))?;
     Ok(holder)
 }
 
-/// Waits until an operator has looked at a change of the spec that asks for nothing to be done at once.
-async fn until_looked_at(steady: &Cluster<'_>, when_scaled: &str, members: usize) {
-    steady.change(&json!({"volumeRetention": {"whenScaled": when_scaled}})).await;
-    steady.until_settled(members, MOVE_PATIENCE).await;
+/// Makes a spec change without immediate effect, and waits until an operator has observed it.
+async fn until_reconciled(store: &Cluster<'_>, when_scaled: &str, members: usize) {
+    store.change(&json!({"volumeRetention": {"whenScaled": when_scaled}})).await;
+    store.until_settled(members, MOVE_TIMEOUT).await;
 }
 
-fn same(pods: &[Pod], before: &[Pod], what: &str) {
-    assert_eq!(pods, before, "{what}: members are the same pods, and none was started again");
+fn assert_same_pods(pods: &[Pod], before: &[Pod], what: &str) {
+    assert_eq!(pods, before, "{what}: member pods must not be replaced or restarted");
 }
 
-/// Both charts, to two operators of a release with another image for members.
-async fn upgrade(steady: &Cluster<'_>) {
-    let (pods, began) = (steady.pods_now().await, Instant::now());
+/// Upgrades both charts, with two operator pods and a different default member image.
+async fn upgrade(store: &Cluster<'_>) {
+    let (pods, began) = (store.pods_now().await, Instant::now());
     let changes = ["--set", "replicas=2", "--set", "nodeImage.tag=dev2", "--set", "podAnnotations.upgraded=yes"];
-    steady.scenario.kubernetes.install(&changes).await;
-    until("the lease is held by one of two", PATIENCE, async || {
-        let operators = operators(steady).await?;
-        holds(operators.len() == 2, || format!("{operators:?}"))?;
-        leader(steady).await
+    store.scenario.kubernetes.install(&changes).await;
+    until("the lease is held by one of two", WAIT_LIMIT, async || {
+        let operators = operators(store).await?;
+        ensure(operators.len() == 2, || format!("{operators:?}"))?;
+        leader(store).await
     })
     .await;
-    until_looked_at(steady, "Retain", 3).await;
-    same(&steady.pods_now().await, &pods, "an upgrade of the charts");
-    steady.scenario.tell("the charts were upgraded", began);
+    until_reconciled(store, "Retain", 3).await;
+    assert_same_pods(&store.pods_now().await, &pods, "an upgrade of the charts");
+    store.scenario.log_elapsed("the charts were upgraded", began);
 }
 
-/// The other one goes on in the middle of a change.
-async fn kill_the_leader_of_two(steady: &Cluster<'_>) {
+/// The standby operator must finish the change in progress.
+async fn kill_the_leader_of_two(store: &Cluster<'_>) {
     let began = Instant::now();
     let (pods, first) =
-        (steady.pods_now().await, until("somebody leads", PATIENCE, async || leader(steady).await).await);
-    until_looked_at(steady, "Delete", 3).await;
-    steady.scale(5).await;
-    steady.until("it grows", PATIENCE, |it| number(it, "/status/replicas") == 5).await;
-    let words = ["delete", "pod", &first, "--grace-period=0", "--force", "--namespace", SYSTEM];
-    steady.scenario.kubernetes.kubectl(&words, "").await;
-    until("another one leads", PATIENCE, async || {
-        let now = leader(steady).await?;
-        holds(now != first, || format!("{now} still leads"))
+        (store.pods_now().await, until("an operator holds the lease", WAIT_LIMIT, async || leader(store).await).await);
+    until_reconciled(store, "Delete", 3).await;
+    store.scale(5).await;
+    store.until("it grows", WAIT_LIMIT, |it| number(it, "/status/replicas") == 5).await;
+    let args = ["delete", "pod", &first, "--grace-period=0", "--force", "--namespace", SYSTEM];
+    store.scenario.kubernetes.kubectl(&args, "").await;
+    until("another operator holds the lease", WAIT_LIMIT, async || {
+        let now = leader(store).await?;
+        ensure(now != first, || format!("{now} still leads"))
     })
     .await;
-    steady.until_settled(5, MOVE_PATIENCE).await;
-    let now = steady.pods_now().await;
-    assert!(pods.iter().all(|pod| now.contains(pod)), "those who were there are the same pods: {now:#?}");
-    assert!(now.iter().all(|pod| pod.image == IMAGE), "new members run what the others run: {now:#?}");
-    steady.scenario.tell("the leader of two operators was killed in the middle of a change", began);
+    store.until_settled(5, MOVE_TIMEOUT).await;
+    let now = store.pods_now().await;
+    assert!(pods.iter().all(|pod| now.contains(pod)), "existing pods must be unchanged: {now:#?}");
+    assert!(now.iter().all(|pod| pod.image == IMAGE), "new members must use the same image: {now:#?}");
+    store.scenario.log_elapsed("the leader of two operators was killed in the middle of a change", began);
 }
 
-/// What an operator says that was replaced is refused by the store: another has spoken since.
-async fn refuse_an_older_operator(steady: &Cluster<'_>) {
-    let pods = steady.pods_now().await;
+/// The store rejects changes with an old fence once it has seen a newer operator.
+async fn refuse_an_older_operator(store: &Cluster<'_>) {
+    let pods = store.pods_now().await;
     let member = pods[0].name.clone();
-    let resource = steady.resource().await.expect("the resource can be read");
+    let resource = store.resource().await.expect("the resource can be read");
     let members = list(&resource, "/status/members");
     let id = members.iter().find(|it| text(it, "/name") == member).map(|it| text(it, "/id")).unwrap_or_default();
-    let older = Caller::admin(steady).await.with_header("annulus-operator-fence", "1");
-    until("an older operator's change is refused", PATIENCE, async || {
-        let answer = older.try_send(&format!("POST /admin/v1/members/{id}/drain"), "").await?;
-        let problem: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        assert!(answer.status >= 400, "it was done: {}", answer.text());
-        holds(answer.status == 409 && text(&problem, "/type").ends_with("stale-fence"), || answer.text())
+    let older = Caller::admin(store).await.with_header("annulus-operator-fence", "1");
+    until("an older operator's change is refused", WAIT_LIMIT, async || {
+        let response = older.try_send(&format!("POST /admin/v1/members/{id}/drain"), "").await?;
+        let problem: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        assert!(response.status >= 400, "the change was accepted: {}", response.text());
+        ensure(response.status == 409 && text(&problem, "/type").ends_with("stale-fence"), || response.text())
     })
     .await;
 }
 
-async fn drain_with_the_plugin(steady: &Cluster<'_>) {
-    let member = steady.pods_now().await.remove(0).name;
+async fn drain_with_the_plugin(store: &Cluster<'_>) {
+    let member = store.pods_now().await.remove(0).name;
     for (verb, result) in [("drain", "drained after"), ("undrain", "all replicas have moved")] {
-        let output = plugin(steady, &[verb, &member, "--wait", "--timeout", "3m", "--cluster"]).await;
+        let output = plugin(store, &[verb, &member, "--wait", "--timeout", "3m", "--cluster"]).await;
         assert!(output.contains(result), "{output}");
     }
-    steady.until_settled(5, MOVE_PATIENCE).await;
+    store.until_settled(5, MOVE_TIMEOUT).await;
 }
 
-/// Without an operator everything stays as it is, and a new one takes it over as it is.
-async fn uninstall(steady: &Cluster<'_>) {
-    let (kubernetes, began) = (&steady.scenario.kubernetes, Instant::now());
-    let pods = steady.pods_now().await;
+/// Uninstalling leaves the store running, and a new operator adopts it without changes.
+async fn uninstall(store: &Cluster<'_>) {
+    let (kubernetes, began) = (&store.scenario.kubernetes, Instant::now());
+    let pods = store.pods_now().await;
     kubernetes.helm(&["uninstall", "annulus-operator", "--wait"]).await;
     kubernetes.helm(&["uninstall", "annulus-crds", "--wait"]).await;
     let crd = kubernetes.get(CRD).await.expect("the custom resource is still known");
-    assert!(crd["metadata"]["deletionTimestamp"].is_null(), "and nobody deletes it");
-    let resource = steady.resource().await.expect("the cluster is still there");
-    assert!(resource["metadata"]["deletionTimestamp"].is_null(), "and nobody deletes it");
-    same(&steady.pods_now().await, &pods, "an uninstallation");
-    assert_eq!(steady.value("key").await.as_deref(), Some("value"), "and serves");
+    assert!(crd["metadata"]["deletionTimestamp"].is_null(), "the CRD must not be deleted");
+    let resource = store.resource().await.expect("the cluster is still there");
+    assert!(resource["metadata"]["deletionTimestamp"].is_null(), "the cluster must not be deleted");
+    assert_same_pods(&store.pods_now().await, &pods, "an uninstallation");
+    assert_eq!(store.value("key").await.as_deref(), Some("value"), "the store must keep serving");
     kubernetes.install(&[]).await;
-    until_looked_at(steady, "Retain", 5).await;
-    same(&steady.pods_now().await, &pods, "another installation");
-    steady.scenario.tell("the charts were uninstalled and installed again", began);
+    until_reconciled(store, "Retain", 5).await;
+    assert_same_pods(&store.pods_now().await, &pods, "another installation");
+    store.scenario.log_elapsed("the charts were uninstalled and installed again", began);
 }

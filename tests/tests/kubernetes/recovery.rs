@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::cluster::{PATIENCE, list, number};
+use crate::cluster::{WAIT_LIMIT, list, number};
 use crate::faults::empty_volumes;
 use crate::kubernetes::skip;
 use crate::nodes::Nodes;
@@ -21,7 +21,7 @@ async fn a_store_continues_from_its_last_volume() {
     };
     let store = scenario.cluster("store");
     store.create(3, &json!({"partitions": 8})).await;
-    store.until_settled(3, PATIENCE).await;
+    store.until_settled(3, WAIT_LIMIT).await;
     store.until_secured().await;
     store.put("key", "kept").await;
     let lost: Vec<_> = store.pods_now().await.into_iter().take(2).map(|pod| (pod.name, pod.node)).collect();
@@ -32,13 +32,13 @@ async fn a_store_continues_from_its_last_volume() {
     shows(&store, &["started without data", "kubectl annulus recover"]).await;
 
     let names = format!("{},{}", lost[0].0, lost[1].0);
-    let asked = plugin(&store, &["recover"]).await;
-    assert!(asked.contains("8 that may lack") && asked.contains(&format!("--give-up {names}")), "{asked}");
+    let preview = plugin(&store, &["recover"]).await;
+    assert!(preview.contains("8 that may lack") && preview.contains(&format!("--give-up {names}")), "{preview}");
     let began = Instant::now();
     let recovered = plugin(&store, &["recover", "--give-up", &names]).await;
     assert!(recovered.contains("The store is recovered"), "{recovered}");
-    let resource = store.until_settled(3, PATIENCE).await;
-    scenario.tell("a recovered store had three members again", began);
+    let resource = store.until_settled(3, WAIT_LIMIT).await;
+    scenario.log_elapsed("a recovered store had three members again", began);
     assert!(list(&resource, "/status/members").iter().all(|member| number(member, "/replicas") == 8), "{resource:#}");
     assert_eq!(store.value("key").await.as_deref(), Some("kept"));
     scenario.end().await;

@@ -1,8 +1,8 @@
-//! One test's part of the cluster: a namespace, and what is told of it when the test fails.
+//! A namespace for one test. If the test fails, its objects and logs are printed.
 
 use std::time::{Duration, Instant};
 
-use annulus_tests::processes::tell;
+use annulus_tests::processes::print_note;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -11,16 +11,14 @@ use crate::command;
 use crate::kubernetes::{Kubernetes, SYSTEM};
 use crate::wait::until;
 
-/// How long a namespace may take to go.
-const NAMESPACE_PATIENCE: Duration = Duration::from_secs(180);
-/// How long each question after a failure may take.
-const DUMP_PATIENCE: Duration = Duration::from_secs(20);
+/// Time limit for deleting a namespace.
+const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(180);
+/// Timeout of each diagnostic command after a failure.
+const DUMP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A namespace with the operator in reach.
+/// A test namespace in a cluster that runs the operator.
 pub(crate) struct Scenario {
-    /// The cluster around it.
     pub(crate) kubernetes: Kubernetes,
-    /// The namespace.
     pub(crate) namespace: String,
     /// Additional namespaces, which are deleted with it.
     others: Vec<String>,
@@ -28,9 +26,9 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    /// Installs the operator if need be, and makes the namespace anew; nothing where there is no Kubernetes.
+    /// Installs the operator and creates an empty namespace. Returns `None` if there is no cluster.
     pub(crate) async fn begin(name: &str) -> Option<Self> {
-        let kubernetes = Kubernetes::found().await?;
+        let kubernetes = Kubernetes::connect().await?;
         let scenario =
             Self { kubernetes, namespace: format!("annulus-e2e-{name}"), others: Vec::new(), began: Instant::now() };
         scenario.kubernetes.install(&[]).await;
@@ -47,7 +45,7 @@ impl Scenario {
     }
 
     async fn create_namespace(&self, name: &str) {
-        // One that failed before may have left it.
+        // A failed run may have left the namespace behind.
         self.delete_namespace(name).await;
         let policy = "pod-security.kubernetes.io/enforce";
         let namespace = json!({
@@ -57,12 +55,12 @@ impl Scenario {
         self.kubernetes.kubectl(&["create", "-f", "-"], &namespace.to_string()).await;
     }
 
-    /// Ends: the namespace has to go, whatever is in it.
+    /// Deletes the test's namespaces. Nothing in them may block the deletion.
     pub(crate) async fn end(self) {
         let took = self.began.elapsed();
         let began = Instant::now();
         join_all(self.namespaces().map(|name| self.delete_namespace(name))).await;
-        tell(format!("{}: {took:.1?}, and {:.1?} for its namespace to go", self.namespace, began.elapsed()));
+        print_note(format!("{}: {took:.1?}, and {:.1?} to delete the namespace", self.namespace, began.elapsed()));
     }
 
     fn namespaces(&self) -> impl Iterator<Item = &String> {
@@ -70,13 +68,13 @@ impl Scenario {
     }
 
     async fn delete_namespace(&self, name: &str) {
-        let words = ["delete", "namespace", name, "--ignore-not-found", "--wait=false"];
-        self.kubernetes.kubectl(&words, "").await;
+        let args = ["delete", "namespace", name, "--ignore-not-found", "--wait=false"];
+        self.kubernetes.kubectl(&args, "").await;
         let path = format!("/api/v1/namespaces/{name}");
-        until("the namespace goes", NAMESPACE_PATIENCE, async || self.kubernetes.is_gone(&path).await).await;
+        until("the namespace is deleted", NAMESPACE_TIMEOUT, async || self.kubernetes.is_gone(&path).await).await;
     }
 
-    /// Makes an object in this namespace.
+    /// Creates an object in this namespace.
     pub(crate) async fn create(&self, object: &Value) {
         self.kubernetes.kubectl(&["create", "--namespace", &self.namespace, "-f", "-"], &object.to_string()).await;
     }
@@ -86,14 +84,14 @@ impl Scenario {
         self.kubernetes.get(&format!("/api/v1/namespaces/{}/{what}", self.namespace)).await
     }
 
-    /// A cluster of this namespace, which need not be there yet.
+    /// Returns a handle to a cluster in this namespace, which may not exist yet.
     pub(crate) fn cluster(&self, name: &str) -> Cluster<'_> {
         Cluster { scenario: self, name: name.to_owned() }
     }
 
-    /// How long this has been going on, for what takes a while.
-    pub(crate) fn tell(&self, what: &str, since: Instant) {
-        tell(format!("{}: {what}: {:.1?}", self.namespace, since.elapsed()));
+    /// Prints the duration of a step.
+    pub(crate) fn log_elapsed(&self, what: &str, since: Instant) {
+        print_note(format!("{}: {what}: {:.1?}", self.namespace, since.elapsed()));
     }
 }
 
@@ -103,28 +101,28 @@ impl Drop for Scenario {
             return;
         }
         let namespace = self.namespace.as_str();
-        let here = |words: &[&str]| {
-            tell(format!("--- kubectl {} --namespace {namespace}", words.join(" ")));
-            let words: Vec<&str> = words.iter().copied().chain(["--namespace", namespace]).collect();
-            command::run_now("kubectl", &words, DUMP_PATIENCE);
+        let dump = |args: &[&str]| {
+            print_note(format!("--- kubectl {} --namespace {namespace}", args.join(" ")));
+            let args: Vec<&str> = args.iter().copied().chain(["--namespace", namespace]).collect();
+            command::run_blocking("kubectl", &args, DUMP_TIMEOUT);
         };
-        here(&["get", "storageclusters", "--output", "yaml"]);
-        here(&["get", "storageaccesses,pods,persistentvolumeclaims,poddisruptionbudgets", "--output", "wide"]);
-        here(&["get", "events", "--sort-by", ".lastTimestamp"]);
-        here(&["logs", "--selector", "app.kubernetes.io/component=member", "--tail", "15", "--prefix"]);
-        here(&["logs", "load", "--tail", "30"]);
-        tell("--- the operator");
+        dump(&["get", "storageclusters", "--output", "yaml"]);
+        dump(&["get", "storageaccesses,pods,persistentvolumeclaims,poddisruptionbudgets", "--output", "wide"]);
+        dump(&["get", "events", "--sort-by", ".lastTimestamp"]);
+        dump(&["logs", "--selector", "app.kubernetes.io/component=member", "--tail", "15", "--prefix"]);
+        dump(&["logs", "load", "--tail", "30"]);
+        print_note("--- the operator");
         let selector = "app.kubernetes.io/name=annulus-operator";
-        for words in [
+        for args in [
             ["get", "pods", "--selector", selector, "--output", "wide"],
             ["logs", "--prefix", "--selector", selector, "--tail", "80"],
         ] {
-            let words: Vec<&str> = words.into_iter().chain(["--namespace", SYSTEM]).collect();
-            command::run_now("kubectl", &words, DUMP_PATIENCE);
+            let args: Vec<&str> = args.into_iter().chain(["--namespace", SYSTEM]).collect();
+            command::run_blocking("kubectl", &args, DUMP_TIMEOUT);
         }
-        // The next one needs the room.
+        // Free the resources for the next test.
         for namespace in self.namespaces() {
-            command::run_now("kubectl", &["delete", "namespace", namespace, "--wait=false"], DUMP_PATIENCE);
+            command::run_blocking("kubectl", &["delete", "namespace", namespace, "--wait=false"], DUMP_TIMEOUT);
         }
     }
 }

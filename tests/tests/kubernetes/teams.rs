@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 
 use crate::application::inject;
 use crate::caller::Caller;
-use crate::cluster::{CLIENT_PORT, Cluster, PATIENCE, list, number, text};
+use crate::cluster::{CLIENT_PORT, Cluster, WAIT_LIMIT, list, number, text};
 use crate::injection::pod;
 use crate::nodes::Nodes;
 use crate::reports::shows;
 use crate::scenario::Scenario;
 use crate::sidecars::until_counted;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 /// Longest time from `kubectl apply` until all members enforce a rule.
 const EFFECT_TARGET: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ impl<'a> Team<'a> {
         application["spec"]["containers"][0]["args"] =
             json!(["--count", format!("{namespace}%2Fcount"), "--pause-ms", "1000"]);
         kubernetes.apply(namespace, &application).await;
-        store.until_settled(3, PATIENCE).await;
+        store.until_settled(3, WAIT_LIMIT).await;
         store.until_access((namespace, "own"), "InEffect").await;
         let sidecar = Caller::plain(kubernetes, namespace, "app");
         sidecar.until(200, &format!("GET /v1/kv/{namespace}/count")).await;
@@ -139,10 +139,13 @@ async fn deny_the_data(caller: &Caller<'_>, team: &Team<'_>, other: &Team<'_>) {
     let mut sent = Vec::new();
     for (line, body) in forbidden_requests(team, other) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let answer = caller.try_send(&line, &body).await.unwrap_or_else(|error| panic!("{error}"));
+        let response = caller.try_send(&line, &body).await.unwrap_or_else(|error| panic!("{error}"));
         // Requests for several keys or locks have one result for each.
-        let is_item_denied = |items| number(&answer.json(), &format!("/{items}/0/problem/status")) == 403;
-        assert!(answer.status == 403 || ["keys", "locks"].into_iter().any(is_item_denied), "{line} {body}: {answer:?}");
+        let is_item_denied = |items| number(&response.json(), &format!("/{items}/0/problem/status")) == 403;
+        assert!(
+            response.status == 403 || ["keys", "locks"].into_iter().any(is_item_denied),
+            "{line} {body}: {response:?}"
+        );
         sent.push(line);
     }
     let fenced = caller.with_header("annulus-fence", &format!("{}%2Fsecret={}", other.namespace, other.lock_token));
@@ -174,7 +177,7 @@ fn operations(prefix: &str) -> impl Iterator<Item = (Route, &'static str)> {
 }
 
 async fn deny_the_members(store: &Cluster<'_>, team: &Team<'_>) {
-    let (before, anonymous) = (store.until_settled(3, PATIENCE).await, Caller::anonymous(store).await);
+    let (before, anonymous) = (store.until_settled(3, WAIT_LIMIT).await, Caller::anonymous(store).await);
     let plain = anonymous.without_tls();
     for (route, method) in operations("/admin/") {
         let line =
@@ -191,9 +194,9 @@ async fn deny_the_members(store: &Cluster<'_>, team: &Team<'_>) {
 
     // From the pod network, a sidecar shows no locks and forwards no request with its identity.
     let from_outside = async |port, path| {
-        let answer =
-            store.scenario.kubernetes.ask(http::Method::GET, (team.namespace, "app", port), path, &[], "").await;
-        answer.expect("the API server responds").status
+        let response =
+            store.scenario.kubernetes.request(http::Method::GET, (team.namespace, "app", port), path, &[], "").await;
+        response.expect("the API server responds").status
     };
     assert_eq!(from_outside(DEFAULT_STATUS_PORT, "/sidecar/locks").await, 403);
     assert_eq!(from_outside(DEFAULT_STATUS_PORT, "/v1/kv").await, 404);
@@ -210,7 +213,7 @@ async fn share_and_revoke(store: &Cluster<'_>, reader: &Team<'_>, owner: &Team<'
         store.grant((&store.scenario.namespace, "shared"), subject, json!([{"keys": prefix, "can": ["read"]}])).await;
         join_all(members.iter().map(|member| member.until(status, &read))).await;
         times.push(began.elapsed());
-        store.scenario.tell("a rule was applied and in effect on all members", began);
+        store.scenario.log_elapsed("a rule was applied and in effect on all members", began);
     }
     times.sort();
     assert!(times[times.len() / 2] <= EFFECT_TARGET, "{times:?}");
@@ -223,9 +226,9 @@ async fn restart_without_the_operator(store: &Cluster<'_>, team: &Team<'_>, othe
     if let Some(nodes) = Nodes::of(&kubernetes.get("/api/v1/nodes").await.expect("nodes are listed")) {
         let member = store.pods_now().await.remove(0);
         nodes.crash(&member.node, &member.uid, "annulus node").await;
-        until("the member has restarted", PATIENCE, async || {
+        until("the member has restarted", WAIT_LIMIT, async || {
             let now = store.pods().await?.remove(0);
-            holds(now.restarts > member.restarts && now.is_ready, || format!("{now:?}"))
+            ensure(now.restarts > member.restarts && now.is_ready, || format!("{now:?}"))
         })
         .await;
     }

@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::caller::Caller;
-use crate::cluster::{Cluster, PATIENCE, list, text};
+use crate::cluster::{Cluster, WAIT_LIMIT, list, text};
 use crate::load::Load;
 use crate::reports::{plugin, shows};
 use crate::scenario::Scenario;
-use crate::wait::{holds, until};
+use crate::wait::{ensure, until};
 
 const KEYS: usize = 10;
 /// The operator waits until the kubelets have updated the CA bundles of all applications.
-const ROTATION_PATIENCE: Duration = Duration::from_secs(360);
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(360);
 
 #[tokio::test]
 async fn no_request_fails_while_tls_is_enabled_and_certificates_are_rotated() {
     let Some(scenario) = Scenario::begin("tls").await else { return };
     let store = scenario.cluster("demo");
     store.create(3, &json!({"tls": {"members": "Off"}})).await;
-    store.until_settled(3, PATIENCE).await;
+    store.until_settled(3, WAIT_LIMIT).await;
     let pods = store.pods_now().await;
 
     enable_mutual_tls(&store).await;
@@ -32,8 +32,8 @@ async fn no_request_fails_while_tls_is_enabled_and_certificates_are_rotated() {
     // Connections from before the rotation would hide a bundle that was not reloaded.
     scenario.kubernetes.kubectl(&["delete", "pod", &pods[0].name, "--namespace", &scenario.namespace], "").await;
     Caller::anonymous(&store).await.at(&pods[0].name).until(200, "GET /readyz").await;
-    store.until_settled(3, PATIENCE).await;
-    load.undisturbed("a member was restarted with the new CA").await;
+    store.until_settled(3, WAIT_LIMIT).await;
+    load.assert_undisturbed("a member was restarted with the new CA").await;
     load.end().await;
     scenario.end().await;
 }
@@ -46,14 +46,14 @@ async fn enable_mutual_tls(store: &Cluster<'_>) {
         let began = Instant::now();
         store.change(&json!({"tls": {"members": step}})).await;
         assert_eq!(store.until_secured().await["status"]["security"]["tlsMembers"], step);
-        scenario.tell(&format!("tls.members became {step}"), began);
+        scenario.log_elapsed(&format!("tls.members became {step}"), began);
         let anonymous = Caller::anonymous(store).await;
         let (plain, with_tls) = if step == "Required" { (400, 401) } else { (200, 200) };
         anonymous.without_tls().expect(plain, "GET /admin/v1/status", "").await;
         anonymous.expect(with_tls, "GET /admin/v1/status", "").await;
         let status = plugin(store, &["status"]).await;
         assert!(status.contains("the store is Open") && !status.contains("not checked"), "{status}");
-        load.without_failures(step).await;
+        load.assert_no_failures(step).await;
     }
     load.end().await;
     scenario.kubernetes.kubectl(&["delete", "pod", "load", "--namespace", &scenario.namespace], "").await;
@@ -75,7 +75,7 @@ async fn require_identities<'a>(store: &Cluster<'a>) -> Load<'a> {
     store.until_secured().await;
     anonymous.expect(401, "GET /v1/ring", "").await;
     assert!(anonymous.without_tls().expect(400, "GET /v1/ring", "").await.text().contains("https"));
-    load.without_failures("clients became Authenticated").await;
+    load.assert_no_failures("clients became Authenticated").await;
     load
 }
 
@@ -87,8 +87,8 @@ async fn replace_the_certificate(store: &Cluster<'_>, load: &Load<'_>) {
     for member in store.names().await {
         by_new_name.at(&member).until(200, "GET /healthz").await;
     }
-    store.scenario.tell("all members had a new certificate", began);
-    load.without_failures("the certificate was replaced").await;
+    store.scenario.log_elapsed("all members had a new certificate", began);
+    load.assert_no_failures("the certificate was replaced").await;
 }
 
 async fn replace_the_ca(store: &Cluster<'_>, load: &Load<'_>) {
@@ -97,18 +97,18 @@ async fn replace_the_ca(store: &Cluster<'_>, load: &Load<'_>) {
     shows(store, &["the CA is being replaced"]).await;
     let members = store.names().await;
     let mut in_turn = members.iter().cycle();
-    until("the rotation ends", ROTATION_PATIENCE, async || {
-        let member = in_turn.next().expect("it has members");
+    until("the rotation ends", ROTATION_TIMEOUT, async || {
+        let member = in_turn.next().expect("the store has members");
         Caller::anonymous(store).await.at(member).expect(200, "GET /healthz", "").await;
         let security = store.resource().await?["status"]["security"].take();
-        holds(security["caRotation"].is_null(), || security.to_string())
+        ensure(security["caRotation"].is_null(), || security.to_string())
     })
     .await;
     store.until_secured().await;
-    store.scenario.tell("the CA was replaced", began);
+    store.scenario.log_elapsed("the CA was replaced", began);
     for member in &members {
         let error = with_old_ca.at(member).try_send("GET /healthz", "").await.expect_err("the old CA is not in use");
         assert!(error.contains("UnknownIssuer"), "{error}");
     }
-    load.without_failures("the CA was replaced").await;
+    load.assert_no_failures("the CA was replaced").await;
 }

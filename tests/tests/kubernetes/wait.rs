@@ -1,28 +1,32 @@
-//! Waiting for something to be so.
+//! Polling with a timeout.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How often something is looked at that is waited for. Each look goes through the API server, which has to do for the cluster, too.
+/// Polling interval. It is long because every attempt adds load to the API server.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Waits until `attempt` gives something. Panics when that takes longer than `patience`, with what the last attempt said.
-pub(crate) async fn until<T>(what: &str, patience: Duration, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + patience;
-    let mut last = "nothing has answered".to_owned();
+/// Polls `attempt` until it succeeds. After `time_limit`, panics with the last error.
+pub(crate) async fn until<T>(
+    what: &str,
+    time_limit: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> T {
+    let deadline = Instant::now() + time_limit;
+    let mut last = "no attempt completed".to_owned();
     loop {
         match timeout_at(deadline, attempt()).await {
-            Ok(Ok(there)) => return there,
+            Ok(Ok(value)) => return value,
             Ok(Err(why)) => last = why,
             Err(_) => {}
         }
-        assert!(Instant::now() < deadline, "waited {patience:?} in vain: {what}\nat last: {last}");
+        assert!(Instant::now() < deadline, "timed out after {time_limit:?} waiting until: {what}\nlast error: {last}");
         sleep(POLL).await;
     }
 }
 
-/// `Ok` if it holds, what is the case otherwise.
-pub(crate) fn holds(it: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    if it { Ok(()) } else { Err(otherwise()) }
+/// Returns `Ok` if the condition is true, and otherwise an error with the given message.
+pub(crate) fn ensure(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
+    if condition { Ok(()) } else { Err(message()) }
 }

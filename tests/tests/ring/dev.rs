@@ -1,4 +1,4 @@
-//! `annulus dev` makes a store larger and smaller from one start to the next.
+//! `annulus dev` scales an existing store when it is restarted with different options.
 
 use std::fs;
 use std::time::Duration;
@@ -7,24 +7,24 @@ use annulus_client::admin::Plan;
 use annulus_tests::processes::{Dev, Http, Load, annulus, until};
 use serde_json::Value;
 
-/// How long the ring may take to settle.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// How long after Ctrl-C everything has to be over.
-const END_PATIENCE: Duration = Duration::from_secs(15);
+/// Time limit for all moves to finish.
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
+/// Time limit for shutdown after Ctrl-C.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Waits until this many members are all that there are, and hold what they should.
+/// Waits until the store has exactly `members` members and all moves have finished.
 async fn until_settled(dev: &Dev, members: usize) -> Plan {
     let (http, admin) = (Http::default(), format!("127.0.0.1:{}", dev.client_port() + 100));
-    until("the ring settles with whom it should have", PATIENCE, async || {
-        let answer = http.get(&admin, "/admin/v1/plan").await.ok().filter(|answer| answer.status == 200)?;
-        let plan: Plan = serde_json::from_slice(&answer.body).expect("a plan can be read");
+    until("the ring settles with the expected members", WAIT_LIMIT, async || {
+        let response = http.get(&admin, "/admin/v1/plan").await.ok().filter(|response| response.status == 200)?;
+        let plan: Plan = serde_json::from_slice(&response.body).expect("a plan can be read");
         (plan.settled && plan.members.len() == members && dev.members().len() == members).then_some(plan)
     })
     .await
 }
 
-async fn start_again(dev: &mut Dev, members: u16) {
-    assert!(dev.interrupt(END_PATIENCE).await.success(), "{}", dev.output());
+async fn restart(dev: &mut Dev, members: u16) {
+    assert!(dev.interrupt(STOP_TIMEOUT).await.success(), "{}", dev.output());
     dev.set_members(members);
     dev.start();
 }
@@ -33,28 +33,28 @@ async fn start_again(dev: &mut Dev, members: u16) {
 async fn a_store_grows_and_shrinks_from_one_start_to_the_next() {
     let mut dev = Dev::ready().await;
     let load = Load::begin(&dev);
-    load.more(100).await;
-    start_again(&mut dev, 5).await;
+    load.until_progress(100).await;
+    restart(&mut dev, 5).await;
     until_settled(&dev, 5).await;
     dev.until_ready().await;
-    load.more(100).await;
+    load.until_progress(100).await;
     let four = dev.members().swap_remove(3);
-    until("dev says that the ring has settled", PATIENCE, async || {
+    until("dev reports that the ring has settled", WAIT_LIMIT, async || {
         dev.output().contains("The ring has settled").then_some(())
     })
     .await;
 
-    start_again(&mut dev, 3).await;
+    restart(&mut dev, 3).await;
     until_settled(&dev, 3).await;
-    load.more(100).await;
+    load.until_progress(100).await;
     let left = dev.data().join("node-4").join(format!("left-{}", four.id));
-    assert!(left.join("identity").exists(), "its volume is put aside");
+    assert!(left.join("identity").exists(), "the old volume is kept");
     assert!(!four.data.exists());
-    // Larger once more: the volume that was put aside is not used.
-    start_again(&mut dev, 4).await;
+    // Growing again must not reuse the old volume.
+    restart(&mut dev, 4).await;
     until_settled(&dev, 4).await;
     assert_ne!(dev.members()[3].id, four.id);
-    load.more(100).await;
+    load.until_progress(100).await;
     assert_eq!(load.end().await.violations(), []);
 }
 
@@ -62,34 +62,35 @@ async fn a_store_grows_and_shrinks_from_one_start_to_the_next() {
 async fn run(dev: &Dev, arguments: &'static str) -> String {
     let endpoint = dev.address(0);
     let run = move || annulus().env("ANNULUS_ENDPOINT", endpoint).args(arguments.split_whitespace()).output();
-    // The load goes on meanwhile.
-    let output = tokio::task::spawn_blocking(run).await.expect("it does not panic").expect("the command line runs");
+    // Run on another thread, so that the load continues.
+    let output =
+        tokio::task::spawn_blocking(run).await.expect("the task does not panic").expect("the command line runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "annulus {arguments}: {text}");
     text
 }
 
 #[tokio::test]
-async fn a_store_of_one_member_grows_to_three_members_and_replicas_and_back() {
+async fn a_store_scales_from_one_replica_to_three_and_back() {
     let mut dev = Dev::new().await;
     dev.set_members(1);
     dev.start();
     dev.until_ready().await;
     let load = Load::begin(&dev);
-    load.more(50).await;
-    start_again(&mut dev, 3).await;
+    load.until_progress(50).await;
+    restart(&mut dev, 3).await;
     until_settled(&dev, 3).await;
     dev.until_ready().await;
     assert!(run(&dev, "status").await.contains("`annulus members replicas 3` adds replicas"));
     run(&dev, "members replicas 3 --wait").await;
     assert!(!run(&dev, "status").await.contains("annulus members replicas"));
-    let ring = Http::default().get(&dev.address(0), "/v1/ring").await.expect("it answers").json();
+    let ring = Http::default().get(&dev.address(0), "/v1/ring").await.expect("a response").json();
     let assignments = ring["assignments"].as_array().expect("a ring");
     assert!(assignments.iter().all(|assignment| assignment["replicas"].as_array().is_some_and(|held| held.len() == 3)));
-    load.more(50).await;
+    load.until_progress(50).await;
 
     // Three replicas need three members.
-    assert!(dev.interrupt(END_PATIENCE).await.success());
+    assert!(dev.interrupt(STOP_TIMEOUT).await.success());
     dev.set_members(1);
     let (ended, output) = dev.start_another().await;
     assert!(!ended.success() && output.contains("annulus members replicas 1"), "{output}");
@@ -97,64 +98,64 @@ async fn a_store_of_one_member_grows_to_three_members_and_replicas_and_back() {
     dev.start();
     dev.until_ready().await;
     run(&dev, "members replicas 1 --wait").await;
-    start_again(&mut dev, 1).await;
+    restart(&mut dev, 1).await;
     until_settled(&dev, 1).await;
-    load.more(50).await;
+    load.until_progress(50).await;
     assert_eq!(load.end().await.violations(), []);
 }
 
 #[tokio::test]
-async fn zones_are_given_at_a_later_start() {
+async fn zones_can_be_added_on_restart() {
     let mut dev = Dev::ready().await;
     dev.set_zones(&["a", "b", "c"]);
-    start_again(&mut dev, 4).await;
+    restart(&mut dev, 4).await;
     let plan = until_settled(&dev, 4).await;
     let mut zones: Vec<(String, String)> = plan.members.into_iter().map(|member| (member.name, member.zone)).collect();
     zones.sort();
     let expected = [("node-1", "a"), ("node-2", "b"), ("node-3", "c"), ("node-4", "a")];
     assert_eq!(zones, expected.map(|(name, zone)| (name.to_owned(), zone.to_owned())));
-    let ring = Http::default().get(&dev.address(0), "/v1/ring").await.expect("it answers").json();
+    let ring = Http::default().get(&dev.address(0), "/v1/ring").await.expect("a response").json();
     let ids: Vec<String> = dev.members().into_iter().map(|member| member.id).collect();
     for assignment in ring["assignments"].as_array().expect("a ring") {
-        let held = |place: usize| {
-            assignment["replicas"].as_array().is_some_and(|held| held.contains(&Value::from(&*ids[place])))
+        let held = |index: usize| {
+            assignment["replicas"].as_array().is_some_and(|held| held.contains(&Value::from(&*ids[index])))
         };
         assert!(held(1) && held(2) && held(0) != held(3), "a replica in each zone: {assignment}");
     }
 }
 
 #[tokio::test]
-async fn a_growth_that_is_cut_short_goes_on_at_the_next_start() {
+async fn an_interrupted_scale_up_resumes_after_a_restart() {
     let mut dev = Dev::ready().await;
     let load = Load::begin(&dev);
-    load.more(200).await;
-    start_again(&mut dev, 5).await;
+    load.until_progress(200).await;
+    restart(&mut dev, 5).await;
     let (http, admin) = (Http::default(), format!("127.0.0.1:{}", dev.client_port() + 100));
-    until("moves are under way", PATIENCE, async || {
-        let plan = http.get(&admin, "/admin/v1/plan").await.ok().filter(|answer| answer.status == 200)?.json();
+    until("moves are under way", WAIT_LIMIT, async || {
+        let plan = http.get(&admin, "/admin/v1/plan").await.ok().filter(|response| response.status == 200)?.json();
         (plan["moves_under_way"].as_u64() > Some(0)).then_some(())
     })
     .await;
-    start_again(&mut dev, 5).await;
+    restart(&mut dev, 5).await;
     until_settled(&dev, 5).await;
     dev.until_ready().await;
-    load.more(100).await;
+    load.until_progress(100).await;
     assert_eq!(load.end().await.violations(), []);
 }
 
 #[tokio::test]
-async fn a_member_whose_data_was_deleted_comes_back_as_a_new_one() {
+async fn a_member_whose_data_was_deleted_rejoins_with_a_new_id() {
     let mut dev = Dev::ready().await;
     let load = Load::begin(&dev);
-    load.more(100).await;
+    load.until_progress(100).await;
     let old = dev.members().swap_remove(1);
-    assert!(dev.interrupt(END_PATIENCE).await.success());
-    fs::remove_dir_all(&old.data).expect("it can be deleted");
+    assert!(dev.interrupt(STOP_TIMEOUT).await.success());
+    fs::remove_dir_all(&old.data).expect("delete the directory");
     dev.start();
     dev.until_ready().await;
     let plan = until_settled(&dev, 3).await;
     let new = dev.members().swap_remove(1);
     assert!(new.id != old.id && plan.members.iter().any(|member| member.id.to_string() == new.id));
-    load.more(100).await;
+    load.until_progress(100).await;
     assert_eq!(load.end().await.violations(), []);
 }

@@ -1,29 +1,29 @@
-//! The ring changes while it serves: real nodes, real disks, plain HTTP.
+//! Membership changes in a running store, with real processes and disks, over plain HTTP.
 //!
 //! - [`grow_and_shrink`]: members join and leave under load.
-//! - [`kills`]: the same, while members are killed. `ANNULUS_SEED` and `ANNULUS_KILLS` decide whom, when and how often.
-//! - [`addresses`]: members get other addresses, one or all.
-//! - [`lives`]: drained, replaced, emptied, damaged, moved to other ports.
-//! - [`planned_stops`]: members that are stopped and started again are missed by nobody.
-//! - [`pods`]: members without zones, behind names, on volumes that a file system was just made on.
+//! - [`kills`]: the same while members are killed, controlled by `ANNULUS_SEED` and `ANNULUS_KILLS`.
+//! - [`addresses`]: one or all members change their addresses.
+//! - [`member_lifecycle`]: drains, replacements, lost and damaged volumes.
+//! - [`planned_stops`]: a rolling restart does not disrupt clients.
+//! - [`pods`]: members configured as in pods, with host names, fresh file systems and no zone.
 //! - [`releases`]: members of two releases in one ring, if `ANNULUS_OLDER_BIN` is set.
 //! - [`recovery`]: a majority of the members is permanently lost.
-//! - [`refusals`]: what is refused, and that it changes nothing.
-//! - [`command_line`]: the verbs for all of it.
-//! - [`served_load`]: the load that runs as a pod in a cluster.
-//! - [`dev`]: `annulus dev` with more or fewer members than before.
+//! - [`refusals`]: rejected changes have no effect.
+//! - [`command_line`]: the commands for these operations.
+//! - [`load_server`]: the load generator of the Kubernetes tests.
+//! - [`dev`]: `annulus dev` restarts with more or fewer members.
 //!
-//! The stores run one at a time. The binary is the one that was built beside these tests, or `ANNULUS_BIN`.
+//! Only one store runs at a time. The tests use `ANNULUS_BIN`, or else the binary in their target directory.
 
 mod addresses;
 mod command_line;
 mod dev;
 mod grow_and_shrink;
 mod kills;
-mod lives;
+mod load_server;
+mod member_lifecycle;
 mod planned_stops;
 mod pods;
 mod recovery;
 mod refusals;
 mod releases;
-mod served_load;

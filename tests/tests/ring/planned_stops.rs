@@ -1,38 +1,38 @@
-//! Members are stopped and started again one after the other, as an upgrade does it.
+//! Restarts members one at a time, as in an upgrade.
 //!
-//! The bar for a gap is 300 ms on a quiet machine; what is asserted is looser, so that the test tells a broken store from a
-//! busy machine.
+//! On an idle machine, a key should be unavailable for at most 300 ms. The asserted bound is higher, so that a busy
+//! machine does not fail the test.
 
 use std::time::Duration;
 
-use annulus_tests::processes::{Load, Store, tell};
+use annulus_tests::processes::{Load, Store, print_note};
 
-/// The longest that a key may not be had.
+/// Maximum unavailability of a key.
 const BOUND: Duration = Duration::from_secs(1);
 
 #[tokio::test]
-async fn members_that_are_stopped_in_turn_are_missed_by_nobody() {
+async fn a_rolling_restart_does_not_disrupt_clients() {
     let mut store = Store::of(3).await;
     let all = [0, 1, 2];
     store.until_balanced(&all).await;
     let load = Load::watched(store.addresses(&all));
-    load.more(200).await;
+    load.until_progress(200).await;
     load.take_calls();
-    for place in all {
-        assert!(store.end(place).await.success());
-        load.more(100).await;
-        store.start(place);
-        store.until_ready(place).await;
+    for index in all {
+        assert!(store.end(index).await.success());
+        load.until_progress(100).await;
+        store.start(index);
+        store.until_ready(index).await;
         store.until_balanced(&all).await;
-        load.more(100).await;
+        load.until_progress(100).await;
         let calls = load.take_calls();
-        let (name, failed, gap) = (&store.spec(place).name, calls.failed.len(), calls.longest_gap());
-        tell(format!(
+        let (name, failed, gap) = (&store.spec(index).name, calls.failed.len(), calls.longest_gap());
+        print_note(format!(
             "{name} stopped and started: of {} calls {failed} failed at first; longest gap {gap:.0?}",
             calls.made
         ));
         assert_eq!(calls.failed_again, Vec::<String>::new());
-        assert!(gap <= BOUND, "a key could not be had for {gap:?}: {:?}", calls.gaps);
+        assert!(gap <= BOUND, "a key was unavailable for {gap:?}: {:?}", calls.gaps);
     }
     assert_eq!(load.end().await.violations(), []);
 }

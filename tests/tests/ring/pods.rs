@@ -1,5 +1,6 @@
-//! Members as they live in pods: everything comes from the environment, the working directory can't be written to, addresses
-//! are names, nobody knows its zone before the operator tells it, and a new volume has `lost+found` in it.
+//! Runs members under the same conditions as in pods. All settings come from the environment, the working directory is
+//! read-only, and addresses are host names. Members learn their zone from the operator, and new volumes contain
+//! `lost+found`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -7,15 +8,15 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use annulus_tests::processes::{Answer, Http, annulus, free_ports, problem, until};
+use annulus_tests::processes::{Http, HttpResponse, annulus, free_ports, problem, until};
 use http::Method;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// How long a pod may take to start, to end or to answer.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// What Kubernetes gives a pod to end.
+/// Time limit for a pod to start or respond.
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
+/// Termination grace period.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// A pod and its volume.
@@ -24,7 +25,7 @@ struct Pod {
     /// The first of its three ports.
     port: u16,
     folder: TempDir,
-    /// The zone that it is configured with, if it is.
+    /// Value of `ANNULUS_ZONE`, if set.
     zone: Option<&'static str>,
     process: Option<Child>,
 }
@@ -32,7 +33,7 @@ struct Pod {
 impl Drop for Pod {
     fn drop(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // Both fail only when it has ended.
+            // Both calls fail only if the process has already exited.
             let _ = process.kill();
             let _ = process.wait();
         }
@@ -40,15 +41,15 @@ impl Drop for Pod {
 }
 
 impl Pod {
-    /// Pods with volumes that a file system was just made on.
+    /// Creates pods whose volumes look freshly formatted.
     fn all(count: u16) -> Vec<Self> {
         let first = free_ports(&(0..3 * count).collect::<Vec<_>>());
         let pods = (0..count).map(|number| {
-            let folder = TempDir::with_prefix("annulus-pod-").expect("a temporary folder can be made");
+            let folder = TempDir::with_prefix("annulus-pod-").expect("create a temporary directory");
             let pod =
                 Self { name: format!("demo-{number}"), port: first + 3 * number, folder, zone: None, process: None };
-            fs::create_dir_all(pod.data().join("lost+found")).expect("a folder can be made");
-            fs::set_permissions(pod.data().join("lost+found"), Permissions::from_mode(0o000)).expect("it is ours");
+            fs::create_dir_all(pod.data().join("lost+found")).expect("create a directory");
+            fs::set_permissions(pod.data().join("lost+found"), Permissions::from_mode(0o000)).expect("set permissions");
             pod
         });
         pods.collect()
@@ -58,9 +59,9 @@ impl Pod {
         self.folder.path().join("data")
     }
 
-    /// `what` is one of the three ports, in their order.
-    fn address(&self, what: u16) -> String {
-        format!("localhost:{}", self.port + what)
+    /// `offset` is 0 for the client port, 1 for the peer port and 2 for the admin port.
+    fn address(&self, offset: u16) -> String {
+        format!("localhost:{}", self.port + offset)
     }
 
     fn start(&mut self) {
@@ -74,17 +75,17 @@ impl Pod {
             command.env(format!("ANNULUS_{what}_LISTEN"), format!("127.0.0.1:{}", self.port + offset));
             command.env(format!("ANNULUS_{what}_ADVERTISE"), self.address(offset));
         }
-        command.stdout(Stdio::null()).stderr(log.expect("its output can be kept"));
+        command.stdout(Stdio::null()).stderr(log.expect("open the log file"));
         self.process = Some(command.spawn().expect("a pod can be started"));
     }
 
-    /// Ends it as Kubernetes does, and waits until it has ended.
+    /// Sends SIGTERM, as the kubelet does, and waits for a clean exit.
     async fn end(&mut self) {
-        let mut process = self.process.take().expect("it runs");
-        kill_process(Pid::from_child(&process), Signal::TERM).expect("a child can be told to end");
-        let ended = until("a pod ends", GRACE, async || process.try_wait().expect("a child can be waited for")).await;
+        let mut process = self.process.take().expect("the process runs");
+        kill_process(Pid::from_child(&process), Signal::TERM).expect("send SIGTERM");
+        let ended = until("a pod ends", GRACE, async || process.try_wait().expect("wait for the child process")).await;
         assert!(ended.success(), "{ended}: {}", self.log());
-        assert!(self.log().contains("\"signal\":\"SIGTERM\""), "it says why it ends: {}", self.log());
+        assert!(self.log().contains("\"signal\":\"SIGTERM\""), "the signal must be logged: {}", self.log());
     }
 
     fn log(&self) -> String {
@@ -93,31 +94,31 @@ impl Pod {
 
     async fn status(&self) -> Value {
         let http = Http::default();
-        until("a pod says who it is", PATIENCE, async || {
+        until("a pod returns its status", WAIT_LIMIT, async || {
             Some(http.get(&self.address(2), "/admin/v1/status").await.ok()?.json())
         })
         .await
     }
 
-    async fn ask(&self, method: Method, path: &str, body: &Value) -> Answer {
+    async fn admin_request(&self, method: Method, path: &str, body: &Value) -> HttpResponse {
         let headers = [("content-type", "application/json")];
-        let asked = Http::default().send(method, &self.address(2), path, &headers, body.to_string()).await;
-        asked.unwrap_or_else(|failure| panic!("{}: {failure}", self.name))
+        let result = Http::default().send(method, &self.address(2), path, &headers, body.to_string()).await;
+        result.unwrap_or_else(|failure| panic!("{}: {failure}", self.name))
     }
 
-    async fn bootstrap(&self, cluster: &str, members: &[Value]) -> Answer {
+    async fn bootstrap(&self, cluster: &str, members: &[Value]) -> HttpResponse {
         let body =
             json!({"cluster": cluster, "partitions": 8, "replication_factor": members.len(), "members": members});
-        self.ask(Method::POST, "/admin/v1/bootstrap", &body).await
+        self.admin_request(Method::POST, "/admin/v1/bootstrap", &body).await
     }
 
     async fn until_ready(&self) {
         let http = Http::default();
-        until("a pod is ready", PATIENCE, async || http.ready(&self.address(0)).await.then_some(())).await;
+        until("a pod is ready", WAIT_LIMIT, async || http.ready(&self.address(0)).await.then_some(())).await;
     }
 
-    /// It, as an operator names it that knows its zone.
-    async fn named(&self, zone: &str) -> Value {
+    /// Returns the entry that the operator would put in the member list.
+    async fn member_spec(&self, zone: &str) -> Value {
         json!({
             "id": self.status().await["id"], "name": self.name, "zone": zone, "weight": 100,
             "client_address": self.address(0), "peer_address": self.address(1), "admin_address": self.address(2),
@@ -129,7 +130,7 @@ const ONE: &str = "00000000-0000-4000-8000-000000000001";
 const OTHER: &str = "00000000-0000-4000-8000-000000000002";
 
 #[tokio::test]
-async fn pods_that_know_no_zone_become_a_store_that_tells_them_theirs() {
+async fn pods_learn_their_zones_from_the_store() {
     let mut pods = Pod::all(3);
     let mut members = Vec::new();
     for (pod, zone) in pods.iter_mut().zip(["a", "b", "c"]) {
@@ -138,7 +139,7 @@ async fn pods_that_know_no_zone_become_a_store_that_tells_them_theirs() {
         assert_eq!((&status["cluster"], &status["ready"], &status["zone"]), (&Value::Null, &false.into(), &"".into()));
         assert!(status["not_ready"][0].as_str().is_some_and(|reason| reason.contains("bootstrap")), "{status}");
         assert!(status["version"].is_string() && status["disk_bytes_free"].as_u64() > Some(0), "{status}");
-        members.push(pod.named(zone).await);
+        members.push(pod.member_spec(zone).await);
     }
     pods[2].end().await;
 
@@ -158,7 +159,7 @@ async fn pods_that_know_no_zone_become_a_store_that_tells_them_theirs() {
         pod.until_ready().await;
         let status = pod.status().await;
         assert_eq!((&status["cluster"], &status["zone"]), (&ONE.into(), &zone.into()), "{status}");
-        let metrics = Http::default().get(&pod.address(2), "/metrics").await.expect("it answers").text();
+        let metrics = Http::default().get(&pod.address(2), "/metrics").await.expect("a response").text();
         let known = metrics.lines().find(|line| line.starts_with("annulus_member{")).unwrap_or_default();
         assert!(known.contains(&format!("zone=\"{zone}\"")), "{metrics}");
         assert!(metrics.contains("\nannulus_disk_free_bytes "), "{metrics}");
@@ -167,29 +168,29 @@ async fn pods_that_know_no_zone_become_a_store_that_tells_them_theirs() {
 
     let old = members[2]["id"].clone();
     pods[2].end().await;
-    fs::write(pods[2].data().join("damaged"), "a test says so").expect("a file can be written");
+    fs::write(pods[2].data().join("damaged"), "marked by a test").expect("a file can be written");
     pods[2].start();
-    members[2] = pods[2].named("c").await;
-    assert_ne!(members[2]["id"], old, "it began anew");
+    members[2] = pods[2].member_spec("c").await;
+    assert_ne!(members[2]["id"], old, "the member must have a new id");
     assert!(pods[2].data().join("lost+found").exists() && pods[2].data().join("quarantine-1/identity").exists());
-    let put = pods[0].ask(Method::PUT, "/admin/v1/members", &json!({"members": members})).await;
+    let put = pods[0].admin_request(Method::PUT, "/admin/v1/members", &json!({"members": members})).await;
     assert_eq!(put.status, 200, "{}", put.text());
     pods[2].until_ready().await;
     assert_eq!(pods[2].status().await["zone"], "c");
 }
 
 #[tokio::test]
-async fn names_that_are_not_known_yet_hold_nobody_up() {
+async fn unresolvable_names_do_not_block_the_bootstrap() {
     let mut pods = Pod::all(1);
     let pod = &mut pods[0];
     pod.zone = Some("a");
     pod.start();
-    let mut members = vec![pod.named("b").await];
+    let mut members = vec![pod.member_spec("b").await];
     let refused = pod.bootstrap(ONE, &members).await;
     assert_eq!((refused.status, refused.json()["says"].as_str()), (422, Some("a")), "{}", refused.text());
     members[0]["zone"] = json!("a");
     for number in 2..=3 {
-        let address = |port: u16| format!("demo-{number}.nobody.invalid:{port}");
+        let address = |port: u16| format!("demo-{number}.missing.invalid:{port}");
         members.push(json!({
             "id": format!("{number:016x}"), "name": format!("unborn-{number}"), "zone": "b", "weight": 100,
             "client_address": address(1), "peer_address": address(2), "admin_address": address(3),
@@ -204,8 +205,8 @@ async fn names_that_are_not_known_yet_hold_nobody_up() {
     let mut moved = members.clone();
     moved[1]["id"] = json!(format!("{:016x}", 9));
     moved[1]["name"] = json!("unborn-9");
-    moved[1]["admin_address"] = json!("demo-9.nobody.invalid:3");
-    let put = pod.ask(Method::PUT, "/admin/v1/members", &json!({"members": moved})).await;
+    moved[1]["admin_address"] = json!("demo-9.missing.invalid:3");
+    let put = pod.admin_request(Method::PUT, "/admin/v1/members", &json!({"members": moved})).await;
     assert_eq!((put.status, &*problem(&put)), (409, "member-mismatch"), "{}", put.text());
     assert!(put.text().contains("is not found"), "{}", put.text());
     pod.end().await;

@@ -8,38 +8,38 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use annulus_core::map::level::SUPPORTED;
-use annulus_tests::processes::{Load, Store, tell, until};
+use annulus_tests::processes::{Load, Store, print_note, until};
 
 /// Bytes before the map in a member's copy: magic and checksum (`docs/storage.md`).
 const MAP_HEADER_BYTES: usize = 12;
 /// The format level rises within seconds after the members have found each other.
 const UNCHANGED_FOR: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// Restarts a member with this binary (`None`: the one under test), and makes some requests before and after.
-async fn restart(store: &mut Store, load: &Load, place: usize, program: Option<&Path>) {
-    assert!(store.end(place).await.success());
-    load.more(100).await;
-    store.set_program(place, program);
-    store.start(place);
-    store.until_ready(place).await;
-    load.more(100).await;
+async fn restart(store: &mut Store, load: &Load, index: usize, program: Option<&Path>) {
+    assert!(store.end(index).await.success());
+    load.until_progress(100).await;
+    store.set_program(index, program);
+    store.start(index);
+    store.until_ready(index).await;
+    load.until_progress(100).await;
     let calls = load.take_calls();
     let release = if program.is_some() { "older release" } else { "this release" };
-    tell(format!("node-{}: {release}; {} calls, longest gap {:.0?}", place + 1, calls.made, calls.longest_gap()));
+    print_note(format!("node-{}: {release}; {} calls, longest gap {:.0?}", index + 1, calls.made, calls.longest_gap()));
     assert_eq!(calls.failed_again, Vec::<String>::new());
 }
 
 /// Version and format level of the map on a member's volume. A plan has no level if an older member returns it.
-fn format_of(store: &Store, place: usize) -> Vec<u8> {
-    let map = fs::read(store.data(place).join("map")).expect("a member has a map");
+fn format_of(store: &Store, index: usize) -> Vec<u8> {
+    let map = fs::read(store.data(index).join("map")).expect("a member has a map");
     map[MAP_HEADER_BYTES..MAP_HEADER_BYTES + 3].to_vec()
 }
 
 /// The format that a store of the older release ends up with.
 async fn settled_format(store: &Store) -> Vec<u8> {
     let mut last = (Instant::now(), format_of(store, 0));
-    until("the format level stays", PATIENCE, async || {
+    until("the format level stays", WAIT_LIMIT, async || {
         let format = format_of(store, 0);
         if format != last.1 {
             last = (Instant::now(), format.clone());
@@ -50,17 +50,17 @@ async fn settled_format(store: &Store) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_store_is_updated_and_reverted_under_load_until_its_format_level_rises() {
+async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
     let Some(older) = std::env::var_os("ANNULUS_OLDER_BIN").map(PathBuf::from) else { return };
     let mut store = Store::of_release(&older, 3).await;
     store.until_balanced(&[0, 1, 2]).await;
     let format = settled_format(&store).await;
     let is_unchanged =
-        |store: &Store| (0..3).for_each(|place| assert_eq!(format_of(store, place), format, "node {place}"));
+        |store: &Store| (0..3).for_each(|index| assert_eq!(format_of(store, index), format, "node {index}"));
     let load = Load::watched(store.addresses(&[0, 1, 2]));
-    load.more(200).await;
-    for (place, program) in [(0, None), (1, None), (0, Some(&older)), (1, Some(&older)), (2, None), (1, None)] {
-        restart(&mut store, &load, place, program.map(PathBuf::as_path)).await;
+    load.until_progress(200).await;
+    for (index, program) in [(0, None), (1, None), (0, Some(&older)), (1, Some(&older)), (2, None), (1, None)] {
+        restart(&mut store, &load, index, program.map(PathBuf::as_path)).await;
         is_unchanged(&store);
     }
 
@@ -72,23 +72,23 @@ async fn a_store_is_updated_and_reverted_under_load_until_its_format_level_rises
     let epoch = store.put(&[0, 1, 2]).await;
     store.until_settled(epoch).await;
     is_unchanged(&store);
-    load.more(100).await;
+    load.until_progress(100).await;
 
     restart(&mut store, &load, 0, None).await;
     store.until_format_level(SUPPORTED).await;
-    load.more(100).await;
+    load.until_progress(100).await;
 
     // The older release can't start on a volume of the higher level, and leaves it as it is.
     assert!(store.end(2).await.success());
     store.set_program(2, Some(&older));
     store.start(2);
-    assert!(!store.until_ended(2).await.success());
+    assert!(!store.until_exited(2).await.success());
     let log = store.log(2);
     assert!(log.contains("start a newer node on this volume"), "{log}");
     store.set_program(2, None);
     store.start(2);
     store.until_ready(2).await;
-    load.more(100).await;
+    load.until_progress(100).await;
 
     // Nor can it join the store. The log of the other members has the remedy.
     store.set_new_program(Some(&older));

@@ -1,7 +1,7 @@
 //! One HTTP/1.1 connection, with or without TLS.
 
 use annulus_http::Stream;
-use annulus_tests::processes::Answer;
+use annulus_tests::processes::HttpResponse;
 use annulus_tls::Connector;
 use bytes::Bytes;
 use http::Request;
@@ -31,7 +31,7 @@ impl Connection {
     }
 
     /// `head` is a method and a path, and one more line for each header.
-    pub async fn try_send(&mut self, head: &str, body: impl ToString) -> Result<Answer> {
+    pub async fn try_send(&mut self, head: &str, body: impl ToString) -> Result<HttpResponse> {
         let mut lines = head.lines();
         let (method, path) = lines.next().and_then(|line| line.split_once(' ')).unwrap();
         let mut request = Request::builder().method(method).uri(path).header("host", "test");
@@ -41,16 +41,20 @@ impl Connection {
         }
         self.sender.ready().await?;
         let (parts, body) = self.sender.send_request(request.body(body.to_string().into())?).await?.into_parts();
-        Ok(Answer { status: parts.status.as_u16(), headers: parts.headers, body: body.collect().await?.to_bytes() })
+        Ok(HttpResponse {
+            status: parts.status.as_u16(),
+            headers: parts.headers,
+            body: body.collect().await?.to_bytes(),
+        })
     }
 
-    pub async fn send(&mut self, head: &str, body: impl ToString) -> Answer {
+    pub async fn send(&mut self, head: &str, body: impl ToString) -> HttpResponse {
         self.try_send(head, body).await.unwrap_or_else(|error| panic!("{head}: {error:?}"))
     }
 
-    pub async fn expect(&mut self, status: u16, head: &str, body: impl ToString) -> Answer {
-        let answer = self.send(head, body).await;
-        assert_eq!(answer.status, status, "{head}: {}", answer.text());
-        answer
+    pub async fn expect(&mut self, status: u16, head: &str, body: impl ToString) -> HttpResponse {
+        let response = self.send(head, body).await;
+        assert_eq!(response.status, status, "{head}: {}", response.text());
+        response
     }
 }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::connection::Connection;
-use crate::secured::{PATIENCE, Secured, member_pair, one_day, owning, token_of};
+use crate::secured::{Secured, WAIT_LIMIT, member_pair, one_day, owning, token_of};
 
 const GET: &str = "GET /v1/kv/a-secret-key";
 
@@ -27,7 +27,7 @@ async fn all_invalid_credentials_get_the_same_response_and_logs_have_no_secrets(
 
     alice.expect(200, "POST /v1/renewals", r#"{"locks": [{"name": "b", "token": 1, "ttl_ms": 1000}]}"#).await;
 
-    // The connection has had a valid token.
+    // This connection has already been authenticated with a valid token.
     let first = alice.expect(401, &format!("{GET}\nauthorization: Bearer {}", token_of("alice")), "").await;
     assert_eq!(first.header("www-authenticate"), "Bearer realm=\"annulus\"");
     for token in [None, Some(token_of("alic")), Some(token_of("old")), Some("e30.e30.".repeat(9)), Some(String::new())]
@@ -73,8 +73,8 @@ async fn open_connections_lose_access_when_it_is_revoked_or_expires() {
     let mut idle = open().await;
     assert_eq!(open().await.expect(404, GET, "").await.header("connection"), "close");
     secured.change(|policy| policy.tokens[1].expires_at = Some(validity.not_after_s + 1)).await;
-    until("the token expires", PATIENCE, async || (bob.send(GET, "").await.status == 401).then_some(())).await;
-    assert!(idle.try_send(GET, "").await.ok().is_none_or(|answer| answer.status == 401));
+    until("the token expires", WAIT_LIMIT, async || (bob.send(GET, "").await.status == 401).then_some(())).await;
+    assert!(idle.try_send(GET, "").await.ok().is_none_or(|response| response.status == 401));
 
     secured.change(|policy| policy.tls.clients = ClientTls::Required).await;
     let mut plain = Connection::open(address, None, None).await.unwrap();
@@ -87,7 +87,7 @@ async fn open_connections_lose_access_when_it_is_revoked_or_expires() {
 async fn the_peer_port_accepts_only_certificates_of_members() {
     let secured = Secured::with_users(2, &[]).await;
     let status = secured.admin(0).await.expect(200, "GET /admin/v1/status", "").await.json();
-    let [to, from] = [0, 1].map(|place| secured.store.spec(place).id.parse().unwrap());
+    let [to, from] = [0, 1].map(|index| secured.store.spec(index).id.parse().unwrap());
     let mut frame = FrameWriter::with_level();
     frame.push(&Item::Hello(Hello {
         cluster: status["cluster"].as_str().unwrap().parse().unwrap(),

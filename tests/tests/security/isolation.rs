@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use annulus_access::{Can, Grant};
-use annulus_tests::processes::Answer;
+use annulus_tests::processes::HttpResponse;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -71,10 +71,10 @@ fn mask(value: &mut Value) {
     }
 }
 
-fn observed(answer: &Answer) -> String {
-    let mut body = serde_json::from_slice(&answer.body).unwrap_or_else(|_| answer.text().into());
+fn observed(response: &HttpResponse) -> String {
+    let mut body = serde_json::from_slice(&response.body).unwrap_or_else(|_| response.text().into());
     mask(&mut body);
-    format!("{} {:?} {body}", answer.status, answer.headers.keys().collect::<Vec<_>>())
+    format!("{} {:?} {body}", response.status, response.headers.keys().collect::<Vec<_>>())
 }
 
 /// All responses to Alice in a new store, while Bob sends this many requests before each of hers.
@@ -169,17 +169,21 @@ async fn subjects_that_share_keys_do_not_share_results_or_holders() {
         bob.expect(404, &status, "").await;
     }
 
-    let (acquire, wish) =
+    let (acquire, lock_request) =
         ("POST /v1/locks/job\nidempotency-key: same", json!({"owner": "pod-of-alice", "ttl_ms": 60_000}));
-    alice.expect(200, acquire, &wish).await;
-    assert_eq!(alice.expect(423, "POST /v1/locks/job", &wish).await.json()["holder"]["owner"], "pod-of-alice");
-    for answer in [
-        bob.expect(423, acquire, &wish).await,
+    alice.expect(200, acquire, &lock_request).await;
+    assert_eq!(alice.expect(423, "POST /v1/locks/job", &lock_request).await.json()["holder"]["owner"], "pod-of-alice");
+    for response in [
+        bob.expect(423, acquire, &lock_request).await,
         bob.expect(409, "DELETE /v1/locks/job?token=1", "").await,
         bob.expect(409, "POST /v1/locks/job/renew", json!({"token": 1, "ttl_ms": 1000})).await,
         bob.expect(200, "POST /v1/renewals", json!({"locks": [{"name": "job", "token": 1, "ttl_ms": 1000}]})).await,
         bob.expect(409, "DELETE /v1/kv/a\nannulus-fence: job=1", "").await,
     ] {
-        assert!(!["alice", "holder", "waiting"].iter().any(|word| answer.text().contains(word)), "{}", answer.text());
+        assert!(
+            !["alice", "holder", "waiting"].iter().any(|word| response.text().contains(word)),
+            "{}",
+            response.text()
+        );
     }
 }

@@ -1,34 +1,34 @@
-//! No restart, new member or recovery opens a store. The members of these tests have the initial setting `Open`.
+//! No restart, new member or recovery disables authentication, although the members' initial setting is `Open`.
 
 use std::time::Instant;
 
 use annulus_access::{Policy, Rule, Subject};
 use annulus_core::map::Map;
-use annulus_tests::processes::{Http, tell, until};
+use annulus_tests::processes::{Http, print_note, until};
 use serde_json::json;
 
-use crate::secured::{PATIENCE, Secured, owning};
+use crate::secured::{Secured, WAIT_LIMIT, owning};
 
 const GET: &str = "GET /v1/kv/a?consistency=stale";
 
 /// Waits until a member knows the rules. Before that, it must serve nothing.
-async fn until_enforced(secured: &Secured, place: usize) {
-    let mut stranger = secured.user(place, "stranger").await;
+async fn until_enforced(secured: &Secured, index: usize) {
+    let mut stranger = secured.user(index, "stranger").await;
     let status = async || Some(stranger.send(GET, "").await.status).filter(|status| *status != 503);
-    assert_eq!(until("the member has the policy", PATIENCE, status).await, 401);
+    assert_eq!(until("the member has the policy", WAIT_LIMIT, status).await, 401);
 }
 
-async fn until_stored(secured: &Secured, place: usize) {
-    let file = secured.store.data(place).join("policy");
+async fn until_stored(secured: &Secured, index: usize) {
+    let file = secured.store.data(index).join("policy");
     let has_rule = async || String::from_utf8_lossy(&std::fs::read(&file).ok()?).contains("alice").then_some(());
-    until("the policy is on the volume", PATIENCE, has_rule).await;
+    until("the policy is on the volume", WAIT_LIMIT, has_rule).await;
 }
 
 #[tokio::test]
 async fn a_member_without_a_quorum_uses_its_copy_or_serves_nothing() {
     let mut secured = Secured::with_users(3, &[("alice", owning("a"))]).await;
     until_stored(&secured, 0).await;
-    (0..3).for_each(|place| secured.store.kill(place));
+    (0..3).for_each(|index| secured.store.kill(index));
     secured.store.start(0);
     secured.user(0, "alice").await.expect(404, GET, "").await;
     let mut stranger = secured.user(0, "stranger").await;
@@ -72,7 +72,7 @@ async fn a_new_member_gets_ten_thousand_rules_before_it_serves() {
             policy.rules.extend((0..10_000).map(|number| (format!("rule-{number}"), rule(number))))
         })
         .await;
-    tell(format!("10,000 rules were in effect after {:.0?}", started.elapsed()));
+    print_note(format!("10,000 rules were in effect after {:.0?}", started.elapsed()));
     assert_eq!(admin.expect(200, "GET /admin/v1/plan", "").await.json()["epoch"], epoch);
 
     let new = secured.store.add_node("node-3", "").await;
@@ -88,12 +88,12 @@ async fn the_policy_survives_the_loss_of_the_whole_map_group() {
     let file = std::fs::read(secured.store.data(0).join("map")).unwrap();
     let voters = Map::decode(file[12..].to_vec().into()).unwrap().map_voters;
     let lost: Vec<String> = voters.iter().map(ToString::to_string).collect();
-    let survivor = (0..4).find(|place| !lost.contains(&secured.store.spec(*place).id)).unwrap();
-    lost.iter().for_each(|id| secured.store.kill(secured.store.place_of(id)));
+    let survivor = (0..4).find(|index| !lost.contains(&secured.store.spec(*index).id)).unwrap();
+    lost.iter().for_each(|id| secured.store.kill(secured.store.index_of(id)));
     let mut admin = secured.admin(survivor).await;
     let recover =
         async || (admin.send("POST /admin/v1/recovery", json!({"give_up": lost})).await.status == 200).then_some(());
-    until("the store is recovered", PATIENCE, recover).await;
+    until("the store is recovered", WAIT_LIMIT, recover).await;
     until_enforced(&secured, survivor).await;
     secured.running = vec![survivor];
     assert_eq!(secured.change(|policy| assert!(policy.rules.remove("alice").is_some())).await, 5);

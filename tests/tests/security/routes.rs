@@ -97,13 +97,13 @@ async fn decision(secured: &Secured, address: &str, caller: &str, head: &str, bo
         "operator" => (Some(secured.operator()), None),
         user => (Some(secured.connector(None)), Some(user)),
     };
-    let answer = Connection::open(address, tls.as_ref(), user.map(token_of)).await.unwrap().send(head, body).await;
-    match answer.status {
+    let response = Connection::open(address, tls.as_ref(), user.map(token_of)).await.unwrap().send(head, body).await;
+    match response.status {
         401 => "401",
         403 => "403",
-        200 if head.contains("renewals") && answer.json()["locks"][0]["problem"]["status"] == 403 => "403",
-        400 if problem(&answer) == "tls-required" => "tls",
-        400 | 500.. if head.contains(" /v1/") => panic!("{head}: {}", answer.text()),
+        200 if head.contains("renewals") && response.json()["locks"][0]["problem"]["status"] == 403 => "403",
+        400 if problem(&response) == "tls-required" => "tls",
+        400 | 500.. if head.contains(" /v1/") => panic!("{head}: {}", response.text()),
         _ => "ok",
     }
 }

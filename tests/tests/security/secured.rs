@@ -6,7 +6,7 @@ use std::time::Duration;
 use annulus_access::{
     Can, Clients, Grant, MemberSecurity, MemberTlsStep, Policy, Rule, Subject, Token, VersionedPolicy,
 };
-use annulus_tests::processes::{Answer, Store, until};
+use annulus_tests::processes::{HttpResponse, Store, until};
 use annulus_tls::issue::{Authority, Pair, Validity};
 use annulus_tls::{Connector, DEFAULT_MEMBER_NAME, Options, Pem, unix_time};
 use serde_json::json;
@@ -14,15 +14,15 @@ use tempfile::TempDir;
 
 use crate::connection::Connection;
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// A busy machine must not cause elections, which would fail requests.
-pub const CALM: (&str, &str) = ("ANNULUS_ELECTION_TIMEOUT", "2s");
+pub const LONG_ELECTION_TIMEOUT: (&str, &str) = ("ANNULUS_ELECTION_TIMEOUT", "2s");
 
 pub struct Secured {
     pub store: Store,
     pub ca: Authority,
     pub environment: Vec<(&'static str, &'static str)>,
-    /// Places of the members that changes wait for. The first one receives them.
+    /// Indices of the members that a change waits for. Changes are sent to the first one.
     pub running: Vec<usize>,
     folder: TempDir,
 }
@@ -61,7 +61,7 @@ impl Secured {
     pub async fn open(members: usize) -> Self {
         let (folder, ca) = (TempDir::new().unwrap(), Authority::new("test", one_day()).unwrap());
         let Pair { certificate, key } = member_pair(&ca);
-        let mut environment = vec![CALM];
+        let mut environment = vec![LONG_ELECTION_TIMEOUT];
         for (variable, name, text) in [
             ("ANNULUS_TLS_CA", "ca.crt", ca.0.certificate.as_str()),
             ("ANNULUS_TLS_CERT", "member.crt", &certificate),
@@ -97,7 +97,7 @@ impl Secured {
     /// The audit log, as soon as it contains this text.
     pub async fn audited(&self, text: &str) -> String {
         let read = || std::fs::read_to_string(self.folder.path().join("audit")).ok();
-        until(text, PATIENCE, async || read().filter(|log| log.contains(text))).await
+        until(text, WAIT_LIMIT, async || read().filter(|log| log.contains(text))).await
     }
 
     pub fn connector(&self, certificate: Option<&Pair>) -> Connector {
@@ -109,23 +109,23 @@ impl Secured {
         self.connector(Some(&self.ca.operator(DEFAULT_MEMBER_NAME, one_day()).unwrap()))
     }
 
-    pub async fn user(&self, place: usize, user: &str) -> Connection {
-        let (address, tls) = (&self.store.spec(place).client_address, self.connector(None));
-        until("a member listens", PATIENCE, async || {
+    pub async fn user(&self, index: usize, user: &str) -> Connection {
+        let (address, tls) = (&self.store.spec(index).client_address, self.connector(None));
+        until("a member listens", WAIT_LIMIT, async || {
             Connection::open(address, Some(&tls), Some(token_of(user))).await.ok()
         })
         .await
     }
 
-    pub async fn admin(&self, place: usize) -> Connection {
-        let (address, tls) = (&self.store.spec(place).admin_address, self.operator());
-        until("a member listens", PATIENCE, async || Connection::open(address, Some(&tls), None).await.ok()).await
+    pub async fn admin(&self, index: usize) -> Connection {
+        let (address, tls) = (&self.store.spec(index).admin_address, self.operator());
+        until("a member listens", WAIT_LIMIT, async || Connection::open(address, Some(&tls), None).await.ok()).await
     }
 
-    pub async fn try_change(&self, edit: impl Fn(&mut Policy)) -> Answer {
+    pub async fn try_change(&self, edit: impl Fn(&mut Policy)) -> HttpResponse {
         let mut admin = self.admin(self.running[0]).await;
         let read = async || serde_json::from_slice(&admin.send("GET /admin/v1/policy", "").await.body).ok();
-        let mut current: VersionedPolicy = until("the policy is read", PATIENCE, read).await;
+        let mut current: VersionedPolicy = until("the policy is read", WAIT_LIMIT, read).await;
         edit(&mut current.policy);
         admin.send("PUT /admin/v1/policy", json!(current)).await
     }
@@ -133,21 +133,21 @@ impl Secured {
     /// Changes the policy, and waits until it is in effect.
     pub async fn change(&self, edit: impl Fn(&mut Policy)) -> u64 {
         let attempt =
-            async || Some(self.try_change(&edit).await).filter(|answer| !matches!(answer.status, 409 | 503 | 504));
-        let answer = until("the policy is accepted", PATIENCE, attempt).await;
-        let version = answer.json()["version"].as_u64().unwrap_or_else(|| panic!("{}", answer.text()));
+            async || Some(self.try_change(&edit).await).filter(|response| !matches!(response.status, 409 | 503 | 504));
+        let response = until("the policy is accepted", WAIT_LIMIT, attempt).await;
+        let version = response.json()["version"].as_u64().unwrap_or_else(|| panic!("{}", response.text()));
         self.until_all("the policy is in effect", |status| status.policy_version == version).await;
         version
     }
 
     pub async fn until_all(&self, what: &str, holds: impl Fn(&MemberSecurity) -> bool) {
-        for place in &self.running {
-            let mut admin = self.admin(*place).await;
+        for index in &self.running {
+            let mut admin = self.admin(*index).await;
             let check = async || {
                 let status = admin.expect(200, "GET /admin/v1/status", "").await.json()["security"].take();
                 holds(&serde_json::from_value(status).unwrap()).then_some(())
             };
-            until(what, PATIENCE, check).await;
+            until(what, WAIT_LIMIT, check).await;
         }
     }
 }

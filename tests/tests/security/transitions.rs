@@ -4,14 +4,14 @@ use std::cell::Cell;
 
 use annulus_access::MemberTlsStep::{Accept, Connect, Off, Required};
 use annulus_access::{ClientTls, Clients};
-use annulus_tests::processes::{problem, tell};
+use annulus_tests::processes::{print_note, problem};
 use annulus_tls::Certificate;
 use annulus_tls::issue::Authority;
 use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::connection::Connection;
-use crate::secured::{CALM, Secured, add_user, member_pair, one_day, owning};
+use crate::secured::{LONG_ELECTION_TIMEOUT, Secured, add_user, member_pair, one_day, owning};
 
 /// Runs `changes` while each connection writes. Two thirds of the writes are forwarded over links. None may fail.
 async fn under_load(what: &str, connections: Vec<Connection>, changes: impl Future<Output = ()>) {
@@ -27,14 +27,14 @@ async fn under_load(what: &str, connections: Vec<Connection>, changes: impl Futu
     };
     tokio::join!(join_all(connections.into_iter().map(write)), changing);
     assert!(writes.get() > 100);
-    tell(format!("{what}: {} writes, none failed", writes.get()));
+    print_note(format!("{what}: {} writes, none failed", writes.get()));
 }
 
 #[tokio::test]
 async fn no_request_fails_on_the_way_to_mutual_tls_and_back() {
     let secured = Secured::open(3).await;
     let plain =
-        async |place: usize| Connection::open(&secured.store.spec(place % 3).client_address, None, None).await.unwrap();
+        async |index: usize| Connection::open(&secured.store.spec(index % 3).client_address, None, None).await.unwrap();
     let steps = async {
         for step in [Accept, Connect, Accept, Off, Accept, Connect, Required] {
             secured.change(|policy| policy.tls.members = step).await;
@@ -44,7 +44,7 @@ async fn no_request_fails_on_the_way_to_mutual_tls_and_back() {
         }
     };
     under_load("TLS steps", join_all((0..9).map(plain)).await, steps).await;
-    assert!((0..3).all(|place| !secured.store.log(place).contains("link down")));
+    assert!((0..3).all(|index| !secured.store.log(index).contains("link down")));
     assert_eq!(problem(&secured.try_change(|policy| policy.tls.members = Connect).await), "invalid-policy");
     let mut admin = Connection::open(&secured.store.spec(0).admin_address, None, None).await.unwrap();
     admin.expect(200, "GET /metrics", "").await;
@@ -67,7 +67,7 @@ async fn a_step_waits_for_all_members_and_locks_no_administrator_out() {
         secured.store.set_environment(2, environment);
         secured.store.start(2);
     };
-    restart(&mut secured, &[CALM]).await;
+    restart(&mut secured, &[LONG_ELECTION_TIMEOUT]).await;
     secured.store.until_ready(2).await;
     let waits = secured.try_change(|policy| policy.tls.members = Accept).await;
     assert!(problem(&waits) == "tls-step-waits" && waits.text().contains("node-3"), "{}", waits.text());
@@ -83,15 +83,15 @@ async fn a_step_waits_for_all_members_and_locks_no_administrator_out() {
     plain.expect(409, "PUT /admin/v1/policy", json!({"version": version - 1, "policy": policy})).await;
     plain.expect(403, "PUT /admin/v1/policy", json!({"version": version, "policy": policy})).await;
 
-    restart(&mut secured, &[CALM]).await;
-    assert!(!secured.store.until_ended(2).await.success());
+    restart(&mut secured, &[LONG_ELECTION_TIMEOUT]).await;
+    assert!(!secured.store.until_exited(2).await.success());
     assert!(secured.store.log(2).contains("start this member with --tls-cert"));
 }
 
 #[tokio::test]
 async fn no_request_fails_while_certificates_and_the_ca_rotate() {
     let mut secured = Secured::with_users(3, &[("alice", owning(""))]).await;
-    let connections = join_all((0..6).map(|place| secured.user(place % 3, "alice"))).await;
+    let connections = join_all((0..6).map(|index| secured.user(index % 3, "alice"))).await;
     let (old, new) = (secured.ca.clone(), Authority::new("test", one_day()).unwrap());
     let rotation = async {
         secured.write("ca.crt", &format!("{}{}", old.0.certificate, new.0.certificate));
@@ -99,7 +99,7 @@ async fn no_request_fails_while_certificates_and_the_ca_rotate() {
         let pair = member_pair(&new);
         secured.write("member.crt", &pair.certificate);
         secured
-            .until_all("the key is missed", |status| {
+            .until_all("the mismatched key is reported", |status| {
                 status.problem.as_ref().is_some_and(|text| text.contains("does not belong"))
             })
             .await;

@@ -1,15 +1,16 @@
-//! The same requests, sent to a member and to a sidecar, are answered alike.
+//! A sidecar returns the same responses as a member.
 
 use ::http::Method;
-use annulus_tests::processes::{Answer, Dev, Http, Sidecar, problem};
+use annulus_tests::processes::{Dev, Http, HttpResponse, Sidecar, problem};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-/// A method, a path, headers and a body, in which `@` stands for the prefix that keeps the two apart.
+/// Method, path, headers and body. `@` is replaced with a prefix that differs between the member's run and the
+/// sidecar's run.
 type Request = (&'static str, &'static str, &'static [(&'static str, &'static str)], &'static str);
 
-/// Sent in this order. Tokens are those that a lock of its own gets first: they are read from the answer before.
+/// Sent in this order. `TOKEN` is replaced with the last lock token that was returned.
 const REQUESTS: &[Request] = &[
     ("PUT", "/v1/kv/@/a", &[], "one"),
     ("PUT", "/v1/kv/@/a", &[], "two"),
@@ -112,33 +113,35 @@ const REQUESTS: &[Request] = &[
     ("GET", "/admin/v1/status", &[], ""),
 ];
 
-/// Headers that say something, and the body, with what differs from one store of data to the next taken out.
-fn told(answer: &Answer, prefix: &str, is_named: bool) -> Value {
-    let headers = ["content-type", "allow", "annulus-epoch", "retry-after"].map(|name| answer.header(name).to_owned());
-    let text = answer.text().replace(prefix, "@");
+/// Returns the status, relevant headers and body, without the parts that differ between runs.
+fn normalized(response: &HttpResponse, prefix: &str, has_explicit_id: bool) -> Value {
+    let headers =
+        ["content-type", "allow", "annulus-epoch", "retry-after"].map(|name| response.header(name).to_owned());
+    let text = response.text().replace(prefix, "@");
     let body = match serde_json::from_str::<Value>(&text) {
         Ok(mut json) => {
-            plain(&mut json, is_named);
+            mask(&mut json, has_explicit_id);
             json
         }
         Err(_) => json!(text),
     };
-    let lacks_length = answer.header("content-length").is_empty();
-    json!({"status": answer.status, "headers": headers, "etag": answer.header("etag").is_empty(), "length": lacks_length, "body": body})
+    let lacks_length = response.header("content-length").is_empty();
+    json!({"status": response.status, "headers": headers, "etag": response.header("etag").is_empty(), "length": lacks_length, "body": body})
 }
 
-/// Takes out numbers that are never the same twice, and names that were drawn.
-fn plain(value: &mut Value, is_named: bool) {
+/// Masks versions, tokens, times and generated ids.
+fn mask(value: &mut Value, has_explicit_id: bool) {
     match value {
         Value::Object(fields) => {
-            // A member that leads does not say so; a write that has a name is refused by its key's partition, not by its lock's.
+            // A leader does not name itself. A write with an idempotency key is rejected by the key's partition instead
+            // of the lock's.
             ["leader", "holder_token", "newest_token"].iter().for_each(|name| drop(fields.remove(*name)));
-            // What else there is in the store while it is asked.
+            // These items depend on other activity in the store.
             if fields.contains_key("more") {
                 fields.remove("items");
             }
             for (name, value) in fields {
-                let is_drawn = matches!(
+                let varies = matches!(
                     name.as_str(),
                     "version"
                         | "current_version"
@@ -150,59 +153,60 @@ fn plain(value: &mut Value, is_named: bool) {
                         | "ttl_ms"
                         | "cursor"
                 );
-                if is_drawn || name == "id" && !is_named {
+                if varies || name == "id" && !has_explicit_id {
                     *value = json!(value.is_null());
                 } else if name == "detail" {
                     let text = value.as_str().unwrap_or_default();
                     *value = json!(text.replace(|sign: char| sign.is_ascii_digit(), ""));
                 } else {
-                    plain(value, is_named);
+                    mask(value, has_explicit_id);
                 }
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| plain(item, is_named)),
+        Value::Array(items) => items.iter_mut().for_each(|item| mask(item, has_explicit_id)),
         _ => {}
     }
 }
 
-/// Sends everything to one address; what was told.
-async fn all(http: &Http, address: &str, prefix: &str) -> Vec<Value> {
+/// Sends all requests to one address and returns the normalised responses.
+async fn send_all(http: &Http, address: &str, prefix: &str) -> Vec<Value> {
     let mut token = String::new();
-    let mut told_all = Vec::new();
+    let mut responses = Vec::new();
     for (method, path, headers, body) in REQUESTS {
         let fill = |text: &str| text.replace('@', prefix).replace("TOKEN", &token);
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, fill(value))).collect();
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let method: Method = method.parse().expect("a method");
-        let answer = http.send(method, address, &fill(path), &headers, fill(body)).await.expect("an answer");
-        if answer.status == 200 && path.starts_with("/v1/locks/") && answer.text().starts_with("{\"token\"") {
-            token = answer.json()["token"].to_string();
+        let response = http.send(method, address, &fill(path), &headers, fill(body)).await.expect("a response");
+        if response.status == 200 && path.starts_with("/v1/locks/") && response.text().starts_with("{\"token\"") {
+            token = response.json()["token"].to_string();
         }
-        told_all.push(told(&answer, prefix, body.contains("\"id\"") || path.contains("-1")));
+        responses.push(normalized(&response, prefix, body.contains("\"id\"") || path.contains("-1")));
     }
-    told_all
+    responses
 }
 
 #[tokio::test]
-async fn what_a_member_answers_the_sidecar_answers() {
+async fn a_sidecar_returns_the_same_responses_as_a_member() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let http = Http::default();
-    let by_member = all(&http, &dev.address(0), "qmb").await;
-    let by_sidecar = all(&http, &sidecar.address(), "qsc").await;
+    let by_member = send_all(&http, &dev.address(0), "qmb").await;
+    let by_sidecar = send_all(&http, &sidecar.address(), "qsc").await;
     let mut differences = Vec::new();
     for ((request, member), sidecar) in REQUESTS.iter().zip(by_member).zip(by_sidecar) {
         let (method, path, ..) = request;
-        let kind =
-            |told: &Value| told["body"]["type"].as_str().and_then(|kind| kind.rsplit('/').next()).map(str::to_owned);
+        let kind = |normalized: &Value| {
+            normalized["body"]["type"].as_str().and_then(|kind| kind.rsplit('/').next()).map(str::to_owned)
+        };
         if ["unknown-path", "method-not-allowed"].map(str::to_owned).contains(&kind(&sidecar).unwrap_or_default()) {
-            // The sidecar says it by itself: it names its own paths, and knows of no epoch.
+            // The sidecar generates these errors itself, so they list its own paths and have no epoch.
             assert_eq!((&member["status"], kind(&member)), (&sidecar["status"], kind(&sidecar)), "{method} {path}");
             assert_eq!(member["headers"][1], sidecar["headers"][1], "{method} {path}");
             continue;
         }
         if *path == "/v1/ring" {
-            // A member tells the leaders that it knows of.
+            // The known leaders can differ, so compare only the members.
             assert_eq!(member["body"]["members"], sidecar["body"]["members"]);
             continue;
         }
@@ -214,68 +218,68 @@ async fn what_a_member_answers_the_sidecar_answers() {
 }
 
 #[tokio::test]
-async fn the_description_is_that_of_a_member_with_what_a_sidecar_adds() {
+async fn the_openapi_document_includes_sidecar_extensions() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let http = Http::default();
-    let described = async |address: &str| http.get(address, "/openapi.json").await.expect("an answer");
+    let described = async |address: &str| http.get(address, "/openapi.json").await.expect("a response");
     let (members, ours) = (described(&dev.address(0)).await, described(&sidecar.address()).await);
     assert_eq!((ours.status, ours.header("content-type")), (200, members.header("content-type")));
     let (members, described) = (members.json(), ours.json());
     assert_eq!(described["openapi"], members["openapi"]);
     assert!(ours.text().contains("Annulus-Lock") && described["paths"]["/admin/v1/status"].is_null());
-    // Whatever is described is there.
+    // Every documented path must exist.
     for (path, _) in described["paths"].as_object().expect("paths") {
-        let there = http.get(&sidecar.address(), &path.replace(['{', '}'], "")).await.expect("an answer");
-        assert_ne!(problem(&there), "unknown-path", "{path}");
+        let reply = http.get(&sidecar.address(), &path.replace(['{', '}'], "")).await.expect("a response");
+        assert_ne!(problem(&reply), "unknown-path", "{path}");
     }
-    let head = http.send(Method::HEAD, &sidecar.address(), "/openapi.json", &[], "").await.expect("an answer");
+    let head = http.send(Method::HEAD, &sidecar.address(), "/openapi.json", &[], "").await.expect("a response");
     assert_eq!(head.header("content-length"), ours.body.len().to_string());
 }
 
 #[tokio::test]
-async fn the_status_port_tells_of_the_sidecar_and_takes_no_requests() {
+async fn the_status_port_serves_only_sidecar_status() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let http = Http::default();
-    http.put(&sidecar.address(), "a", "x").await.expect("an answer");
+    http.put(&sidecar.address(), "a", "x").await.expect("a response");
     let body = r#"{"ttl_ms":60000,"mode":"shared"}"#;
-    let granted = http.send(Method::POST, &sidecar.address(), "/v1/locks/%ff", &[], body).await.expect("an answer");
+    let granted = http.send(Method::POST, &sidecar.address(), "/v1/locks/%ff", &[], body).await.expect("a response");
     assert_eq!((granted.status, &granted.json()["owner"]), (200, &json!("pod-1")));
     let status = sidecar.status_address();
     for (path, expected) in
         [("/healthz", 200), ("/readyz", 200), ("/metrics", 200), ("/v1/kv/a", 404), ("/v1/ring", 404)]
     {
-        assert_eq!(http.get(&status, path).await.expect("an answer").status, expected, "{path}");
+        assert_eq!(http.get(&status, path).await.expect("a response").status, expected, "{path}");
     }
-    let metrics = http.get(&status, "/metrics").await.expect("an answer").text();
+    let metrics = http.get(&status, "/metrics").await.expect("a response").text();
     for line in [r#"annulus_sidecar_requests_total{route="key",status="2xx"} 1"#, "annulus_sidecar_locks_held 1"] {
         assert!(metrics.contains(line), "{line}\nin\n{metrics}");
     }
-    let kept = http.get(&status, "/sidecar/locks").await.expect("an answer").json();
+    let kept = http.get(&status, "/sidecar/locks").await.expect("a response").json();
     assert_eq!((&kept["owner"], kept["cluster"].as_str().map(str::len)), (&json!("pod-1"), Some(36)));
     let lock = &kept["locks"][0];
     assert_eq!(
         (&lock["name_base64"], &lock["mode"], &lock["state"]),
         (&json!("/w=="), &json!("shared"), &json!("held"))
     );
-    let not_here = http.get(&sidecar.address(), "/sidecar/locks").await.expect("an answer");
-    assert_eq!(not_here.status, 404, "the application's port has the API, and no more");
+    let not_here = http.get(&sidecar.address(), "/sidecar/locks").await.expect("a response");
+    assert_eq!(not_here.status, 404, "the application port must serve only the API");
 }
 
 #[tokio::test]
-async fn the_store_is_on_a_unix_socket_too_and_over_http_2() {
+async fn the_sidecar_serves_a_unix_socket_and_http_2() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
-    Http::default().put(&sidecar.address(), "a", "x").await.expect("an answer");
-    let mut socket = UnixStream::connect(sidecar.socket()).await.expect("it listens");
-    socket.write_all(b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.expect("it is sent");
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.expect("it is answered");
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("\r\n\r\nx"), "{answer}");
-    // What a client of HTTP/2 says first, and an empty SETTINGS frame: it is answered with one.
-    let mut http2 = tokio::net::TcpStream::connect(sidecar.address()).await.expect("it listens");
-    http2.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.expect("it is sent");
+    Http::default().put(&sidecar.address(), "a", "x").await.expect("a response");
+    let mut socket = UnixStream::connect(sidecar.socket()).await.expect("connect to the sidecar");
+    socket.write_all(b"GET /v1/kv/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.expect("send the request");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.expect("a response");
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("\r\n\r\nx"), "{response}");
+    // Send the HTTP/2 preface and an empty SETTINGS frame. The server must reply with SETTINGS.
+    let mut http2 = tokio::net::TcpStream::connect(sidecar.address()).await.expect("connect to the sidecar");
+    http2.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.expect("send the request");
     let mut frame = [0; 9];
     http2.read_exact(&mut frame).await.expect("a frame");
     assert_eq!(frame[3], 4, "SETTINGS: {frame:?}");

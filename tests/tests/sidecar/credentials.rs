@@ -2,13 +2,19 @@
 
 use std::time::Duration;
 
-use annulus_tests::processes::{Answer, Credentials, Dev, Http, Shell, Sidecar, until};
+use annulus_tests::processes::{Credentials, Dev, Http, HttpResponse, Shell, Sidecar, until};
 use http::Method;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 const RULE: &str = "spec: {subjects: [{user: app}], allow: [{keys: app/, can: [write]}, {locks: app-, can: [hold]}]}";
 
-async fn send(sidecar: &Sidecar, method: Method, path: &str, headers: &[(&str, &str)], body: &'static str) -> Answer {
+async fn send(
+    sidecar: &Sidecar,
+    method: Method,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &'static str,
+) -> HttpResponse {
     Http::default().send(method, &sidecar.address(), path, headers, body).await.expect("the sidecar responds")
 }
 
@@ -52,7 +58,7 @@ async fn locks_need_only_the_right_to_hold_them() {
 
     sidecar.kill();
     sidecar.start();
-    until("a renewal confirms the lock", PATIENCE, async || {
+    until("a renewal confirms the lock", WAIT_LIMIT, async || {
         let kept = Http::default().get(&sidecar.status_address(), "/sidecar/locks").await.ok()?;
         (kept.json()["locks"][0]["state"] == "held").then_some(())
     })
@@ -60,7 +66,7 @@ async fn locks_need_only_the_right_to_hold_them() {
     assert_eq!(acquire(&sidecar, r#"{"ttl_ms":30000}"#).await.json()["token"], token);
     assert_eq!(send(&sidecar, Method::PUT, "/v1/kv/app/1", &[("annulus-lock", "app-a")], "").await.status, 201);
     sidecar.terminate();
-    sidecar.until_ended().await;
+    sidecar.until_exited().await;
     app.run("lock app-a --no-wait -- true", 0);
 }
 
@@ -91,7 +97,7 @@ async fn a_lock_of_the_command_line_ends_with_its_process() {
     let (_sidecar, shell) = pod(&dev).await;
     shell.write("hold.sh", "touch started; exec cat");
     let mut holder = shell.start("lock app-a --ttl 4s -- sh hold.sh");
-    until("the command has the lock", PATIENCE, async || shell.folder.join("started").exists().then_some(())).await;
+    until("the command has the lock", WAIT_LIMIT, async || shell.folder.join("started").exists().then_some(())).await;
     // This wait is longer than the lease, and than the timeout of a request.
     shell.check("lock app-a --wait 7s --timeout 3s -E 75 -- true", 75, "held");
     holder.kill().expect("the holder is running");

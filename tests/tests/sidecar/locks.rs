@@ -1,15 +1,15 @@
-//! Locks that a sidecar keeps.
+//! Locks that a sidecar renews for its pod.
 
 use std::time::{Duration, Instant};
 
 use ::http::Method;
-use annulus_tests::processes::{Answer, Dev, Http, Sidecar, annulus, problem, tell, until};
+use annulus_tests::processes::{Dev, Http, HttpResponse, Sidecar, annulus, print_note, problem, until};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
-/// What an application does.
+/// A client of one sidecar.
 struct Application<'a> {
     http: Http,
     sidecar: &'a Sidecar,
@@ -18,17 +18,17 @@ struct Application<'a> {
 impl Application<'_> {
     async fn lock(&self, name: &str, ttl_ms: u64) -> u64 {
         let body = json!({"ttl_ms": ttl_ms}).to_string();
-        let answer = self.ask(Method::POST, &format!("/v1/locks/{name}"), &[], body).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.json()["token"].as_u64().expect("a token")
+        let response = self.request(Method::POST, &format!("/v1/locks/{name}"), &[], body).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()["token"].as_u64().expect("a token")
     }
 
-    async fn write(&self, key: &str, lock: &str, value: &str) -> Answer {
-        self.ask(Method::PUT, &format!("/v1/kv/{key}"), &[("annulus-lock", lock)], value.to_owned()).await
+    async fn write(&self, key: &str, lock: &str, value: &str) -> HttpResponse {
+        self.request(Method::PUT, &format!("/v1/kv/{key}"), &[("annulus-lock", lock)], value.to_owned()).await
     }
 
-    async fn ask(&self, method: Method, path: &str, headers: &[(&str, &str)], body: String) -> Answer {
-        self.http.send(method, &self.sidecar.address(), path, headers, body).await.expect("an answer")
+    async fn request(&self, method: Method, path: &str, headers: &[(&str, &str)], body: String) -> HttpResponse {
+        self.http.send(method, &self.sidecar.address(), path, headers, body).await.expect("a response")
     }
 }
 
@@ -36,20 +36,20 @@ fn of(sidecar: &Sidecar) -> Application<'_> {
     Application { http: Http::default(), sidecar }
 }
 
-/// Who holds a lock, as a member says.
+/// Returns the holder of a lock, read directly from a member.
 pub(crate) async fn holder(dev: &Dev, name: &str) -> Option<Value> {
-    let answer = Http::default().get(&dev.address(2), &format!("/v1/locks/{name}")).await.ok()?;
-    (answer.status == 200).then(|| answer.json()["holders"][0].clone())
+    let response = Http::default().get(&dev.address(2), &format!("/v1/locks/{name}")).await.ok()?;
+    (response.status == 200).then(|| response.json()["holders"][0].clone())
 }
 
-/// Waits until so much time has passed.
-pub(crate) async fn pass(time: Duration) {
+/// Waits for `time`.
+pub(crate) async fn wait_for(time: Duration) {
     let until_then = Instant::now() + time;
-    until("time passes", PATIENCE, async || (Instant::now() >= until_then).then_some(())).await;
+    until("time passes", WAIT_LIMIT, async || (Instant::now() >= until_then).then_some(())).await;
 }
 
 #[tokio::test]
-async fn locks_are_kept_beyond_their_leases_and_over_the_death_of_every_member() {
+async fn locks_are_renewed_while_members_are_killed() {
     let mut dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let application = of(&sidecar);
@@ -57,32 +57,32 @@ async fn locks_are_kept_beyond_their_leases_and_over_the_death_of_every_member()
     for lock in 0..20 {
         tokens.push(application.lock(&format!("kept-{lock}"), 4000).await);
     }
-    let version = async |lock: usize, value: &str| {
-        let answer = application.write(&format!("under-{lock}"), &format!("kept-{lock}"), value).await;
-        assert!(matches!(answer.status, 201 | 204), "{}: {}", answer.status, answer.text());
+    let write_under_lock = async |lock: usize, value: &str| {
+        let response = application.write(&format!("under-{lock}"), &format!("kept-{lock}"), value).await;
+        assert!(matches!(response.status, 201 | 204), "{}: {}", response.status, response.text());
     };
-    pass(Duration::from_secs(5)).await;
-    for place in 0..3 {
-        let killed = dev.kill(place);
+    wait_for(Duration::from_secs(5)).await;
+    for index in 0..3 {
+        let killed = dev.kill(index);
         for lock in 0..20 {
-            version(lock, "while it is dead").await;
+            write_under_lock(lock, "while it is dead").await;
         }
-        pass(Duration::from_secs(5)).await;
-        dev.until_back(place, killed).await;
+        wait_for(Duration::from_secs(5)).await;
+        dev.until_restarted(index, killed).await;
     }
     for (lock, token) in tokens.iter().enumerate() {
-        version(lock, "at the end").await;
-        let holder = holder(&dev, &format!("kept-{lock}")).await.expect("it is held");
+        write_under_lock(lock, "at the end").await;
+        let holder = holder(&dev, &format!("kept-{lock}")).await.expect("the lock is held");
         assert_eq!((&holder["token"], &holder["owner"]), (&json!(token), &json!("pod-1")));
     }
-    let metrics = Http::default().get(&sidecar.status_address(), "/metrics").await.expect("an answer").text();
+    let metrics = Http::default().get(&sidecar.status_address(), "/metrics").await.expect("a response").text();
     assert!(
         metrics.contains("annulus_sidecar_locks_held 20") && metrics.contains("annulus_sidecar_locks_lost_total 0")
     );
 }
 
 #[tokio::test]
-async fn who_stood_still_for_longer_than_the_lease_is_told_that_the_lock_is_lost_and_writes_nothing() {
+async fn a_pause_longer_than_the_lease_loses_the_lock_and_blocks_writes() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let application = of(&sidecar);
@@ -91,28 +91,28 @@ async fn who_stood_still_for_longer_than_the_lease_is_told_that_the_lock_is_lost
     sidecar.pause();
     let body = json!({"owner": "another", "ttl_ms": 60_000, "wait_ms": 20_000}).to_string();
     let http = Http::default();
-    let taken = http.send(Method::POST, &dev.address(1), "/v1/locks/mine", &[], body).await.expect("an answer");
-    let newer = taken.json()["token"].as_u64().expect("the lease of who stands still ends");
+    let taken = http.send(Method::POST, &dev.address(1), "/v1/locks/mine", &[], body).await.expect("a response");
+    let newer = taken.json()["token"].as_u64().expect("the paused holder's lease expires");
     assert!(newer > token);
     let fence = format!("mine={newer}");
     let headers = [("annulus-fence", fence.as_str())];
     let written =
-        http.send(Method::PUT, &dev.address(1), "/v1/kv/result", &headers, "second").await.expect("an answer");
+        http.send(Method::PUT, &dev.address(1), "/v1/kv/result", &headers, "second").await.expect("a response");
     assert_eq!(written.status, 204);
     sidecar.resume();
     let refused = application.write("result", "mine", "third").await;
     assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-lost"), "{}", refused.text());
-    let told = refused.json();
-    assert_eq!((&told["lock"], &told["token"]), (&json!("mine"), &json!(token)));
-    assert!(told["lost_ms_ago"].is_u64() && told["why"].as_str().is_some_and(|why| !why.is_empty()), "{told}");
+    let details = refused.json();
+    assert_eq!((&details["lock"], &details["token"]), (&json!("mine"), &json!(token)));
+    assert!(details["lost_ms_ago"].is_u64() && details["why"].as_str().is_some_and(|why| !why.is_empty()), "{details}");
     let txn = json!({"then": [{"put": {"key": "result", "value": "third"}}]}).to_string();
-    let refused = application.ask(Method::POST, "/v1/txn", &[("annulus-lock", "mine")], txn).await;
+    let refused = application.request(Method::POST, "/v1/txn", &[("annulus-lock", "mine")], txn).await;
     assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-lost"));
-    assert_eq!(http.get(&dev.address(0), "/v1/kv/result").await.expect("an answer").text(), "second");
+    assert_eq!(http.get(&dev.address(0), "/v1/kv/result").await.expect("a response").text(), "second");
 }
 
 #[tokio::test]
-async fn a_write_names_a_lock_that_is_held_here_or_is_refused() {
+async fn a_write_under_a_lock_requires_holding_it() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let application = of(&sidecar);
@@ -121,51 +121,56 @@ async fn a_write_names_a_lock_that_is_held_here_or_is_refused() {
     let token = application.lock("a%2Fb", 60_000).await;
     assert_eq!(application.write("k", "a%2Fb", "x").await.status, 201);
     let both = [("annulus-lock", "a%2Fb"), ("annulus-fence", "a%2Fb=1")];
-    let put = async |headers: &[(&str, &str)]| application.ask(Method::PUT, "/v1/kv/k", headers, "x".to_owned()).await;
+    let put =
+        async |headers: &[(&str, &str)]| application.request(Method::PUT, "/v1/kv/k", headers, "x".to_owned()).await;
     for headers in [&both[..], &[("annulus-lock", "%zz")], &[("annulus-lock", "a"), ("annulus-lock", "b")]] {
         let refused = put(headers).await;
         assert_eq!((refused.status, problem(&refused).as_str()), (400, "invalid-header"), "{headers:?}");
     }
     assert_eq!(problem(&put(&[("annulus-lock", "")]).await), "invalid-lock-name");
-    let read = application.ask(Method::GET, "/v1/kv/k", &[("annulus-lock", "a%2Fb")], String::new()).await;
+    let read = application.request(Method::GET, "/v1/kv/k", &[("annulus-lock", "a%2Fb")], String::new()).await;
     assert_eq!(problem(&read), "invalid-header");
     let body = json!({"token": token, "ttl_ms": 90_000}).to_string();
-    assert_eq!(application.ask(Method::POST, "/v1/locks/a%2Fb/renew", &[], body).await.status, 200);
-    let kept = Http::default().get(&sidecar.status_address(), "/sidecar/locks").await.expect("an answer").json();
-    assert_eq!(kept["locks"][0]["ttl_ms"], 90_000, "the application's renewal counts");
+    assert_eq!(application.request(Method::POST, "/v1/locks/a%2Fb/renew", &[], body).await.status, 200);
+    let kept = Http::default().get(&sidecar.status_address(), "/sidecar/locks").await.expect("a response").json();
+    assert_eq!(kept["locks"][0]["ttl_ms"], 90_000, "the application's renewal sets the lease");
     let path = format!("/v1/locks/a%2Fb?token={token}");
-    assert_eq!(application.ask(Method::DELETE, &path, &[], String::new()).await.status, 204);
+    assert_eq!(application.request(Method::DELETE, &path, &[], String::new()).await.status, 204);
     let refused = application.write("k", "a%2Fb", "x").await;
-    assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-not-held"), "it was given up");
+    assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-not-held"), "the lock was released");
     assert!(holder(&dev, "a%2Fb").await.is_none());
 }
 
 #[tokio::test]
-async fn a_sidecar_that_is_killed_comes_back_with_its_locks_or_knows_that_they_are_lost() {
+async fn a_restarted_sidecar_restores_its_locks_and_detects_lost_ones() {
     let dev = Dev::ready().await;
     let mut sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let (kept, lost) = (of(&sidecar).lock("kept", 20_000).await, of(&sidecar).lock("lost", 20_000).await);
     sidecar.kill();
     let http = Http::default();
     let path = format!("/v1/locks/lost?token={lost}");
-    assert_eq!(http.send(Method::DELETE, &dev.address(0), &path, &[], "").await.expect("an answer").status, 204);
+    assert_eq!(http.send(Method::DELETE, &dev.address(0), &path, &[], "").await.expect("a response").status, 204);
     sidecar.start();
     sidecar.until_healthy().await;
-    assert_eq!(of(&sidecar).write("k", "kept", "x").await.status, 201, "it waits until the store has said so");
+    assert_eq!(
+        of(&sidecar).write("k", "kept", "x").await.status,
+        201,
+        "the write waits until the store confirms the lock"
+    );
     let refused = of(&sidecar).write("k", "lost", "y").await;
     assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-lost"));
-    assert_eq!(holder(&dev, "kept").await.expect("it is held")["token"], kept);
+    assert_eq!(holder(&dev, "kept").await.expect("the lock is held")["token"], kept);
     sidecar.kill();
     std::fs::write(sidecar.state(), "{").expect("the file can be written");
     sidecar.start();
     sidecar.until_healthy().await;
     let refused = of(&sidecar).write("k", "kept", "z").await;
-    assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-not-held"), "nothing is said to be held");
-    assert!(sidecar.log().contains("can't be read"));
+    assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-not-held"), "no lock is reported as held");
+    assert!(sidecar.log().contains("cannot read the state file"));
 }
 
 #[tokio::test]
-async fn when_it_is_told_to_end_it_gives_up_its_locks_and_the_next_has_them_at_once() {
+async fn sigterm_releases_all_locks_immediately() {
     let dev = Dev::ready().await;
     let mut sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     for lock in 0..50 {
@@ -179,8 +184,8 @@ async fn when_it_is_told_to_end_it_gives_up_its_locks_and_the_next_has_them_at_o
         let view = Http::default().get(&dev.address(0), "/v1/locks/l7").await.ok()?;
         (view.json()["waiting_count"] == 1).then_some(())
     };
-    until("the next one waits", PATIENCE, waits).await;
-    // One of its own that waits in the sidecar that ends: it is told so at once.
+    until("the second pod is waiting", WAIT_LIMIT, waits).await;
+    // A request that is waiting in the terminating sidecar must fail immediately.
     let (http, address) = (Http::default(), sidecar.address());
     let body = json!({"owner": "worker", "ttl_ms": 60_000, "wait_ms": 60_000}).to_string();
     let own = tokio::spawn(async move { http.send(Method::POST, &address, "/v1/locks/l7", &[], body).await });
@@ -188,27 +193,27 @@ async fn when_it_is_told_to_end_it_gives_up_its_locks_and_the_next_has_them_at_o
         let view = Http::default().get(&dev.address(0), "/v1/locks/l7").await.ok()?;
         (view.json()["waiting_count"] == 2).then_some(())
     };
-    until("its own application waits", PATIENCE, both_wait).await;
+    until("its own application waits", WAIT_LIMIT, both_wait).await;
     let began = Instant::now();
     sidecar.terminate();
-    let granted = waiting.await.expect("it does not panic").expect("an answer");
+    let granted = waiting.await.expect("the task does not panic").expect("a response");
     let took = began.elapsed();
     assert_eq!((granted.status, &granted.json()["owner"]), (200, &json!("pod-2")));
-    assert_eq!(own.await.expect("it does not panic").expect("an answer").status, 503);
-    assert!(sidecar.until_ended().await.success());
-    tell(format!("of 50 locks of a sidecar that was told to end, the next one had his after {took:.1?}"));
+    assert_eq!(own.await.expect("the task does not panic").expect("a response").status, 503);
+    assert!(sidecar.until_exited().await.success());
+    print_note(format!("a sidecar with 50 locks got SIGTERM; the next waiter had its lock after {took:.1?}"));
     assert!(took < Duration::from_secs(1), "{took:?}");
     for lock in (0..50).filter(|lock| *lock != 7) {
         assert!(holder(&dev, &format!("l{lock}")).await.is_none(), "l{lock}");
     }
     assert!(
-        !std::fs::read_to_string(sidecar.state()).expect("it is there").contains("l1"),
-        "the file names none any more"
+        !std::fs::read_to_string(sidecar.state()).expect("the file exists").contains("l1"),
+        "released locks must be removed from the state file"
     );
 }
 
 #[tokio::test]
-async fn an_application_that_goes_away_while_it_waits_leaves_the_queue() {
+async fn a_waiter_that_disconnects_leaves_the_queue() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     of(&sidecar).lock("queue", 60_000).await;
@@ -216,11 +221,11 @@ async fn an_application_that_goes_away_while_it_waits_leaves_the_queue() {
     let (http, address) = (Http::default(), sidecar.address());
     let waiting = tokio::spawn(async move { http.send(Method::POST, &address, "/v1/locks/queue", &[], body).await });
     let count = async |expected: u64| {
-        let is_so = async || {
+        let has_length = async || {
             let view = Http::default().get(&dev.address(0), "/v1/locks/queue").await.ok()?;
             (view.json()["waiting_count"] == expected).then_some(())
         };
-        until("so many wait", PATIENCE, is_so).await;
+        until("the queue has the expected length", WAIT_LIMIT, has_length).await;
     };
     count(1).await;
     waiting.abort();
@@ -228,59 +233,55 @@ async fn an_application_that_goes_away_while_it_waits_leaves_the_queue() {
 }
 
 #[tokio::test]
-async fn an_application_that_is_started_again_has_what_its_pod_holds_and_another_owner_waits() {
+async fn acquiring_again_returns_the_token_only_to_the_same_owner() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let application = of(&sidecar);
     let token = application.lock("a", 60_000).await;
-    assert_eq!(application.lock("a", 30_000).await, token, "whoever asks for the pod has it");
+    assert_eq!(application.lock("a", 30_000).await, token, "the pod gets the same token again");
     let (owner, ttl_ms) = {
-        let held = holder(&dev, "a").await.expect("it is held");
+        let held = holder(&dev, "a").await.expect("the lock is held");
         (held["owner"].clone(), held["ttl_ms"].clone())
     };
-    assert_eq!((owner, ttl_ms), (json!("pod-1"), json!(30_000)), "with the lease that was asked for last");
-    for wish in [json!({"ttl_ms": 1000, "owner": "pod-1/worker"}), json!({"ttl_ms": 1000, "mode": "shared"})] {
-        let asked = application.ask(Method::POST, "/v1/locks/a", &[], wish.to_string()).await;
-        assert_eq!((asked.status, problem(&asked).as_str()), (423, "lock-held"), "{wish}");
+    assert_eq!((owner, ttl_ms), (json!("pod-1"), json!(30_000)), "the latest lease applies");
+    for lock_request in [json!({"ttl_ms": 1000, "owner": "pod-1/worker"}), json!({"ttl_ms": 1000, "mode": "shared"})] {
+        let conflict = application.request(Method::POST, "/v1/locks/a", &[], lock_request.to_string()).await;
+        assert_eq!((conflict.status, problem(&conflict).as_str()), (423, "lock-held"), "{lock_request}");
     }
-    // Lost behind its back: the next request takes the lock anew, and is no echo of what was.
+    // Release the lock without the sidecar. The next request must acquire it again and get a new token.
     let path = format!("/v1/locks/a?token={token}");
-    let released = Http::default().send(Method::DELETE, &dev.address(1), &path, &[], "").await.expect("an answer");
+    let released = Http::default().send(Method::DELETE, &dev.address(1), &path, &[], "").await.expect("a response");
     assert_eq!(released.status, 204);
     assert!(application.lock("a", 30_000).await > token);
 }
 
 #[tokio::test]
-async fn locks_of_a_store_that_was_made_anew_are_lost_and_the_sidecar_ends_to_serve_the_new_one() {
+async fn the_sidecar_exits_and_loses_its_locks_when_the_store_is_recreated() {
     let mut dev = Dev::ready().await;
     let mut sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     of(&sidecar).lock("a", 60_000).await;
-    dev.interrupt(PATIENCE).await;
+    dev.interrupt(WAIT_LIMIT).await;
     std::fs::remove_dir_all(dev.data()).expect("its data can be removed");
     dev.start();
     dev.until_ready().await;
-    // In a store that is as new as the other was, the token may well be the same.
-    let (http, wish) = (Http::default(), json!({"owner": "pod-2", "ttl_ms": 60_000}).to_string());
-    let taken = http.send(Method::POST, &dev.address(0), "/v1/locks/a", &[], wish).await.expect("an answer");
+    // The new store may issue the same token as the old one.
+    let (http, lock_request) = (Http::default(), json!({"owner": "pod-2", "ttl_ms": 60_000}).to_string());
+    let taken = http.send(Method::POST, &dev.address(0), "/v1/locks/a", &[], lock_request).await.expect("a response");
     assert_eq!(taken.status, 200, "{}", taken.text());
     let put = http.send(Method::PUT, &sidecar.address(), "/v1/kv/k", &[("annulus-lock", "a")], "x").await;
-    // It may have found out by a renewal, and ended.
-    assert!(put.is_err() || put.is_ok_and(|answer| answer.status >= 400));
-    assert!(!sidecar.until_ended().await.success(), "whoever runs it starts it again");
+    // The sidecar may already have noticed during a renewal, and exited.
+    assert!(put.is_err() || put.is_ok_and(|response| response.status >= 400));
+    assert!(!sidecar.until_exited().await.success(), "the sidecar must fail, so that it is restarted");
     sidecar.start();
     sidecar.until_healthy().await;
     assert_eq!(of(&sidecar).write("k", "a", "x").await.status, 409);
-    assert_eq!(holder(&dev, "a").await.expect("it is held")["owner"], "pod-2");
+    assert_eq!(holder(&dev, "a").await.expect("the lock is held")["owner"], "pod-2");
     of(&sidecar).lock("b", 60_000).await;
-    assert_eq!(
-        of(&sidecar).write("k", "b", "x").await.status,
-        201,
-        "it serves the new store, which has nothing of the old one"
-    );
+    assert_eq!(of(&sidecar).write("k", "b", "x").await.status, 201, "the sidecar serves the new, empty store");
 }
 
 #[tokio::test]
-async fn a_file_of_locks_is_one_sidecars_and_of_one_store() {
+async fn a_state_file_belongs_to_one_sidecar_and_one_store() {
     let dev = Dev::ready().await;
     let mut sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     of(&sidecar).lock("a", 60_000).await;
@@ -289,11 +290,11 @@ async fn a_file_of_locks_is_one_sidecars_and_of_one_store() {
         .args(["sidecar", "--listen", "127.0.0.1:0", "--endpoint", &dev.address(0), "--state"])
         .arg(&state)
         .output();
-    let second = timeout(PATIENCE, second).await.expect("it ends").expect("it can be started");
-    let said = String::from_utf8_lossy(&second.stderr).into_owned();
-    assert!(!second.status.success() && said.contains("another sidecar keeps its locks there"), "{said}");
+    let second = timeout(WAIT_LIMIT, second).await.expect("the command exits").expect("it can be started");
+    let message = String::from_utf8_lossy(&second.stderr).into_owned();
+    assert!(!second.status.success() && message.contains("another sidecar is using it"), "{message}");
     sidecar.kill();
-    let text = std::fs::read_to_string(&state).expect("it is there");
+    let text = std::fs::read_to_string(&state).expect("the file exists");
     let mut file: Value = serde_json::from_str(&text).expect("it is JSON");
     file["cluster"] = json!("00010203-0405-0607-0809-0a0b0c0d0e0f");
     std::fs::write(&state, file.to_string()).expect("the file can be written");
@@ -301,58 +302,58 @@ async fn a_file_of_locks_is_one_sidecars_and_of_one_store() {
     sidecar.until_healthy().await;
     let refused = of(&sidecar).write("k", "a", "x").await;
     assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-lost"));
-    assert!(refused.text().contains("it was taken of store 00010203"), "{}", refused.text());
+    assert!(refused.text().contains("it was acquired in store 00010203"), "{}", refused.text());
 }
 
 #[tokio::test]
-async fn what_stands_for_the_pod_is_not_what_one_of_its_processes_holds() {
+async fn a_lock_of_another_owner_does_not_count_as_held_by_the_pod() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let application = of(&sidecar);
-    let wish = json!({"owner": "worker", "ttl_ms": 60_000}).to_string();
-    assert_eq!(application.ask(Method::POST, "/v1/locks/a", &[], wish).await.status, 200);
+    let lock_request = json!({"owner": "worker", "ttl_ms": 60_000}).to_string();
+    assert_eq!(application.request(Method::POST, "/v1/locks/a", &[], lock_request).await.status, 200);
     let refused = application.write("k", "a", "x").await;
     assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-not-held"));
     assert!(refused.text().contains("owner `worker`"), "{}", refused.text());
-    let wish = application.ask(Method::POST, "/v1/locks/b", &[], json!({"ttl_ms": 10}).to_string()).await;
-    assert!(wish.status == 422 || wish.status == 400, "{}", wish.text());
-    assert!(wish.text().contains("ttl") && !wish.text().contains("missing"), "{}", wish.text());
+    let invalid = application.request(Method::POST, "/v1/locks/b", &[], json!({"ttl_ms": 10}).to_string()).await;
+    assert!(invalid.status == 422 || invalid.status == 400, "{}", invalid.text());
+    assert!(invalid.text().contains("ttl") && !invalid.text().contains("missing"), "{}", invalid.text());
 }
 
 #[tokio::test]
-async fn as_many_locks_are_kept_as_may_be_and_one_more_is_refused_until_there_is_room() {
-    const MOST: usize = 1024;
+async fn the_number_of_locks_is_limited() {
+    const MAX_LOCKS: usize = 1024;
     let dev = Dev::ready().await;
     let mut sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
-    let ask = async |name: String| {
+    let acquire = async |name: String| {
         let body = json!({"ttl_ms": 10_000}).to_string();
-        of(&sidecar).ask(Method::POST, &format!("/v1/locks/{name}"), &[], body).await
+        of(&sidecar).request(Method::POST, &format!("/v1/locks/{name}"), &[], body).await
     };
     let mut first = 0;
-    for lock in 0..MOST {
-        let answer = ask(format!("many-{lock}")).await;
-        assert_eq!(answer.status, 200, "{lock}: {}", answer.text());
-        first = if lock == 0 { answer.json()["token"].as_u64().expect("a token") } else { first };
+    for lock in 0..MAX_LOCKS {
+        let response = acquire(format!("many-{lock}")).await;
+        assert_eq!(response.status, 200, "{lock}: {}", response.text());
+        first = if lock == 0 { response.json()["token"].as_u64().expect("a token") } else { first };
     }
-    let refused = ask("one-more".to_owned()).await;
+    let refused = acquire("one-more".to_owned()).await;
     assert_eq!((refused.status, problem(&refused).as_str()), (429, "too-many-locks"), "{}", refused.text());
     assert!(refused.text().contains("1024"), "it names the limit: {}", refused.text());
-    assert!(holder(&dev, "one-more").await.is_none(), "nobody holds what nobody was given");
-    // Longer than their lease: all of them are renewed, in as many requests as it takes.
-    pass(Duration::from_secs(12)).await;
+    assert!(holder(&dev, "one-more").await.is_none(), "the rejected lock must be free");
+    // Wait longer than the lease, so that all locks must be renewed, in several requests if necessary.
+    wait_for(Duration::from_secs(12)).await;
     let path = format!("/v1/locks/many-0?token={first}");
-    assert_eq!(of(&sidecar).ask(Method::DELETE, &path, &[], String::new()).await.status, 204);
-    assert_eq!(ask("one-more".to_owned()).await.status, 200);
-    // The file names all of them to the next process.
+    assert_eq!(of(&sidecar).request(Method::DELETE, &path, &[], String::new()).await.status, 204);
+    assert_eq!(acquire("one-more".to_owned()).await.status, 200);
+    // The next process restores all locks from the state file.
     sidecar.kill();
     sidecar.start();
     sidecar.until_healthy().await;
-    let kept = Http::default().get(&sidecar.status_address(), "/sidecar/locks").await.expect("an answer").json();
-    assert_eq!(kept["locks"].as_array().map(Vec::len), Some(MOST));
-    pass(Duration::from_secs(12)).await;
-    let last = of(&sidecar).write("k", &format!("many-{}", MOST - 1), "x").await;
+    let kept = Http::default().get(&sidecar.status_address(), "/sidecar/locks").await.expect("a response").json();
+    assert_eq!(kept["locks"].as_array().map(Vec::len), Some(MAX_LOCKS));
+    wait_for(Duration::from_secs(12)).await;
+    let last = of(&sidecar).write("k", &format!("many-{}", MAX_LOCKS - 1), "x").await;
     assert_eq!(last.status, 201, "{}", last.text());
     sidecar.terminate();
-    assert!(sidecar.until_ended().await.success());
+    assert!(sidecar.until_exited().await.success());
     assert!(holder(&dev, "many-1").await.is_none() && holder(&dev, "many-1023").await.is_none());
 }

@@ -1,15 +1,15 @@
-//! A sidecar of the real binary beside a store of real processes.
+//! Tests of a real sidecar process with a real store.
 //!
-//! - [`api`]: what a member answers, the sidecar answers.
-//! - [`faults`]: members die, and the application does not notice more than a delay.
-//! - [`counters`]: applications count under one lock, and no number is counted twice, whatever dies.
-//! - [`locks`]: what is kept, what is lost, and that nothing is said to be held that is not.
-//! - [`renewal`]: locks that end with the connection of a client, or with their lease.
-//! - [`suspended`]: the machine of a client that holds a lock is suspended.
+//! - [`api`]: the sidecar returns the same responses as a member.
+//! - [`faults`]: member failures only delay the application's requests.
+//! - [`counters`]: applications count under one lock during faults, and no number is counted twice.
+//! - [`locks`]: renewal, loss and release of locks. A lost lock is never reported as held.
+//! - [`renewal`]: locks that end with the client's connection, or with their lease.
+//! - [`suspended`]: the machine of a lock holder is suspended.
 //! - [`credentials`]: a sidecar with a token, and a store with access rules.
-//! - [`hostile`]: what can be sent to it that is no request.
+//! - [`hostile`]: malformed requests, slow clients and too many connections.
 //!
-//! The stores run one at a time. The binary is the one that was built beside these tests, or `ANNULUS_BIN`.
+//! Only one store runs at a time. The tests use `ANNULUS_BIN`, or else the binary in their target directory.
 
 mod api;
 mod counters;

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::locks::{holder, pass};
+use crate::locks::{holder, wait_for};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// The connection of a worker that holds a lock.
 struct Worker {
@@ -44,52 +44,52 @@ impl Worker {
 }
 
 #[tokio::test]
-async fn a_lock_that_is_bound_to_a_connection_is_renewed_until_the_client_is_gone() {
+async fn a_bound_lock_is_renewed_until_the_client_disconnects() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let worker = Worker::start(&sidecar, "job", 1000).await;
-    pass(Duration::from_secs(3)).await;
+    wait_for(Duration::from_secs(3)).await;
     assert_eq!(holder(&dev, "job").await.expect("it is renewed")["token"], worker.token);
     let http = Http::default();
     let fence = format!("job={}", worker.token);
     let put = async || {
         let headers = [("annulus-fence", fence.as_str())];
-        http.send(Method::PUT, &sidecar.address(), "/v1/kv/result", &headers, "x").await.expect("an answer")
+        http.send(Method::PUT, &sidecar.address(), "/v1/kv/result", &headers, "x").await.expect("a response")
     };
     assert_eq!(put().await.status, 201);
     let gone = Instant::now();
     drop(worker);
-    until("the lock is released", PATIENCE, async || holder(&dev, "job").await.is_none().then_some(())).await;
+    until("the lock is released", WAIT_LIMIT, async || holder(&dev, "job").await.is_none().then_some(())).await;
     assert!(gone.elapsed() < Duration::from_millis(900), "it is released before its lease ends: {:?}", gone.elapsed());
     assert_eq!(problem(&put().await), "stale-token");
 }
 
 #[tokio::test]
-async fn the_client_of_a_bound_lock_reads_why_it_is_lost() {
+async fn the_client_of_a_bound_lock_receives_the_reason_for_its_loss() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let mut worker = Worker::start(&sidecar, "job", 1000).await;
     sidecar.pause();
-    until("the lease ends", PATIENCE, async || holder(&dev, "job").await.is_none().then_some(())).await;
+    until("the lease ends", WAIT_LIMIT, async || holder(&dev, "job").await.is_none().then_some(())).await;
     sidecar.resume();
     let lost = worker.line().await;
     assert!(lost["lost"].as_str().is_some_and(|reason| !reason.is_empty()), "{lost}");
 }
 
 #[tokio::test]
-async fn a_lock_that_the_client_renews_ends_with_its_lease() {
+async fn the_sidecar_does_not_renew_a_client_renewed_lock() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
     let http = Http::default();
-    let ask = async |renewal: &str| {
+    let acquire = async |renewal: &str| {
         let body = json!({"owner": "w1", "ttl_ms": 1500, "renewal": renewal}).to_string();
-        http.send(Method::POST, &sidecar.address(), "/v1/locks/job", &[], body).await.expect("an answer")
+        http.send(Method::POST, &sidecar.address(), "/v1/locks/job", &[], body).await.expect("a response")
     };
-    let refused = ask("never").await;
+    let refused = acquire("never").await;
     assert_eq!((refused.status, problem(&refused).as_str()), (400, "invalid-json"));
-    let granted = ask("client").await;
+    let granted = acquire("client").await;
     assert_eq!(granted.status, 200, "{}", granted.text());
     let began = Instant::now();
-    until("the lease ends", PATIENCE, async || holder(&dev, "job").await.is_none().then_some(())).await;
+    until("the lease ends", WAIT_LIMIT, async || holder(&dev, "job").await.is_none().then_some(())).await;
     assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
 }

@@ -1,10 +1,9 @@
-//! Locks and transactions with the real binary, real processes and real disks: members are killed and stopped while clients
-//! move money and fight for locks.
+//! Locks and transactions with real processes and disks, while members are killed and paused.
 //!
-//! - [`bank`]: no money is made or lost, and every answer is kept.
-//! - [`locks`]: no two hold a lock at once, and no write of a former holder gets through.
+//! - [`bank`]: the total balance never changes, and no committed transfer is lost.
+//! - [`locks`]: a lock never has two holders, and writes of former holders are rejected.
 //!
-//! The stores run one at a time. The binary is the one that was built beside these tests, or `ANNULUS_BIN`.
+//! Only one store runs at a time. The tests use `ANNULUS_BIN`, or else the binary in their target directory.
 
 mod bank;
 mod locks;

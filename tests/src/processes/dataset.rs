@@ -1,4 +1,4 @@
-//! Many keys that are written once, before anything happens to a store, and have to be there after all of it.
+//! A data set that is written before faults are injected, and verified afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,26 +12,24 @@ use tokio::time::Instant;
 
 use super::until;
 
-/// What all of its keys begin with.
 const PREFIX: &str = "filling/";
-/// How many keys are written at once.
+/// Number of concurrent writers.
 const WRITERS: usize = 16;
-/// How many keys a page of the last listing has.
+/// Page size of the final listing.
 const PAGE: u32 = 500;
-/// How long one key or one page may take, whatever is done to the store meanwhile.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for one key or page, even under faults.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Keys with values that can be told from their number.
+/// Numbered keys whose values are derived from their number.
 #[derive(Debug, Clone, Copy)]
-pub struct Filling {
-    /// How many keys.
+pub struct Dataset {
+    /// Number of keys.
     pub keys: usize,
-    /// How many bytes each value has.
     pub value_bytes: usize,
 }
 
-impl Filling {
-    /// Writes all of them; `written` counts along. Panics when the store does not take one for too long.
+impl Dataset {
+    /// Writes all keys and counts them in `written`. Panics if a write keeps failing.
     pub async fn write(self, client: &Client, written: &Arc<AtomicU64>) {
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
@@ -48,13 +46,13 @@ impl Filling {
         }
     }
 
-    /// The keys that are not there, or not as they were written.
+    /// Returns the keys that are missing or have the wrong value.
     pub async fn lost(self, client: &Client) -> Vec<String> {
         let mut found = BTreeMap::new();
         let mut scan =
             Scan { prefix: Bytes::from_static(PREFIX.as_bytes()), limit: Some(PAGE), values: true, ..Scan::default() };
         loop {
-            let page = until("a page is listed", PATIENCE, async || client.scan(&scan).await.ok()).await;
+            let page = until("a page is listed", WAIT_LIMIT, async || client.scan(&scan).await.ok()).await;
             found.extend(page.entries.into_iter().map(|entry| (entry.key, entry.value)));
             match page.cursor {
                 Some(cursor) => scan.cursor = Some(cursor),
@@ -73,11 +71,11 @@ impl Filling {
     }
 }
 
-/// Puts until the store has taken it: the value is the same whenever it is written, so one of unknown fate is written again.
+/// Retries a put until it succeeds. This is safe after an unknown outcome, because the value is always the same.
 async fn write(client: &Client, key: &str, value: Bytes) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_LIMIT;
     while let Err(error) = client.put(key, value.clone()).await {
-        assert!(Instant::now() < deadline, "{key} can't be written in {PATIENCE:?}: {error}");
+        assert!(Instant::now() < deadline, "{key} can't be written in {WAIT_LIMIT:?}: {error}");
     }
 }
 

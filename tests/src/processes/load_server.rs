@@ -1,4 +1,4 @@
-//! A load that is asked over HTTP how it goes: it runs as a pod beside the store, and whoever judges it does not.
+//! Runs a load in a pod, and lets a test outside the cluster control it over HTTP.
 //!
 //! ```text
 //!  filling ─▶ loading ──/stop──▶ ending ─▶ ended
@@ -6,11 +6,11 @@
 //!              └─┘ /reset
 //! ```
 //!
-//! - `/progress` says how it goes.
-//! - `/reset` forgets how calls have ended and how long keys could not be had: a new phase begins. It answers with what it forgets.
-//! - `/stop` ends the load and has it judged; until the verdict is there it answers with 202.
+//! - `/progress` returns the current statistics.
+//! - `/reset` returns the statistics, and then clears the failures and gaps.
+//! - `/stop` stops the load and checks its history. It returns 202 until the verdict is ready.
 //!
-//! All of them answer to GET, too, for whoever can't send anything else. It serves until its process ends.
+//! All paths also accept GET, for clients that can't send other methods. The server runs until its process exits.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,130 +31,132 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::{Credentials, Filling, Load, Shape, until};
+use super::{Credentials, Dataset, Load, LoadConfig, until};
 
-/// More connections than whoever judges makes.
+/// Connection limit, well above what a test needs.
 const CONNECTIONS: usize = 32;
-/// A connection is served for this long, whatever it does.
+/// Maximum lifetime of a connection.
 const CONNECTION_LIMIT: Duration = Duration::from_secs(120);
-/// How long a request's head may take.
+/// Timeout for reading request headers.
 const HEADER_LIMIT: Duration = Duration::from_secs(5);
-/// How long to leave a system alone that gives no connection.
+/// Backoff after `accept` fails.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long the store may take to say who its members are.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How many failures are told in words.
-const TOLD: usize = 10;
+/// Timeout for fetching the member list.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
+/// Maximum number of error messages in a [`Progress`].
+const MAX_ERRORS: usize = 10;
 
-/// What is wanted.
+/// The work that the load server performs.
 #[derive(Debug, Clone)]
-pub struct Wish {
-    /// The load.
-    pub shape: Shape,
-    /// What is written before it.
-    pub filling: Filling,
+pub struct LoadServerConfig {
+    pub load_config: LoadConfig,
+    /// Written before the load starts.
+    pub dataset: Dataset,
 }
 
-/// Where a load is in its life.
+/// Lifecycle of the load server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// The filling is being written.
+    /// The data set is being written.
     Filling,
     /// Clients put and get.
     Loading,
-    /// They have been told to stop, and what they saw is being judged.
+    /// The clients are stopping, or the history is being checked.
     Ending,
-    /// The verdict is there.
+    /// The verdict is ready.
     Ended,
 }
 
-/// How a load goes.
+/// Statistics returned by `/progress` and `/reset`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// Where it is in its life.
     pub phase: Phase,
-    /// How many keys of the filling are written.
+    /// Keys of the data set written so far.
     pub filled: u64,
-    /// How many puts were acknowledged since it began.
+    /// Acknowledged puts since the start.
     pub acknowledged: u64,
-    /// How many reads were answered since it began.
+    /// Successful reads since the start.
     pub reads: u64,
-    /// How many calls by those who watch a key were answered since the last reset.
+    /// Successful calls for watched keys since the last reset.
     pub watched_calls: u64,
-    /// How many calls through our client failed since the last reset.
+    /// Failed calls through `annulus-client` since the last reset.
     pub failed: u64,
-    /// How many of them failed once more when they were repeated.
+    /// Failed calls whose retry also failed.
     pub failed_again: u64,
-    /// Some of the failures in words, those of repeated calls first.
-    pub told: Vec<String>,
-    /// The longest that a key could not be had since the last reset.
+    /// A sample of error messages, with failed retries first.
+    pub errors: Vec<String>,
+    /// Longest unavailability of a key since the last reset.
     pub longest_gap_ms: u64,
 }
 
-/// What came of a load.
+/// Result of checking a load, returned by `/stop`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Why there is none: something else went wrong.
+    /// Error that prevented the check, if any.
     pub failure: Option<String>,
-    /// What can't be true of one register per key.
+    /// Linearizability violations.
     pub violations: Vec<String>,
-    /// Keys of the filling that are not there, or not as they were written.
+    /// Keys of the data set that are missing or have the wrong value.
     pub lost: Vec<String>,
-    /// How many keys of the filling there should be.
+    /// Expected number of keys in the data set.
     pub filled: u64,
-    /// How many puts were acknowledged.
+    /// Number of acknowledged puts.
     pub acknowledged: usize,
-    /// How many puts ended without anybody knowing their fate.
+    /// Number of puts with an unknown outcome.
     pub unknown: usize,
 }
 
-/// Begins, and answers until the process ends.
+/// Starts the load and serves requests until the process exits.
 ///
 /// # Errors
 ///
-/// When the addresses of the shape are none.
-pub async fn serve(listener: TcpListener, wish: Wish) -> Result<(), Error> {
-    serve_with_credentials(listener, wish, Credentials::default()).await
+/// Fails if the configured addresses are invalid.
+pub async fn serve(listener: TcpListener, config: LoadServerConfig) -> Result<(), Error> {
+    serve_with_credentials(listener, config, Credentials::default()).await
 }
 
 /// As [`serve`], on a store with TLS.
-pub async fn serve_with_credentials(listener: TcpListener, wish: Wish, credentials: Credentials) -> Result<(), Error> {
-    let client = credentials.builder(&wish.shape.addresses).build()?;
-    let served = Arc::new(Served {
-        wish,
+pub async fn serve_with_credentials(
+    listener: TcpListener,
+    config: LoadServerConfig,
+    credentials: Credentials,
+) -> Result<(), Error> {
+    let client = credentials.builder(&config.load_config.addresses).build()?;
+    let load_server = Arc::new(LoadServer {
+        config,
         credentials,
         client,
         filled: Arc::default(),
-        // What it was when the load was taken from here to be ended.
+        // Set to the final statistics when the load stops.
         last: Mutex::new(None),
         state: Mutex::new(State::Filling),
     });
-    tokio::spawn(Arc::clone(&served).begin());
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    tokio::spawn(Arc::clone(&load_server).begin());
+    let permits = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return Ok(()) };
         let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let served = Arc::clone(&served);
+        let load_server = Arc::clone(&load_server);
         tokio::spawn(async move {
             let service = service_fn(move |request: Request<Incoming>| {
-                let answer = Arc::clone(&served).answer(request.uri().path());
-                async move { Ok::<_, Infallible>(answer) }
+                let response = Arc::clone(&load_server).handle(request.uri().path());
+                async move { Ok::<_, Infallible>(response) }
             });
             let mut server = http1::Builder::new();
             server.timer(TokioTimer::new()).header_read_timeout(HEADER_LIMIT);
-            // A client that hangs up or is too slow has nothing to be told.
+            // Ignore clients that disconnect or time out.
             let _ = timeout(CONNECTION_LIMIT, server.serve_connection(TokioIo::new(stream), service)).await;
             drop(permit);
         });
     }
 }
 
-struct Served {
-    wish: Wish,
+struct LoadServer {
+    config: LoadServerConfig,
     credentials: Credentials,
     client: Client,
     filled: Arc<AtomicU64>,
@@ -169,13 +171,14 @@ enum State {
     Ended(Verdict),
 }
 
-impl Served {
+impl LoadServer {
     async fn begin(self: Arc<Self>) {
-        self.wish.filling.write(&self.client, &self.filled).await;
-        *self.state() = State::Loading(Load::with_credentials(self.wish.shape.clone(), self.credentials.clone()));
+        self.config.dataset.write(&self.client, &self.filled).await;
+        *self.state() =
+            State::Loading(Load::with_credentials(self.config.load_config.clone(), self.credentials.clone()));
     }
 
-    fn answer(self: Arc<Self>, path: &str) -> Response<Full<Bytes>> {
+    fn handle(self: Arc<Self>, path: &str) -> Response<Full<Bytes>> {
         match path {
             "/progress" => json(StatusCode::OK, &self.progress()),
             "/reset" => {
@@ -187,7 +190,7 @@ impl Served {
             }
             "/stop" => self.stop(),
             _ => {
-                let mut response = Response::new(Full::from("there are /progress, /reset and /stop\n"));
+                let mut response = Response::new(Full::from("unknown path; use /progress, /reset or /stop\n"));
                 *response.status_mut() = StatusCode::NOT_FOUND;
                 response
             }
@@ -208,7 +211,7 @@ impl Served {
             return Progress { phase, ..last.unwrap_or_else(|| Progress::none(filled)) };
         };
         let ((acknowledged, reads), calls) = (load.counts(), load.calls());
-        let told = calls.failed_again.iter().chain(&calls.failed).take(TOLD).cloned().collect();
+        let errors = calls.failed_again.iter().chain(&calls.failed).take(MAX_ERRORS).cloned().collect();
         Progress {
             phase,
             filled,
@@ -217,7 +220,7 @@ impl Served {
             watched_calls: calls.made,
             failed: calls.failed.len() as u64,
             failed_again: calls.failed_again.len() as u64,
-            told,
+            errors,
             longest_gap_ms: u64::try_from(calls.longest_gap().as_millis()).unwrap_or(u64::MAX),
         }
     }
@@ -243,21 +246,21 @@ impl Served {
         }
     }
 
-    /// Ends the load and judges it. What goes wrong with that is a verdict, too.
+    /// Stops the load and checks it. A panic during the check is reported in the verdict.
     async fn end(self: Arc<Self>, load: Load) {
-        let (judge, runtime) = (Arc::clone(&self), Handle::current());
-        // On a thread of its own: it is long work, and what waits for conditions can't change threads.
-        let judged = tokio::task::spawn_blocking(move || runtime.block_on(judge.judge(load))).await;
-        let verdict = judged.unwrap_or_else(|error| {
+        let (server, runtime) = (Arc::clone(&self), Handle::current());
+        // Use a separate thread, because the check is slow and its future is not `Send`.
+        let checked = tokio::task::spawn_blocking(move || runtime.block_on(server.check(load))).await;
+        let verdict = checked.unwrap_or_else(|error| {
             let panic = error.try_into_panic().ok();
             let text = panic.and_then(|panic| panic.downcast::<String>().ok()).map_or_else(String::new, |text| *text);
-            Verdict::none(format!("the load could not be judged: {text}"))
+            Verdict::none(format!("the history could not be checked: {text}"))
         });
         *self.state() = State::Ended(verdict);
     }
 
-    async fn judge(&self, load: Load) -> Verdict {
-        let members = until("the store says who its members are", PATIENCE, async || {
+    async fn check(&self, load: Load) -> Verdict {
+        let members = until("the store returns its members", WAIT_LIMIT, async || {
             let ring = self.client.fresh_ring().await.ok()?;
             Some(ring.members.iter().map(|member| member.client_address.clone()).collect::<Vec<_>>())
         });
@@ -266,8 +269,8 @@ impl Served {
         Verdict {
             failure: None,
             violations: history.violations().iter().map(ToString::to_string).collect(),
-            lost: self.wish.filling.lost(&self.client).await,
-            filled: self.wish.filling.keys as u64,
+            lost: self.config.dataset.lost(&self.client).await,
+            filled: self.config.dataset.keys as u64,
             acknowledged,
             unknown,
         }
@@ -288,7 +291,7 @@ impl Progress {
             watched_calls: 0,
             failed: 0,
             failed_again: 0,
-            told: Vec::new(),
+            errors: Vec::new(),
             longest_gap_ms: 0,
         }
     }
@@ -306,7 +309,7 @@ impl Verdict {
         }
     }
 
-    /// Whether nothing was lost, and nobody was lied to.
+    /// Returns whether the check finished without violations or lost keys.
     pub fn is_clean(&self) -> bool {
         self.failure.is_none() && self.violations.is_empty() && self.lost.is_empty()
     }
