@@ -1,13 +1,19 @@
-//! Jobs side by side, so that processors have work while tests wait for real time to pass.
+//! Runs jobs in parallel, to use the CPU while tests wait for timers.
 //!
 //! ```text
 //!   foreground  ring ────────▶ operator ─▶ …        two test programs at a time; most of them wait for real time to pass
 //!               sidecar ─▶ together ─▶ dev ─▶ …
-//!   background  clippy ─▶ doc ─▶ … ─▶ simulations   one at a time, with the lowest priority: they use what the others leave
+//!   background  clippy ─▶ doc ─▶ … ─▶ simulations   one at a time, with the lowest priority: they use idle CPU time
 //! ```
 //!
-//! Each job writes its output to a file and not through a pipe, so that a process that outlives it cannot block this program, and
-//! so that it can be read while the job runs.
+//! Each job writes its output to a file instead of a pipe. A process that outlives the job therefore cannot block this
+//! program, and the output can be read while the job runs.
+//!
+//! # Why jobs run in parallel
+//!
+//! Suites with real processes wait for leases, elections and timeouts, and leave half of the CPU idle. Clippy, rustdoc,
+//! the release build and the simulations use that time. They have the lowest priority, so that they do not affect the
+//! suites' measurements. The cost is that a load-sensitive test is more likely to fail here than when it runs alone.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -24,58 +30,59 @@ pub(crate) enum Lane {
     Background,
 }
 
-/// The lane of each worker. Stores of real processes compete for processors and disks, so that more than two at a time would
-/// change what the tests measure.
+/// The lane of each worker. Real stores compete for CPU and disk, so more than two at a time would distort
+/// measurements.
 const WORKERS: [Lane; 3] = [Lane::Foreground, Lane::Foreground, Lane::Background];
 
-/// After this long in which no job has ended, those that run are named.
-const SILENCE: Duration = Duration::from_mins(5);
+/// If no job finishes for this long, the running jobs are printed.
+const PROGRESS_INTERVAL: Duration = Duration::from_mins(5);
 
-/// A command with all that it needs to run.
+/// A command with its folder, environment and priority.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
     pub(crate) name: String,
-    /// What a person types to run it alone.
+    /// The command that reruns only this job.
     pub(crate) command: String,
     pub(crate) words: Vec<String>,
     pub(crate) folder: PathBuf,
     pub(crate) environment: Vec<(String, String)>,
     pub(crate) lane: Lane,
-    /// Whether it fails if it runs no test.
+    /// Whether running no test is a failure.
     pub(crate) must_test: bool,
 }
 
-/// How a job ended.
-pub(crate) struct Ended {
+/// The result of a finished job.
+pub(crate) struct JobResult {
     pub(crate) job: Job,
     pub(crate) success: bool,
     pub(crate) output: String,
     pub(crate) took: Duration,
 }
 
-/// Runs all jobs and passes each to `report` when it has ended. A job that fails stops no other; after `report` has returned false,
-/// no new job begins.
-pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(Ended) -> bool) {
-    // Unix has `nice`; without it, background jobs only take longer to get out of the way.
+/// Runs all jobs and passes each result to `report`. A failed job does not stop the others. No new job starts after
+/// `report` returns false.
+pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(JobResult) -> bool) {
+    // Without `nice`, background jobs run at normal priority.
     let has_nice = succeeds(&["nice", "-n", "19", "true"]);
     let queue = |lane| Mutex::new(jobs.iter().filter(move |job| job.lane == lane).cloned().collect::<VecDeque<Job>>());
     let (foreground, background) = (queue(Lane::Foreground), queue(Lane::Background));
     let running = Mutex::new(BTreeSet::new());
     thread::scope(|scope| {
-        // Room for one: a worker may begin its next job while the last one is reported. The workers end with the receiver.
-        let (sender, ended) = mpsc::sync_channel(1);
+        // One slot lets a worker start its next job while the previous one is reported. Dropping the receiver stops the
+        // workers.
+        let (sender, results) = mpsc::sync_channel(1);
         for lane in WORKERS {
             let queue = if lane == Lane::Foreground { &foreground } else { &background };
             let (sender, running) = (sender.clone(), &running);
             scope.spawn(move || {
-                // A function of its own, so that the queue is not locked while the job runs.
+                // The closure unlocks the queue before the job runs.
                 let next = || lock(queue).pop_front();
                 while let Some(job) = next() {
                     let name = job.name.clone();
                     lock(running).insert(name.clone());
-                    let ended = run_one(job, logs, has_nice && lane == Lane::Background);
+                    let result = run_one(job, logs, has_nice && lane == Lane::Background);
                     lock(running).remove(&name);
-                    if sender.send(ended).is_err() {
+                    if sender.send(result).is_err() {
                         break;
                     }
                 }
@@ -83,9 +90,9 @@ pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(Ended) -> bo
         }
         drop(sender);
         loop {
-            match ended.recv_timeout(SILENCE) {
-                Ok(ended) => {
-                    if !report(ended) {
+            match results.recv_timeout(PROGRESS_INTERVAL) {
+                Ok(result) => {
+                    if !report(result) {
                         break;
                     }
                 }
@@ -103,20 +110,20 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs one job.
-pub(crate) fn run_one(job: Job, logs: &Path, background: bool) -> Ended {
+/// Runs one job to completion and captures its output.
+pub(crate) fn run_one(job: Job, logs: &Path, background: bool) -> JobResult {
     let started = Instant::now();
     let log = logs.join(format!("{}.log", job.name.replace('/', "-")));
     let (success, output) = match try_run(&job, &log, background) {
-        Ok(ended) => ended,
+        Ok(result) => result,
         Err(error) => (false, format!("`{}` could not be run: {error}\n", job.words.join(" "))),
     };
-    Ended { job, success, output, took: started.elapsed() }
+    JobResult { job, success, output, took: started.elapsed() }
 }
 
 fn try_run(job: &Job, log: &Path, background: bool) -> io::Result<(bool, String)> {
-    let named = |error: io::Error| io::Error::new(error.kind(), format!("its log {}: {error}", log.display()));
-    let output = fs::File::create(log).map_err(named)?;
+    let with_path = |error: io::Error| io::Error::new(error.kind(), format!("log file {}: {error}", log.display()));
+    let output = fs::File::create(log).map_err(with_path)?;
     let lowest = ["nice", "-n", "19"].iter().take(if background { 3 } else { 0 });
     let mut words = lowest.copied().chain(job.words.iter().map(String::as_str));
     let status = Command::new(words.next().expect("a job has a command"))
@@ -128,8 +135,8 @@ fn try_run(job: &Job, log: &Path, background: bool) -> io::Result<(bool, String)
         .stdout(output.try_clone()?)
         .stderr(output)
         .status()?;
-    let mut text = String::from_utf8_lossy(&fs::read(log).map_err(named)?).into_owned();
-    // What a test prints must not colour or clear the terminal.
+    let mut text = String::from_utf8_lossy(&fs::read(log).map_err(with_path)?).into_owned();
+    // Test output must not colour or clear the terminal.
     text.retain(|letter| !letter.is_control() || letter == '\n' || letter == '\t');
     if !status.success() {
         text.push_str(&format!("{}: {status}\n", job.name));
@@ -172,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_fails_stops_no_other() {
+    fn a_failed_job_does_not_stop_the_others() {
         let logs = logs("fails");
         let jobs = vec![
             job("fails", &["cargo", "--no-such-option"], Lane::Foreground),
@@ -180,21 +187,21 @@ mod tests {
             job("next", &["cargo", "--version"], Lane::Foreground),
             job("beside", &["cargo", "--version"], Lane::Background),
         ];
-        let mut ended = Vec::new();
+        let mut result = Vec::new();
         run(&jobs, &logs, |job| {
-            ended.push((job.job.name, job.success, job.output));
+            result.push((job.job.name, job.success, job.output));
             true
         });
-        ended.sort();
-        let success: Vec<(&str, bool)> = ended.iter().map(|(name, success, _)| (name.as_str(), *success)).collect();
+        result.sort();
+        let success: Vec<(&str, bool)> = result.iter().map(|(name, success, _)| (name.as_str(), *success)).collect();
         assert_eq!(success, [("beside", true), ("fails", false), ("missing", false), ("next", true)]);
-        assert!(ended[1].2.contains("--no-such-option"), "{}", ended[1].2);
-        assert!(ended[2].2.contains("`annulus-no-such-program` could not be run"), "{}", ended[2].2);
+        assert!(result[1].2.contains("--no-such-option"), "{}", result[1].2);
+        assert!(result[2].2.contains("`annulus-no-such-program` could not be run"), "{}", result[2].2);
         fs::remove_dir_all(logs).unwrap();
     }
 
     #[test]
-    fn nothing_begins_any_more_once_nobody_reads_the_report() {
+    fn no_job_starts_after_the_output_is_closed() {
         let logs = logs("unread");
         let jobs: Vec<Job> = (0..20).map(|_| job("one", &["cargo", "--version"], Lane::Foreground)).collect();
         let mut count = 0;

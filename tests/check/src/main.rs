@@ -1,19 +1,30 @@
-//! `cargo xtest`: every check that needs no cluster, by one command that takes only Rust and a C compiler.
+//! `cargo xtest`: runs every check that needs no cluster. It requires only Rust and a C compiler.
 //!
 //! ```text
-//!   fmt ─▶ build of all tests ─▶ test programs, and every other step beside them (`lanes`)
+//!   fmt ─▶ build of all tests ─▶ test programs, and every other step in parallel (`lanes`)
 //! ```
 //!
-//! A failure stops only what cannot run without it, so that one run shows everything that is wrong. The output of each job is in
-//! `check/` under cargo's target folder. A step whose tool is not installed is skipped, and the output says so; with `CI=true`
-//! that is a failure.
+//! A failure stops only the steps that depend on it, so one run shows all problems. Each job logs to `check/` in
+//! cargo's target folder. A step whose tool is not installed is reported as skipped, or as failed with `CI=true`.
 //!
-//! It never installs anything and never changes a file outside the target folder. `cargo xtest --help` lists the steps.
+//! This program never installs anything and never changes a file outside the target folder. `cargo xtest --help` lists
+//! the steps. CI runs the same command, so `steps.rs` is the only list of checks.
+//!
+//! # Why a Rust program
+//!
+//! - `cargo test` does not check formatting, lints, dependencies or documentation, and it runs test programs
+//!   sequentially.
+//! - nextest and just would have to be installed first.
+//! - The command must distinguish a missing tool from a failing one, count tests, and detect a test step that ran none.
+//!   A shell script for that would be long and untested.
+//!
+//! It is a separate package without dependencies, so it starts within seconds. As a binary of `annulus-tests`, it would
+//! print nothing until the whole store was compiled.
 
-mod choice;
 mod lanes;
 mod programs;
 mod report;
+mod selection;
 mod steps;
 
 use std::path::{Path, PathBuf};
@@ -21,30 +32,30 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 use std::{env, fs, io};
 
-use choice::Choice;
 use lanes::{Job, Lane};
 use programs::Program;
 use report::Report;
-use steps::{ELSEWHERE, Kind, LONGEST_FIRST, STEPS, Seeds, Step};
+use selection::Selection;
+use steps::{Kind, LONGEST_FIRST, SEPARATE_CHECKS, STEPS, Seeds, Step};
 
-/// The variable by which simulations take their number of seeds.
+/// The environment variable that sets the number of seeds in simulations.
 const SEEDS: &str = "ANNULUS_SEEDS";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args_os().skip(1).map(|name| name.to_string_lossy().into_owned()).collect();
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
-        println!("{}", choice::help());
+        println!("{}", selection::help());
         return ExitCode::SUCCESS;
     }
     let root = workspace_root();
-    let choice = match Choice::of(&arguments, &root).and_then(|choice| check_seeds().map(|()| choice)) {
-        Ok(choice) => choice,
+    let selection = match Selection::of(&arguments, &root).and_then(|selection| check_seeds().map(|()| selection)) {
+        Ok(selection) => selection,
         Err(message) => {
             eprintln!("{message}");
             return ExitCode::from(2);
         }
     };
-    match Run::new(root).and_then(|run| run.all(&choice)) {
+    match Run::new(root).and_then(|run| run.all(&selection)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -54,7 +65,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Refuses a number of seeds that the simulations would refuse only after they are built.
+/// Rejects an invalid number of seeds before the simulations are built.
 fn check_seeds() -> Result<(), String> {
     match env::var_os(SEEDS) {
         Some(seeds) if !seeds.to_str().is_some_and(|seeds| seeds.parse::<u32>().is_ok_and(|seeds| seeds > 0)) => {
@@ -71,7 +82,7 @@ struct Run {
     /// `CI=true`: nothing may be skipped, and simulations run more seeds.
     ci: bool,
     report: Report,
-    /// Locked: another run would write to the same logs.
+    /// Prevents a concurrent run from writing to the same logs.
     _lock: fs::File,
 }
 
@@ -79,36 +90,36 @@ impl Run {
     fn new(root: PathBuf) -> io::Result<Self> {
         let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |folder| root.join(folder));
         let logs = target.join("check");
-        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", logs.display()));
-        fs::create_dir_all(&logs).map_err(named)?;
-        let lock = fs::File::create(logs.join("lock")).map_err(named)?;
+        let with_path = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", logs.display()));
+        fs::create_dir_all(&logs).map_err(with_path)?;
+        let lock = fs::File::create(logs.join("lock")).map_err(with_path)?;
         if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
             println!("waiting for another `cargo xtest` in the same target folder");
-            lock.lock().map_err(named)?;
+            lock.lock().map_err(with_path)?;
         }
         let ci = env::var("CI").is_ok_and(|value| value == "true");
         Ok(Self { root, logs, ci, report: Report::default(), _lock: lock })
     }
 
-    /// Runs the steps. True if none failed.
-    fn all(mut self, choice: &Choice) -> io::Result<bool> {
+    /// Runs the selected steps. Returns true if none failed.
+    fn all(mut self, selection: &Selection) -> io::Result<bool> {
         let started = Instant::now();
-        let is_whole = choice.steps.len() == STEPS.len();
-        let steps: Vec<&Step> = choice.steps.iter().copied().filter(|step| self.has_tool(step)).collect();
+        let is_full_run = selection.steps.len() == STEPS.len();
+        let steps: Vec<&Step> = selection.steps.iter().copied().filter(|step| self.has_tool(step)).collect();
         let (first, rest): (Vec<&Step>, Vec<&Step>) = steps.iter().partition(|step| step.name == "fmt");
         for step in first {
             self.report.end(lanes::run_one(self.job_of(step), &self.logs, false));
         }
         let needs_programs = |step: &&Step| matches!(step.kind, Kind::Programs | Kind::Simulation(_) | Kind::Client);
         let programs = if rest.iter().any(needs_programs) { self.build()? } else { Some(Vec::new()) };
-        // What compiles the same code would fail the same way.
+        // If the build failed, skip the steps that compile the same code.
         let (runs, fails): (Vec<&Step>, Vec<&Step>) =
             rest.iter().partition(|step| programs.is_some() || !step.compiles());
         fails.iter().for_each(|step| self.report.leave_out(step.name, format!("cargo xtest {}", step.name)));
-        let programs = self.chosen(programs.unwrap_or_default(), choice);
+        let programs = self.select(programs.unwrap_or_default(), selection);
         let jobs: Vec<Job> = runs.iter().flat_map(|step| self.jobs_of(step, &programs)).collect();
-        lanes::run(&jobs, &self.logs, |ended| {
-            self.report.end(ended);
+        lanes::run(&jobs, &self.logs, |result| {
+            self.report.end(result);
             self.report.has_reader()
         });
         for step in steps.iter().filter(|_| !self.ci && env::var_os(SEEDS).is_none()) {
@@ -117,8 +128,8 @@ impl Run {
                 self.report.leave_out(what, format!("{SEEDS}={ci} cargo xtest {}", step.name));
             }
         }
-        if is_whole {
-            ELSEWHERE.iter().for_each(|(what, command)| self.report.leave_out(*what, *command));
+        if is_full_run {
+            SEPARATE_CHECKS.iter().for_each(|(what, command)| self.report.leave_out(*what, *command));
         }
         Ok(self.report.finish(started.elapsed()))
     }
@@ -129,19 +140,21 @@ impl Run {
         let found = lanes::succeeds(&tool.probe().split_whitespace().collect::<Vec<&str>>());
         if !found && self.ci {
             let reason = format!("CI=true skips nothing; install {} with `{}`", tool.name(), tool.install());
-            self.report.refuse(step.name, &reason);
+            self.report.fail(step.name, &reason);
         } else if !found {
             self.report.skip(step.name, tool.name(), tool.install());
         }
         found
     }
 
-    /// All programs, or those that were named and those that steps of their own run.
-    fn chosen(&mut self, mut programs: Vec<Program>, choice: &Choice) -> Vec<Program> {
-        if !choice.programs.is_empty() && !programs.is_empty() {
-            programs.retain(|program| is_simulation(program) || choice.programs.contains(&program.source));
-            for name in choice.programs.iter().filter(|name| !programs.iter().any(|program| program.source == **name)) {
-                self.report.refuse(name, "it is not a test program; the output of `cargo xtest test` names them all");
+    /// Keeps only the selected programs and the simulations, if any programs were selected.
+    fn select(&mut self, mut programs: Vec<Program>, selection: &Selection) -> Vec<Program> {
+        if !selection.programs.is_empty() && !programs.is_empty() {
+            programs.retain(|program| is_simulation(program) || selection.programs.contains(&program.source));
+            for name in
+                selection.programs.iter().filter(|name| !programs.iter().any(|program| program.source == **name))
+            {
+                self.report.fail(name, "not a test program; the output of `cargo xtest test` lists all of them");
             }
         }
         programs
@@ -149,7 +162,7 @@ impl Run {
 
     /// Builds all test programs; `None` if that failed.
     fn build(&mut self) -> io::Result<Option<Vec<Program>>> {
-        self.report.say("building all tests; on a new machine this takes minutes");
+        self.report.print("building all tests; on a new machine this takes minutes");
         let started = Instant::now();
         let errors = self.logs.join("build-tests.log");
         let built = command(programs::BUILD, &self.root)
@@ -157,7 +170,7 @@ impl Run {
             .stderr(fs::File::create(&errors)?)
             .stdout(Stdio::piped())
             .output()?;
-        let programs = programs::of_messages(&String::from_utf8_lossy(&built.stdout), &self.root);
+        let programs = programs::from_messages(&String::from_utf8_lossy(&built.stdout), &self.root);
         let command = "cargo test --workspace --no-run".to_owned();
         let job = Job { name: "build-tests".to_owned(), command, ..self.job(programs::BUILD) };
         let success = built.status.success() && !programs.is_empty();
@@ -165,7 +178,7 @@ impl Run {
             true => String::new(),
             false => format!("{}{}, {} test programs\n", fs::read_to_string(errors)?, built.status, programs.len()),
         };
-        let passed = self.report.end(lanes::Ended { job, success, output, took: started.elapsed() });
+        let passed = self.report.end(lanes::JobResult { job, success, output, took: started.elapsed() });
         Ok(passed.then_some(programs))
     }
 
@@ -199,7 +212,7 @@ impl Run {
         }
     }
 
-    /// The `annulus` that the build of all tests made.
+    /// Returns the path of the `annulus` binary from the test build.
     fn binary(&self) -> PathBuf {
         let name = format!("annulus{}", env::consts::EXE_SUFFIX);
         self.logs.with_file_name("debug").join(name)
@@ -236,7 +249,7 @@ impl Run {
         job
     }
 
-    /// A line of plain words.
+    /// Creates a background job from a command line without quoting.
     fn job(&self, line: &str) -> Job {
         Job {
             name: String::new(),
@@ -250,12 +263,12 @@ impl Run {
     }
 }
 
-/// Whether a step of its own runs this program.
+/// Whether the program is a simulation, which has a separate step.
 fn is_simulation(program: &Program) -> bool {
     STEPS.iter().any(|step| matches!(step.kind, Kind::Simulation(source) if source == program.source))
 }
 
-/// The command of a line of plain words, to run in a folder.
+/// Splits `line` at white space into a command that runs in `folder`.
 fn command(line: &str, folder: &Path) -> Command {
     let mut words = line.split_whitespace();
     let mut command = Command::new(words.next().expect("a line has a command"));
@@ -267,5 +280,5 @@ fn command(line: &str, folder: &Path) -> Command {
 fn workspace_root() -> PathBuf {
     let package =
         env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    package.ancestors().nth(2).expect("tests/check lies two levels below the root").to_path_buf()
+    package.ancestors().nth(2).expect("tests/check is two levels below the root").to_path_buf()
 }

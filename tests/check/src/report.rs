@@ -1,9 +1,9 @@
-//! The output: a line for each job with its duration, the output of those that failed, and the sum of the tests at the end.
+//! Prints one line per job, the output of failed jobs, and the totals.
 
 use std::io::{Write, stdout};
 use std::time::Duration;
 
-use crate::lanes::Ended;
+use crate::lanes::JobResult;
 
 /// The sums of the `test result:` lines in an output.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,32 +43,32 @@ impl Counts {
     }
 }
 
-/// Prints as jobs end, and keeps the sums.
+/// Prints job results and accumulates the totals.
 #[derive(Default)]
 pub(crate) struct Report {
-    sums: Counts,
+    totals: Counts,
     skipped_steps: u64,
     failures: Vec<String>,
-    /// What this run left out, and the command that runs it.
+    /// Checks that were not run, each with its command.
     left_out: Vec<(String, String)>,
     /// Whether a line could not be printed, as after `cargo xtest | head`.
-    is_unread: bool,
+    stdout_closed: bool,
 }
 
 impl Report {
     /// Prints a line.
-    pub(crate) fn say(&mut self, line: &str) {
-        self.is_unread |= writeln!(stdout(), "{line}").is_err();
+    pub(crate) fn print(&mut self, line: &str) {
+        self.stdout_closed |= writeln!(stdout(), "{line}").is_err();
     }
 
-    /// Whether what is printed can still be read.
+    /// Whether stdout is still open.
     pub(crate) fn has_reader(&self) -> bool {
-        !self.is_unread
+        !self.stdout_closed
     }
 
-    /// Prints how a job ended. False if it failed.
-    pub(crate) fn end(&mut self, ended: Ended) -> bool {
-        let Ended { job, success, mut output, took } = ended;
+    /// Prints the result of a job. Returns false if it failed.
+    pub(crate) fn end(&mut self, result: JobResult) -> bool {
+        let JobResult { job, success, mut output, took } = result;
         let mut counts = Counts::of(&output);
         let ran_nothing = success && job.must_test && counts.ran() == 0;
         if ran_nothing {
@@ -81,50 +81,50 @@ impl Report {
         let is_empty = !job.must_test && output.contains("running 0 tests") && counts == Counts::default();
         if passed {
             if !is_empty {
-                self.say(&format!("ok      {seconds:7.1} s  {}{tests}", job.name));
-                // A check without tests counts as one that passed.
+                self.print(&format!("ok      {seconds:7.1} s  {}{tests}", job.name));
+                // A check without tests counts as one passed test.
                 counts.passed = counts.passed.max(1);
             }
-            output.lines().filter(|line| line.contains("skipped: ")).for_each(|line| self.say(line));
+            output.lines().filter(|line| line.contains("skipped: ")).for_each(|line| self.print(line));
         } else {
-            self.say(&format!("FAILED  {seconds:7.1} s  {}\n{output}run it again: {}", job.name, job.command));
-            // A job can fail without a failed test; the sums must not then read as if nothing had.
+            self.print(&format!("FAILED  {seconds:7.1} s  {}\n{output}run it again: {}", job.name, job.command));
+            // The totals must show a failure even if no test failed.
             counts.failed = counts.failed.max(1);
             self.failures.push(job.name);
         }
-        self.sums.add(counts);
+        self.totals.add(counts);
         passed
     }
 
     /// Prints that a step was skipped because its tool is missing.
     pub(crate) fn skip(&mut self, step: &str, tool: &str, install: &str) {
-        self.say(&format!("SKIPPED            {step}: install {tool} with `{install}`"));
+        self.print(&format!("SKIPPED            {step}: install {tool} with `{install}`"));
         self.skipped_steps += 1;
     }
 
     /// Counts a step as failed without running it.
-    pub(crate) fn refuse(&mut self, step: &str, reason: &str) {
-        self.say(&format!("FAILED             {step}: {reason}"));
-        self.sums.failed += 1;
+    pub(crate) fn fail(&mut self, step: &str, reason: &str) {
+        self.print(&format!("FAILED             {step}: {reason}"));
+        self.totals.failed += 1;
         self.failures.push(step.to_owned());
     }
 
-    /// Remembers something that this run leaves out, and the command that runs it.
+    /// Records a check that was not run, with its command.
     pub(crate) fn leave_out(&mut self, what: impl Into<String>, command: impl Into<String>) {
         self.left_out.push((what.into(), command.into()));
     }
 
-    /// Prints the sums. True if nothing failed and all was printed.
+    /// Prints the totals. Returns true if nothing failed and all output was written.
     pub(crate) fn finish(mut self, took: Duration) -> bool {
         for (what, command) in std::mem::take(&mut self.left_out) {
-            self.say(&format!("not run: {what} ({command})"));
+            self.print(&format!("not run: {what} ({command})"));
         }
         if !self.failures.is_empty() {
-            self.say(&format!("failed: {}", self.failures.join(", ")));
+            self.print(&format!("failed: {}", self.failures.join(", ")));
         }
-        self.say(&format!("took {:.1} s", took.as_secs_f64()));
-        let skipped = self.sums.ignored + self.skipped_steps;
-        self.say(&format!("{} passed, {} failed, {skipped} skipped", self.sums.passed, self.sums.failed));
+        self.print(&format!("took {:.1} s", took.as_secs_f64()));
+        let skipped = self.totals.ignored + self.skipped_steps;
+        self.print(&format!("{} passed, {} failed, {skipped} skipped", self.totals.passed, self.totals.failed));
         self.failures.is_empty() && self.has_reader()
     }
 }
@@ -145,7 +145,7 @@ test result: FAILED. 12 passed; 2 failed; 1 ignored; 0 measured; 3 filtered out;
 test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.31s
 ";
 
-    fn ended(success: bool, must_test: bool, output: &str) -> Ended {
+    fn result(success: bool, must_test: bool, output: &str) -> JobResult {
         let job = Job {
             name: "one".to_owned(),
             command: "cargo one".to_owned(),
@@ -155,7 +155,7 @@ test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
             lane: Lane::Foreground,
             must_test,
         };
-        Ended { job, success, output: output.to_owned(), took: Duration::ZERO }
+        JobResult { job, success, output: output.to_owned(), took: Duration::ZERO }
     }
 
     #[test]
@@ -169,19 +169,19 @@ test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
     }
 
     #[test]
-    fn a_job_that_fails_without_a_failed_test_counts_as_one_failure() {
+    fn a_failed_job_counts_as_at_least_one_failure() {
         let mut report = Report::default();
-        assert!(!report.end(ended(false, false, "badly formatted")));
-        assert_eq!(report.sums.failed, 1);
+        assert!(!report.end(result(false, false, "badly formatted")));
+        assert_eq!(report.totals.failed, 1);
         assert!(!report.finish(Duration::ZERO));
     }
 
     #[test]
-    fn a_job_that_must_run_tests_and_runs_none_has_failed() {
+    fn a_test_job_fails_if_it_runs_no_tests() {
         let mut report = Report::default();
-        assert!(report.end(ended(true, false, "")));
-        assert_eq!(report.sums.passed, 1);
-        assert!(!report.end(ended(true, true, "test result: ok. 0 passed; 0 failed\n")));
+        assert!(report.end(result(true, false, "")));
+        assert_eq!(report.totals.passed, 1);
+        assert!(!report.end(result(true, true, "test result: ok. 0 passed; 0 failed\n")));
         assert!(!report.finish(Duration::ZERO));
     }
 

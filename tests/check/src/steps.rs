@@ -1,41 +1,40 @@
 //! The table of checks.
 
-/// One check: a command, and what it needs.
+/// A check, with its command and requirements.
 pub(crate) struct Step {
     /// The name in `cargo xtest NAME`.
     pub(crate) name: &'static str,
-    /// Plain words, split at spaces: no shell, no quotes.
+    /// Split at spaces, without a shell or quoting.
     pub(crate) command: &'static str,
-    /// Where the command runs, relative to the workspace's root.
+    /// Working directory, relative to the workspace root.
     pub(crate) folder: &'static str,
     pub(crate) environment: &'static [(&'static str, &'static str)],
     pub(crate) seeds: Option<Seeds>,
-    /// The tool that it needs besides Rust itself.
+    /// A tool that is required in addition to Rust.
     pub(crate) needs: Option<Tool>,
     pub(crate) kind: Kind,
 }
 
 impl Step {
-    /// Whether it compiles the project, and so fails if that does not compile.
+    /// Whether the step requires the project to compile.
     pub(crate) fn compiles(&self) -> bool {
         let is_cargo = self.command.starts_with("cargo ") && !matches!(self.needs, Some(Tool::Rustfmt | Tool::Deny));
         is_cargo || self.kind == Kind::Client
     }
 }
 
-/// How a step is run.
+/// Determines how a step is turned into jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The command, which runs no tests.
+    /// A command that runs no tests.
     Check,
-    /// The command, which must run at least one test.
+    /// A command that must run at least one test.
     Tests,
-    /// The programs that the build of all tests made and that no [`Kind::Simulation`] names. `cargo test` would run them one
-    /// after the other.
+    /// All test programs except the simulations, as one job each.
     Programs,
-    /// The test program with this source file or folder. It only computes, on a clock of its own.
+    /// The test program with this source path. It is CPU-bound and uses virtual time.
     Simulation(&'static str),
-    /// The tests of a client library in another language. They start stores with the `annulus` that the build of all tests made.
+    /// The tests of a client library in another language. They use the `annulus` binary from the test build.
     Client,
 }
 
@@ -47,7 +46,7 @@ pub(crate) struct Seeds {
     pub(crate) ci: u32,
 }
 
-/// A plain command; the base that the table's other steps differ from.
+/// Default values for the steps below.
 const CHECK: Step =
     Step { name: "", command: "", folder: "", environment: &[], seeds: None, needs: None, kind: Kind::Check };
 
@@ -78,7 +77,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "go",
-        // Each run starts stores, so a cached result would say little.
+        // Disable the result cache, because the tests depend on the stores that they start.
         command: "go test -count=1 ./...",
         folder: GO,
         needs: Some(Tool::Go),
@@ -93,7 +92,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "deny",
-        // Advisories are a command of their own (docs/decisions/2026-11-23-advisories-apart.md).
+        // Advisories are checked separately: they need network access, and can change without any change to the code.
         command: "cargo deny check bans licenses sources",
         needs: Some(Tool::Deny),
         ..CHECK
@@ -156,7 +155,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "gofmt", command: "gofmt -d node/clients/go", needs: Some(Tool::Gofmt), ..CHECK },
     Step { name: "go-vet", command: "go vet ./...", folder: GO, needs: Some(Tool::Go), ..CHECK },
     Step { name: "staticcheck", command: "staticcheck ./...", folder: GO, needs: Some(Tool::Staticcheck), ..CHECK },
-    // README's first command without running it.
+    // Builds the binary that the README's first command runs.
     Step { name: "build", command: "cargo build --release --package annulus --no-default-features", ..CHECK },
     Step {
         name: "sim",
@@ -174,12 +173,12 @@ pub(crate) const STEPS: &[Step] = &[
     },
 ];
 
-/// Test programs that take minutes, in the order in which they start, so that none of them is left alone at the end.
+/// Slow test programs start first, in this order, so that none runs alone at the end.
 pub(crate) const LONGEST_FIRST: &[&str] =
     &["tests/tests/ring", "tests/tests/sidecar", "tests/tests/together", "tests/tests/dev", "operator/tests/operator"];
 
 /// Checks that no step runs, with the commands that run them.
-pub(crate) const ELSEWHERE: &[(&str, &str)] = &[
+pub(crate) const SEPARATE_CHECKS: &[(&str, &str)] = &[
     ("the store on a Kubernetes cluster", ".ci/kubernetes"),
     ("members of two releases in one ring", "ANNULUS_OLDER_BIN=BINARY cargo test --workspace --test ring releases"),
     ("a Kubernetes store updated from an older release", "ANNULUS_OLDER_TAG=TAG .ci/kubernetes releases"),
@@ -267,14 +266,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_step_has_a_name_of_its_own_and_a_command() {
+    fn every_step_has_a_unique_name_and_a_command() {
         let names: BTreeSet<&str> = STEPS.iter().map(|step| step.name).collect();
         assert_eq!(names.len(), STEPS.len());
         assert!(STEPS.iter().all(|step| !step.name.is_empty() && !step.command.is_empty()));
     }
 
     #[test]
-    fn a_step_of_another_program_than_cargo_names_its_tool() {
+    fn non_cargo_steps_declare_their_tool() {
         for step in STEPS.iter().filter(|step| !step.command.starts_with("cargo ")) {
             let program = step.command.split(' ').next().unwrap();
             let probe = step.needs.map(Tool::probe);
@@ -291,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_compiles_nothing_is_known() {
+    fn lists_the_steps_that_need_no_build() {
         let quick: Vec<&str> = STEPS.iter().filter(|step| !step.compiles()).map(|step| step.name).collect();
         let clients = ["mypy-client", "eslint", "gofmt", "go-vet", "staticcheck"];
         assert_eq!(

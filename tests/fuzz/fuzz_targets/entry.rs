@@ -1,4 +1,4 @@
-//! A partition's log entry and a group's record: any bytes are read or refused. What can be read can be applied.
+//! Fuzzes partition log entries and group records. Decoding must not panic, and every decoded entry must apply.
 
 #![no_main]
 
@@ -21,7 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut state = MemoryState::default();
     let mut partition = Partition::load(&state, TABLE).expect("an empty state can be read");
     for index in 2..4 {
-        partition.apply(&mut state, index, bytes.clone()).expect("what can be read can be applied");
+        partition.apply(&mut state, index, bytes.clone()).expect("a decoded entry applies");
         partition.check(&state).expect("a state in memory can be read");
     }
 });

@@ -1,4 +1,4 @@
-//! A peer's frame: any bytes are read or refused, and what is read is written and read back the same.
+//! Fuzzes peer frames. Decoding must not panic, and every decoded frame must round-trip.
 
 #![no_main]
 

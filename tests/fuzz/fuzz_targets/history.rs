@@ -1,6 +1,5 @@
-//! Entries one after the other, as a leader that means harm might propose them: locks, fences and transactions in every order.
-//! Whatever they say, each can be applied, the records agree with each other, and the partition that is made anew from its
-//! records is the one that was there.
+//! Fuzzes sequences of log entries, with locks, fences and transactions in any order. Every entry must apply, the
+//! records must stay consistent, and reloading the partition from its records must give the same state.
 
 #![no_main]
 
@@ -27,9 +26,9 @@ fuzz_target!(|bytes: &[u8]| {
         if Entry::decode(entry.clone()).is_err() {
             continue;
         }
-        partition.apply(&mut state, index, entry).expect("what can be read can be applied");
+        partition.apply(&mut state, index, entry).expect("a decoded entry applies");
         partition.check(&state).expect("a state in memory can be read");
-        let again = Partition::load(&state, TABLE).expect("what was written can be read");
+        let again = Partition::load(&state, TABLE).expect("the partition reloads");
         assert_eq!((again.open_count(), again.clock_ms()), (partition.open_count(), partition.clock_ms()));
     }
 });

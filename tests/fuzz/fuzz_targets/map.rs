@@ -1,5 +1,5 @@
-//! A map, and an entry of the map group: any bytes are read or refused. What can be read keeps the rules of a map, and can be
-//! applied.
+//! Fuzzes maps and entries of the map group. Decoding must not panic, decoded maps must be valid, and decoded changes
+//! must apply.
 
 #![no_main]
 
@@ -24,7 +24,7 @@ fn first_map() -> Map {
         peer_address: format!("m{number}:2"),
         admin_address: format!("m{number}:3"),
     });
-    Map::bootstrap(ClusterId([7; 16]), 2, 2, members.collect()).expect("members that can be")
+    Map::bootstrap(ClusterId([7; 16]), 2, 2, members.collect()).expect("the members are valid")
 }
 
 fuzz_target!(|bytes: &[u8]| {
@@ -47,7 +47,7 @@ fuzz_target!(|bytes: &[u8]| {
     for (key, value) in Machine::first_records(&first_map()) {
         state.put(TABLE, key, value);
     }
-    let mut machine = Machine::load(&state, TABLE).expect("records that were just made");
+    let mut machine = Machine::load(&state, TABLE).expect("the initial records are valid");
     change.base = 1;
     machine.apply(&mut state, &change).expect("a state in memory can be read");
     machine.check(&state).expect("a state in memory can be read");

@@ -1,4 +1,5 @@
-//! The payload of a WAL record: in each version, any bytes are read or refused, and what is read is written and read back the same.
+//! Fuzzes WAL record payloads in every format version. Decoding must not panic, and every decoded payload must
+//! round-trip.
 
 #![no_main]
 

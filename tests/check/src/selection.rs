@@ -1,20 +1,20 @@
-//! What the arguments choose: all steps, steps by name, or test programs by their source.
+//! Parses the arguments, which select all steps, steps by name, or test programs by source path.
 
 use std::path::Path;
 
 use crate::steps::{Kind, STEPS, Step};
 
-/// What a run does.
+/// The steps and test programs to run.
 #[derive(Default)]
-pub(crate) struct Choice {
-    /// In the table's order.
+pub(crate) struct Selection {
+    /// In the order of `STEPS`.
     pub(crate) steps: Vec<&'static Step>,
-    /// The only test programs that the step for them runs; empty: all.
+    /// Restricts the `test` step to these programs. If empty, it runs all of them.
     pub(crate) programs: Vec<String>,
 }
 
-impl Choice {
-    /// Everything if there are no arguments. The error is for the person who typed them.
+impl Selection {
+    /// Parses the arguments, or returns a message for the user. No arguments selects all steps.
     pub(crate) fn of(arguments: &[String], root: &Path) -> Result<Self, String> {
         if arguments.is_empty() {
             return Ok(Self { steps: STEPS.iter().collect(), programs: Vec::new() });
@@ -22,13 +22,13 @@ impl Choice {
         let mut names = Vec::new();
         let mut programs = Vec::new();
         for argument in arguments {
-            // As a shell completes a folder.
+            // Shell completion appends a slash to folders.
             let argument = argument.trim_end_matches('/');
-            let is_meant = |step: &&Step| match step.kind {
+            let is_named = |step: &&Step| match step.kind {
                 Kind::Simulation(source) if source == argument => true,
                 _ => step.name == argument,
             };
-            match STEPS.iter().find(is_meant) {
+            match STEPS.iter().find(is_named) {
                 Some(step) => names.push(step.name),
                 None if argument.contains('/') && root.join(argument).exists() => programs.push(argument.to_owned()),
                 None => return Err(format!("there is no step or test program `{argument}`\n\n{}", help())),
@@ -43,7 +43,7 @@ impl Choice {
     }
 }
 
-/// How the command is used, with all steps.
+/// Returns the usage text, with a list of all steps.
 pub(crate) fn help() -> String {
     let mut text = "cargo xtest          runs every step\n\
                     cargo xtest NAME…    runs these steps, or test programs such as tests/tests/ring\n\n\
@@ -63,36 +63,36 @@ pub(crate) fn help() -> String {
 mod tests {
     use super::*;
 
-    fn chosen(arguments: &[&str]) -> Result<(Vec<&'static str>, Vec<String>), String> {
+    fn select(arguments: &[&str]) -> Result<(Vec<&'static str>, Vec<String>), String> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
         let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        let choice = Choice::of(&arguments, root)?;
-        Ok((choice.steps.iter().map(|step| step.name).collect(), choice.programs))
+        let selection = Selection::of(&arguments, root)?;
+        Ok((selection.steps.iter().map(|step| step.name).collect(), selection.programs))
     }
 
     #[test]
-    fn without_arguments_everything_is_run() {
-        assert_eq!(chosen(&[]).unwrap().0.len(), STEPS.len());
+    fn no_arguments_selects_all_steps() {
+        assert_eq!(select(&[]).unwrap().0.len(), STEPS.len());
     }
 
     #[test]
-    fn steps_run_in_the_order_of_the_table_and_once() {
-        assert_eq!(chosen(&["clippy", "fmt", "fmt"]).unwrap(), (vec!["fmt", "clippy"], Vec::new()));
+    fn steps_run_once_in_table_order() {
+        assert_eq!(select(&["clippy", "fmt", "fmt"]).unwrap(), (vec!["fmt", "clippy"], Vec::new()));
     }
 
     #[test]
-    fn a_test_program_is_chosen_by_its_source() {
-        assert_eq!(chosen(&["tests/tests/ring/"]).unwrap(), (vec!["test"], vec!["tests/tests/ring".to_owned()]));
-        assert_eq!(chosen(&["tests/tests/simulator.rs"]).unwrap(), (vec!["sim"], Vec::new()));
-        assert_eq!(chosen(&["test", "tests/tests/ring"]).unwrap(), (vec!["test"], Vec::new()));
+    fn a_source_path_selects_a_test_program() {
+        assert_eq!(select(&["tests/tests/ring/"]).unwrap(), (vec!["test"], vec!["tests/tests/ring".to_owned()]));
+        assert_eq!(select(&["tests/tests/simulator.rs"]).unwrap(), (vec!["sim"], Vec::new()));
+        assert_eq!(select(&["test", "tests/tests/ring"]).unwrap(), (vec!["test"], Vec::new()));
     }
 
     #[test]
-    fn an_unknown_name_is_refused_with_the_known_ones() {
+    fn an_unknown_name_is_rejected_with_the_list_of_steps() {
         for unknown in ["clipy", "", "tests/tests/none", "--all"] {
-            let refused = chosen(&["fmt", unknown]).unwrap_err();
-            assert!(refused.starts_with(&format!("there is no step or test program `{unknown}`\n")), "{refused}");
-            assert!(refused.contains("cargo clippy"), "{refused}");
+            let error = select(&["fmt", unknown]).unwrap_err();
+            assert!(error.starts_with(&format!("there is no step or test program `{unknown}`\n")), "{error}");
+            assert!(error.contains("cargo clippy"), "{error}");
         }
     }
 }
