@@ -1,4 +1,4 @@
-//! Whole-system tests: whole stores on virtual time, and real processes under faults.
+//! Support for system tests: simulated stores in virtual time, and real processes with fault injection.
 
 pub mod processes;
 pub mod simulator;

@@ -1,9 +1,9 @@
 //! The simulator over many seeds, and the known bugs that it must catch.
 //!
-//! - `ANNULUS_SEEDS=200`: how many seeds `safety_and_liveness_hold_for_every_seed` runs (20 without).
-//! - `ANNULUS_SEED=17`: the seed that `replay` runs (without it, it does nothing); with `ANNULUS_BUG=vote-not-persisted`
-//!   with that bug put back in.
-//! - `ANNULUS_PROFILE=Leases`: both of these under another profile than `General`.
+//! - `ANNULUS_SEEDS=200`: number of seeds for `safety_and_liveness_hold_for_every_seed` (default 20).
+//! - `ANNULUS_SEED=17`: the seed for `replay`, which does nothing without it.
+//! - `ANNULUS_BUG=vote-not-persisted`: enables a known bug in `replay`.
+//! - `ANNULUS_PROFILE=Leases`: the profile for both tests (default `General`).
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,19 +12,19 @@ use annulus_core::bugs::{self, Bug};
 use annulus_tests::simulator::faults::{self, Counters};
 use annulus_tests::simulator::{Profile, Report, run, seeds};
 
-/// Seeds of `safety_and_liveness_hold_for_every_seed` when nobody says how many.
+/// Default for `ANNULUS_SEEDS`.
 const SEEDS: u64 = 20;
 /// Seeds within which each known bug must be caught.
 const BUG_SEEDS: u64 = 100;
 
-/// Runs a seed; if something is broken, saves what happened and says how to see it again.
+/// Runs a seed. On failure, saves the trace and returns a message with the replay command.
 fn run_seed(seed: u64, profile: Profile) -> Result<Report, String> {
     let report = run(seed, profile);
-    let Some(broken) = &report.broken else { return Ok(report) };
+    let Some(failure) = &report.failure else { return Ok(report) };
     let path = save(&report, &format!("{profile:?}-{seed}"));
     let profile = if profile == Profile::General { String::new() } else { format!("ANNULUS_PROFILE={profile:?} ") };
     Err(format!(
-        "seed {seed}: {broken}\nwhat happened: {}\nagain: {profile}ANNULUS_SEED={seed} cargo test --workspace --test simulator \
+        "seed {seed}: {failure}\ntrace: {}\nreplay: {profile}ANNULUS_SEED={seed} cargo test --workspace --test simulator \
          replay -- --nocapture",
         path.display()
     ))
@@ -58,7 +58,7 @@ fn safety_and_liveness_hold_for_every_seed() {
     let mut answered = 0;
     let mut failures = Vec::new();
     let profile = named_profile();
-    // Of a report only what is counted is kept: its trace is long.
+    // Keep only the counters, because traces are large.
     let ran = seeds::each(count, |seed| run_seed(seed, profile).map(|report| (report.counters, report.answered)));
     for (seed, ran) in (1..).zip(ran) {
         match ran {
@@ -80,7 +80,7 @@ fn safety_and_liveness_hold_for_every_seed() {
 }
 
 #[test]
-fn what_brings_out_known_bugs_brings_out_nothing_without_them() {
+fn targeted_profiles_pass_without_planted_bugs() {
     let count = number("ANNULUS_SEEDS").unwrap_or(SEEDS).div_ceil(40);
     let others = Profile::ALL.into_iter().filter(|profile| *profile != Profile::General);
     let failures: Vec<String> =
@@ -89,7 +89,7 @@ fn what_brings_out_known_bugs_brings_out_nothing_without_them() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_bytes() {
+fn the_same_seed_gives_the_same_trace() {
     let twice = [
         (1, Profile::General),
         (2, Profile::General),
@@ -124,19 +124,19 @@ fn replay() {
     match result {
         Ok(report) => {
             let path = save(&report, &format!("{profile:?}-{seed}"));
-            println!("seed {seed} holds: {} operations; {}; {}", report.answered, report.counters, path.display());
+            println!("seed {seed} passed: {} operations; {}; {}", report.answered, report.counters, path.display());
         }
         Err(failure) => panic!("{failure}"),
     }
 }
 
-/// Puts the bug back in and runs seeds until one is broken.
+/// Enables the bug and asserts that some seed fails.
 fn is_caught(bug: Bug, profile: Profile) {
     bugs::plant(Some(bug));
-    let caught = (1..=BUG_SEEDS).find_map(|seed| run(seed, profile).broken.map(|broken| (seed, broken)));
+    let caught = (1..=BUG_SEEDS).find_map(|seed| run(seed, profile).failure.map(|failure| (seed, failure)));
     bugs::plant(None);
-    let Some((seeds, broken)) = caught else { panic!("{bug:?} was not caught within {BUG_SEEDS} seeds") };
-    println!("{bug:?} was caught by seed {seeds} ({profile:?}): {broken}");
+    let Some((seeds, failure)) = caught else { panic!("{bug:?} was not caught within {BUG_SEEDS} seeds") };
+    println!("{bug:?} was caught by seed {seeds} ({profile:?}): {failure}");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn overlays_merged_in_the_wrong_order_are_caught() {
 }
 
 #[test]
-fn a_read_before_an_entry_of_the_own_term_is_caught() {
+fn a_read_before_a_commit_in_the_current_term_is_caught() {
     is_caught(Bug::ReadBeforeOwnTerm, Profile::SlowDisks);
 }
 
@@ -200,12 +200,12 @@ fn a_leader_that_acts_on_an_old_map_is_caught() {
 }
 
 #[test]
-fn a_drain_that_leaves_something_behind_is_caught() {
+fn an_incomplete_drain_is_caught() {
     is_caught(Bug::DrainForgetsPartition, Profile::Rings);
 }
 
 #[test]
-fn a_snapshot_that_holds_less_than_it_says_is_caught() {
+fn an_incomplete_snapshot_is_caught() {
     is_caught(Bug::SnapshotRacesCompaction, Profile::Turns);
 }
 
@@ -230,17 +230,17 @@ fn a_move_that_an_old_report_ends_is_caught() {
 }
 
 #[test]
-fn a_vote_of_a_replica_that_has_nothing_is_caught() {
+fn a_vote_by_an_empty_replica_is_caught() {
     is_caught(Bug::BlankReplicaVotes, Profile::Turns);
 }
 
 #[test]
-fn an_answer_to_an_earlier_life_is_caught() {
+fn a_response_to_an_earlier_process_is_caught() {
     is_caught(Bug::AnswerOfEarlierLife, Profile::Answers);
 }
 
 #[test]
-fn a_queue_that_skips_one_who_waits_is_caught() {
+fn a_skipped_waiter_is_caught() {
     is_caught(Bug::QueueSkipsWaiter, Profile::Locks);
 }
 
@@ -255,7 +255,7 @@ fn a_lease_that_ends_by_the_leaders_own_clock_is_caught() {
 }
 
 #[test]
-fn a_token_that_is_counted_anew_is_caught() {
+fn a_reset_token_counter_is_caught() {
     is_caught(Bug::TokenCountedAnew, Profile::Locks);
 }
 
@@ -270,7 +270,7 @@ fn a_commit_before_all_have_prepared_is_caught() {
 }
 
 #[test]
-fn a_recovery_that_aborts_what_is_committed_is_caught() {
+fn recovery_aborting_a_committed_transaction_is_caught() {
     is_caught(Bug::RecoveryAbortsCommitted, Profile::Transactions);
 }
 
@@ -280,12 +280,12 @@ fn a_refusal_that_a_restart_forgets_is_caught() {
 }
 
 #[test]
-fn a_read_past_what_is_open_is_caught() {
+fn a_read_that_ignores_a_hold_is_caught() {
     is_caught(Bug::ReadPastIntent, Profile::Transactions);
 }
 
 #[test]
-fn an_end_that_is_done_twice_is_caught() {
+fn a_finish_applied_twice_is_caught() {
     is_caught(Bug::ResolveAppliedTwice, Profile::Transactions);
 }
 
@@ -298,6 +298,6 @@ fn a_format_level_that_rises_too_early_is_caught() {
 fn every_known_bug_has_a_test() {
     let source = include_str!("simulator.rs");
     for (name, bug) in bugs::ALL {
-        assert!(source.contains(&format!("is_caught(Bug::{bug:?}, ")), "{name} is not shown to be caught");
+        assert!(source.contains(&format!("is_caught(Bug::{bug:?}, ")), "no test catches {name}");
     }
 }

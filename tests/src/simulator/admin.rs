@@ -1,6 +1,6 @@
-//! What an operator asks of single members on their admin ports, and what they answer: as the node's own admin port does.
+//! The simulated admin port of a member.
 //!
-//! What is asked of the map goes through any member as clients' requests do ([`ADMIN_CLIENT`]); the rest is the member's own.
+//! Requests to the map group are routed like client requests ([`ADMIN_CLIENT`]). The member handles all others locally.
 
 use std::sync::Arc;
 
@@ -11,110 +11,105 @@ use annulus_core::map::{Map, MemberState};
 use serde_json::json;
 
 use super::events::Event;
-use super::network::Fate;
+use super::network::Delivery;
 use super::node::Member;
 use super::world::Environment;
 
-/// Who asks for changes of the map on an operator's behalf: its number among the clients, which no client has.
+/// The client number reserved for the operator's requests to the map group.
 pub const ADMIN_CLIENT: usize = usize::MAX;
-/// How long an eviction waits for leaders to be gone, and for how long none goes any more until it ends, in microseconds.
-const EVICTION_PATIENCE_US: u64 = 5_000_000;
+/// An eviction request returns after the first duration, or after the second one without progress.
+const EVICTION_TIMEOUT_US: u64 = 5_000_000;
 const EVICTION_STALLS_AFTER_US: u64 = 600_000;
-/// For how long a member takes no leader after it was asked to hand them over, in microseconds.
+/// Time for which a member declines leadership after an eviction.
 const EVICTED_FOR_US: u64 = 60_000_000;
 
-/// What is asked of a member itself.
+/// A request to a member's admin port.
 #[derive(Debug)]
 pub struct AdminRequest {
-    /// Who asks.
+    /// Matches the response to the request.
     pub number: u64,
-    /// What.
-    pub asks: AdminAsks,
+    pub command: AdminCommand,
 }
 
-/// What can be asked of a member itself.
+/// An admin operation that the member handles locally.
 #[derive(Debug)]
-pub enum AdminAsks {
-    /// How it is.
+pub enum AdminCommand {
     Status,
-    /// Which map it goes by.
     Ring,
-    /// That this be the first map of the store.
+    /// Creates the store with this initial map.
     Bootstrap(Arc<Map>),
-    /// That it hand over its leaders.
+    /// Transfers all leadership to other members.
     Evict,
 }
 
-/// What an operator is answered.
+/// A response from a member's admin port.
 #[derive(Debug)]
-pub enum AdminAnswer {
-    /// How the member is.
+pub enum AdminResponse {
     Status(Box<Status>),
-    /// The map that it goes by, and who leads by group, as far as it knows.
+    /// The member's map, and the last known leader of each group.
     Ring(Option<Arc<Map>>, Vec<Option<MemberId>>),
-    /// Whether there is a store now.
     Bootstrapped(Result<(), String>),
-    /// How many leaders it still has.
+    /// Number of groups that the member still leads.
     Evicted(u64),
-    /// What the map group says.
+    /// A reply from the map group.
     Reply(Reply),
 }
 
-/// That a member hands its leaders over.
+/// A leader eviction in progress.
 #[derive(Debug)]
 pub(super) struct Eviction {
-    /// Who waits for it; `None`: nobody any more.
-    asked_by: Option<u64>,
+    /// The pending request, or `None` after the response was sent.
+    pending_request: Option<u64>,
     began: u64,
     left: u64,
-    /// When a leader has gone last.
+    /// Time of the last leadership transfer.
     moved: u64,
 }
 
-/// An answer is on its way to the operator.
-pub(super) fn told(number: u64, answer: AdminAnswer, env: &mut Environment) {
-    if let Fate::Arrives(delays) = env.network.send_client(&mut env.dice, &mut env.counters) {
+/// Sends a response to the operator over the simulated network.
+pub(super) fn send_admin_response(number: u64, answer: AdminResponse, env: &mut Environment) {
+    if let Delivery::Arrives(delays) = env.network.send_client(&mut env.rng, &mut env.counters) {
         env.events.after(delays[0], Event::Admin { number, answer });
     }
 }
 
 impl Member {
-    pub(super) fn admin(&mut self, number: u64, asks: AdminAsks, env: &mut Environment) {
-        match asks {
-            AdminAsks::Status => {
+    pub(super) fn admin(&mut self, number: u64, command: AdminCommand, env: &mut Environment) {
+        match command {
+            AdminCommand::Status => {
                 let status = Box::new(self.status());
-                told(number, AdminAnswer::Status(status), env);
+                send_admin_response(number, AdminResponse::Status(status), env);
             }
-            AdminAsks::Ring => {
-                let process = self.process.as_ref().expect("it runs");
-                told(number, AdminAnswer::Ring(process.map.clone(), process.leaders.clone()), env);
+            AdminCommand::Ring => {
+                let process = self.process.as_ref().expect("the member is running");
+                send_admin_response(number, AdminResponse::Ring(process.map.clone(), process.leaders.clone()), env);
             }
-            AdminAsks::Bootstrap(map) => self.bootstrap(number, &map, env),
-            AdminAsks::Evict => {
+            AdminCommand::Bootstrap(map) => self.bootstrap(number, &map, env),
+            AdminCommand::Evict => {
                 let now = env.events.now();
                 let left = self.led();
-                let process = self.process.as_mut().expect("it runs");
-                process.eviction = Some(Eviction { asked_by: Some(number), began: now, left, moved: now });
+                let process = self.process.as_mut().expect("the member is running");
+                process.eviction = Some(Eviction { pending_request: Some(number), began: now, left, moved: now });
                 process.lanes.iter_mut().for_each(|lane| lane.push_evict(true));
-                self.tend_eviction(env);
+                self.poll_eviction(env);
             }
         }
     }
 
-    /// Ends an eviction, or the wait for it, when that is due.
-    pub(super) fn tend_eviction(&mut self, env: &mut Environment) {
+    /// Responds to the eviction request and ends the eviction, each when due.
+    pub(super) fn poll_eviction(&mut self, env: &mut Environment) {
         let (now, led) = (env.events.now(), self.led());
-        let process = self.process.as_mut().expect("it runs");
+        let process = self.process.as_mut().expect("the member is running");
         let Some(eviction) = &mut process.eviction else { return };
         if led < eviction.left {
             eviction.moved = now;
         }
         eviction.left = led;
-        let is_late = now >= eviction.began + EVICTION_PATIENCE_US || now >= eviction.moved + EVICTION_STALLS_AFTER_US;
+        let is_late = now >= eviction.began + EVICTION_TIMEOUT_US || now >= eviction.moved + EVICTION_STALLS_AFTER_US;
         if (led == 0 || is_late)
-            && let Some(number) = eviction.asked_by.take()
+            && let Some(number) = eviction.pending_request.take()
         {
-            told(number, AdminAnswer::Evicted(led), env);
+            send_admin_response(number, AdminResponse::Evicted(led), env);
         }
         if now >= eviction.began + EVICTED_FOR_US {
             process.eviction = None;
@@ -138,23 +133,23 @@ impl Member {
         serde_json::from_value(status).expect("a status")
     }
 
-    /// Why it is not ready, if it is not: see the node's own `membership`.
+    /// Returns the reason why the member is not ready, if any. Mirrors the server's `membership` module.
     pub fn why_not_ready(&self) -> Option<&'static str> {
-        let Some(process) = &self.process else { return Some("it does not run") };
-        let Some(map) = &process.map else { return Some("it belongs to no store yet") };
-        let Some(told) = map.member(self.id()) else { return Some("it was removed") };
+        let Some(process) = &self.process else { return Some("the process is not running") };
+        let Some(map) = &process.map else { return Some("the member is not bootstrapped") };
+        let Some(member) = map.member(self.id()) else { return Some("the member was removed") };
         let (mut replicas, mut settled) = (0, 0);
         for replica in process.lanes.iter().flat_map(|lane| lane.lane.replicas()).filter(|it| it.is_voter()) {
             replicas += 1;
             settled += usize::from(replica.leader().is_some() && replica.applied().term == replica.term());
         }
-        let is_its = |group: &GroupId| map.group(*group).is_some_and(|(voters, _)| voters.contains(&self.id()));
+        let is_assigned = |group: &GroupId| map.group(*group).is_some_and(|(voters, _)| voters.contains(&self.id()));
         if settled < replicas {
             return Some("some replicas have no leader or are behind it");
         }
-        if replicas < map.groups().filter(is_its).count() {
-            return Some("some replicas are still being made");
+        if replicas < map.groups().filter(is_assigned).count() {
+            return Some("some replicas are still being created");
         }
-        (told.state == MemberState::Joining).then_some("it joins")
+        (member.state == MemberState::Joining).then_some("the member is joining")
     }
 }

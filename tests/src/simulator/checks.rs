@@ -1,4 +1,4 @@
-//! The judges of a run: what must hold of the whole history, and of what each replica shows while it runs.
+//! Consistency checks for keys, on the complete history and on each replica during the run.
 
 use std::collections::BTreeMap;
 
@@ -7,60 +7,26 @@ use annulus_core::partition::Outcome;
 use super::history::{Change, History, Seen, Write, WriteId};
 use super::linearizability::{self, Action, Call};
 
-/// What a run has broken.
+/// A violated guarantee for keys.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// A key's history can't be explained.
     #[error("key {key} is not linearizable: {source}")]
-    NotLinearizable {
-        /// The key's number.
-        key: usize,
-        /// Why not.
-        source: linearizability::Error,
-    },
-    /// A value was read that no write can have put there, or not yet.
-    #[error("key {key} held {seen:?} at {at}, which is of no write that was asked for by then")]
-    FromNowhere {
-        /// The key's number.
-        key: usize,
-        /// What was read.
-        seen: Seen,
-        /// When.
-        at: u64,
-    },
-    /// One write was seen under two versions, or two under one.
-    #[error("key {key}: write {write} was seen with version {version} and with {other} (or that is another write's)")]
-    TwoVersions {
-        /// The key's number.
-        key: usize,
-        /// The write.
-        write: WriteId,
-        /// One version.
-        version: u64,
-        /// The other.
-        other: u64,
-    },
-    /// An idempotency key that was used for one write was said to have been used for another.
-    #[error("write {0} was told that its idempotency key is another write's")]
+    NotLinearizable { key: usize, source: linearizability::Error },
+    #[error("key {key} held {seen:?} at {at}, but no such write had been requested")]
+    NeverWritten { key: usize, seen: Seen, at: u64 },
+    /// One write was seen with two versions, or two writes with the same version.
+    #[error("key {key}: write {write} has versions {version} and {other}, or shares one with another write")]
+    TwoVersions { key: usize, write: WriteId, version: u64, other: u64 },
+    #[error("write {0} got an idempotency conflict although its key is unique")]
     IdempotencyConflict(WriteId),
-    /// What one replica shows of a key went back.
-    #[error("member {member} went back on key {key}: from version {before} to {after:?}")]
-    WentBack {
-        /// The member.
-        member: usize,
-        /// The key's number.
-        key: usize,
-        /// The version that it showed before.
-        before: u64,
-        /// What it shows now.
-        after: Option<u64>,
-    },
+    #[error("member {member} regressed on key {key}: from version {before} to {after:?}")]
+    Regressed { member: usize, key: usize, before: u64, after: Option<u64> },
 }
 
-/// How much faster than real time a member's clock may make a value expire, in 1000: the fastest clock runs at 1.1.
+/// The shortest fraction of a TTL after which a value may expire. The fastest clock runs at 1.1 times real time.
 const SHORTEST_TTL_PER_MILLE: u64 = 900;
 
-/// Judges a whole history. Returns which version each write has, as far as anybody was told.
+/// Checks a complete history. Returns the version of each write that a client observed.
 pub fn check_history(history: &History, keys: usize) -> Result<BTreeMap<WriteId, u64>, Violation> {
     check_origins(history)?;
     let versions = find_versions(history)?;
@@ -71,7 +37,7 @@ pub fn check_history(history: &History, keys: usize) -> Result<BTreeMap<WriteId,
     Ok(versions)
 }
 
-/// Every value that was read, linearizable or not, is one that a write had been asked to put.
+/// Checks that every value read, including stale reads, belongs to a write that was already requested.
 fn check_origins(history: &History) -> Result<(), Violation> {
     let reads = history.reads.iter().map(|read| (read.key, read.returned, read.seen));
     let stale = history.stale.iter().map(|read| (read.key, read.returned, read.seen));
@@ -79,13 +45,13 @@ fn check_origins(history: &History) -> Result<(), Violation> {
         let origin = history.writes.get(seen.write as usize);
         let put = |write: &Write| matches!(write.change, Change::Put { .. }) && !write.refused;
         if !origin.is_some_and(|write| write.key == key && write.invoked <= at && put(write)) {
-            return Err(Violation::FromNowhere { key, seen, at });
+            return Err(Violation::NeverWritten { key, seen, at });
         }
     }
     Ok(())
 }
 
-/// Which version each write has, as far as anybody was told.
+/// Returns the version of each write that a client observed.
 fn find_versions(history: &History) -> Result<BTreeMap<WriteId, u64>, Violation> {
     let mut versions = BTreeMap::new();
     let mut writers: BTreeMap<(usize, u64), WriteId> = BTreeMap::new();
@@ -126,7 +92,7 @@ fn calls_of(history: &History, versions: &BTreeMap<WriteId, u64>, key: usize) ->
     for (id, write) in history.writes.iter().enumerate().filter(|(_, write)| write.key == key && !write.refused) {
         let id = WriteId::try_from(id).expect("few writes");
         let (returned, outcome) = write.answer.unzip();
-        let returned = returned.or(write.committed.map(|(told, _)| told));
+        let returned = returned.or(write.committed.map(|(at, _)| at));
         let condition = write.condition;
         let action = match write.change {
             Change::Put { ttl_ms } => {
@@ -144,8 +110,8 @@ fn calls_of(history: &History, versions: &BTreeMap<WriteId, u64>, key: usize) ->
     calls
 }
 
-/// What the replicas of one member have shown of each key, so that none goes back. A restart may take a replica back to
-/// what it can be sure of, so a new process begins anew.
+/// Checks that a key's version never decreases on a replica. A restart may roll a replica back to its last known
+/// committed state, so each process is tracked separately.
 #[derive(Debug, Default)]
 pub struct Monotone {
     /// By member, its process and replica, and key.
@@ -156,12 +122,11 @@ pub struct Monotone {
 struct Shown {
     /// The lowest version that may be shown from now on.
     lowest: u64,
-    /// Whether the key was there.
-    there: bool,
+    exists: bool,
 }
 
 impl Monotone {
-    /// A member's replica shows this of a key.
+    /// Records the version of a key on a replica, and fails if it has decreased.
     pub fn observe(
         &mut self,
         member: usize,
@@ -172,14 +137,14 @@ impl Monotone {
         let shown = self.shown.entry((member, life, key)).or_default();
         match version {
             Some(version) if version < shown.lowest => {
-                return Err(Violation::WentBack { member, key, before: shown.lowest, after: Some(version) });
+                return Err(Violation::Regressed { member, key, before: shown.lowest, after: Some(version) });
             }
             Some(version) => shown.lowest = version,
-            // What was deleted comes back only under a higher version.
-            None if shown.there => shown.lowest += 1,
+            // A deleted key can reappear only with a higher version.
+            None if shown.exists => shown.lowest += 1,
             None => {}
         }
-        shown.there = version.is_some();
+        shown.exists = version.is_some();
         Ok(())
     }
 }

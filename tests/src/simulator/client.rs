@@ -1,11 +1,11 @@
-//! Clients: each does one operation after the other through any member, and writes down what it was told.
+//! Key-value clients. Each runs one operation at a time through any member, and records the results in the history.
 //!
 //! ```text
-//!  Next ─▶ draw an operation ─▶ attempt ─▶ answered ──────────────▶ written down ─▶ Next
+//!  Next ─▶ draw an operation ─▶ attempt ─▶ answered ──────────────▶ recorded ─▶ Next
 //!                                 ▲ │
 //!                                 │ ├─ refused: nothing happened ─▶ try elsewhere, follow the hint
 //!                                 │ ├─ unknown or too late: reads and idempotent writes are tried again,
-//!                                 └─┘                       other writes stay without an answer for ever
+//!                                 └─┘                       other writes keep an unknown outcome
 //! ```
 
 use std::collections::VecDeque;
@@ -16,24 +16,23 @@ use annulus_core::map::Map;
 use annulus_core::partition::{self, Condition, Consistency, Item, Key, Outcome, Page, Scan, TxnQuery};
 use bytes::Bytes;
 
-use super::asking::{Asker, Question};
-use super::dice::Dice;
 use super::events::{ClientEvent, Event};
 use super::history::{Change, History, Read, Seen, StaleRead, WriteId, value_of, without_ttl, write_of};
+use super::requester::{RequestOptions, Requester};
+use super::rng::Rng;
 use super::scenario::Scenario;
-use super::world::{Broken, Environment, members_index};
+use super::world::{Environment, RunError, members_index};
 
-/// How long a client tries one operation before it turns to another, in microseconds.
-const PATIENCE_US: u64 = 3_000_000;
-/// What the names of all keys begin with.
+/// Time for which a client retries an operation before it gives up.
+const RETRY_FOR_US: u64 = 3_000_000;
 const KEY_PREFIX: &str = "key-";
 
-/// The name of a key.
+/// Returns the key with this number.
 pub fn key_name(number: usize) -> Key {
     Key::new(Bytes::from(format!("{KEY_PREFIX}{number:02}"))).expect("a short key")
 }
 
-/// The number of a key with this name.
+/// The inverse of [`key_name`].
 pub fn key_number(name: &[u8]) -> Option<usize> {
     std::str::from_utf8(name).ok()?.strip_prefix(KEY_PREFIX)?.parse().ok()
 }
@@ -43,40 +42,38 @@ pub fn scan_all() -> Scan {
     Scan { prefix: Bytes::from_static(KEY_PREFIX.as_bytes()), after: None, limit: 1000, values: true, txns: None }
 }
 
-/// What a client is told to do, instead of what it likes.
+/// An operation that the test prescribes, instead of a random one.
 #[derive(Debug, Clone, Copy)]
 pub enum Order {
-    /// Read a key.
     Read(usize, Consistency),
-    /// Put a key, under an idempotency key, to expire after so many milliseconds or never.
+    /// An idempotent put of a key, with an optional TTL in milliseconds.
     Put(usize, Option<u64>),
 }
 
-/// A client.
+/// A simulated client that reads, writes and scans keys.
 #[derive(Debug)]
 pub struct Client {
     number: usize,
-    dice: Dice,
+    rng: Rng,
     /// The version of each key that was last seen.
     known: Vec<Option<u64>>,
-    asker: Asker,
-    under_way: Option<UnderWay>,
-    /// What it was told to do; it never gives up on that.
+    requester: Requester,
+    pending: Option<Pending>,
+    /// Prescribed operations, which are retried until they succeed.
     pub orders: VecDeque<Order>,
-    /// Whether it does as it likes when it was told nothing.
+    /// Whether the client runs random operations when `orders` is empty.
     pub free: bool,
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct Pending {
     task: Task,
     group: GroupId,
     operation: Operation,
     invoked: u64,
     give_up_at: u64,
-    /// The attempt that an answer is awaited for.
     attempt: Option<u64>,
-    /// Whether some attempt may have had, or may still have, its effect.
+    /// Whether an earlier attempt may have been applied, or may still be.
     unknown: bool,
     hint: Option<usize>,
 }
@@ -87,7 +84,7 @@ enum Task {
         id: WriteId,
         idempotent: bool,
     },
-    /// The same write again: the answer must be the same.
+    /// Repeats an idempotent write, which must return the same outcome.
     Repeat {
         id: WriteId,
         outcome: Outcome,
@@ -114,61 +111,61 @@ enum When {
 }
 
 impl Client {
-    /// A client with a stream of chance of its own.
-    pub fn new(number: usize, keys: usize, dice: Dice) -> Self {
+    /// Creates a client with its own random number stream.
+    pub fn new(number: usize, keys: usize, rng: Rng) -> Self {
         Self {
             number,
-            dice,
+            rng,
             known: vec![None; keys],
-            asker: Asker::new(number),
-            under_way: None,
+            requester: Requester::new(number),
+            pending: None,
             orders: VecDeque::new(),
             free: true,
         }
     }
 
-    /// Whether it has nothing more to do.
+    /// Whether the client has finished all its work.
     pub fn is_idle(&self) -> bool {
-        self.under_way.is_none() && self.orders.is_empty() && !self.free
+        self.pending.is_none() && self.orders.is_empty() && !self.free
     }
 
-    /// Something happens to it.
+    /// Handles a response, a timeout or a wake-up.
     pub fn handle(
         &mut self,
         what: ClientEvent,
         world: (&Scenario, &Map),
         env: &mut Environment,
         history: &mut History,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), RunError> {
         match what {
             ClientEvent::Next => self.next(world, env, history),
             ClientEvent::Timeout { attempt } => {
-                if let Some(under_way) = self.under_way.as_mut().filter(|task| task.attempt == Some(attempt)) {
-                    under_way.attempt = None;
-                    self.unanswered(world.0, env);
+                if let Some(pending) = self.pending.as_mut().filter(|task| task.attempt == Some(attempt)) {
+                    pending.attempt = None;
+                    self.on_unknown_outcome(world.0, env);
                 }
                 Ok(())
             }
-            ClientEvent::Learned { .. } => {
-                Err(Broken::Nonsense("a client was told of a transaction that did not ask for it"))
+            ClientEvent::TxnResponse { .. } => {
+                Err(RunError::BadResponse("a key-value client received a transaction response"))
             }
-            ClientEvent::Answer { attempt, reply } => match self.under_way.take() {
+            ClientEvent::Response { attempt, reply } => match self.pending.take() {
                 Some(mut task) if task.attempt == Some(attempt) => {
                     task.attempt = None;
-                    self.answered(task, reply, world, env, history)
+                    self.on_reply(task, reply, world, env, history)
                 }
-                under_way => {
-                    self.under_way = under_way;
+                pending => {
+                    self.pending = pending;
                     Ok(())
                 }
             },
         }
     }
 
-    /// Goes on with what is under way, or begins something.
-    fn next(&mut self, world: (&Scenario, &Map), env: &mut Environment, history: &mut History) -> Result<(), Broken> {
+    /// Retries the current operation, or starts the next one.
+    fn next(&mut self, world: (&Scenario, &Map), env: &mut Environment, history: &mut History) -> Result<(), RunError> {
         let now = env.events.now();
-        if let Some(task) = &self.under_way {
+        if let Some(task) = &self.pending {
             if task.attempt.is_some() {
                 return Ok(());
             }
@@ -181,7 +178,7 @@ impl Client {
         }
         let (task, operation, ordered) = match self.orders.pop_front() {
             Some(order) => {
-                let (task, operation) = self.obey(order, now, world.0, history);
+                let (task, operation) = self.prepare_order(order, now, world.0, history);
                 (task, operation, true)
             }
             None if self.free => {
@@ -193,11 +190,11 @@ impl Client {
         let group = match &operation {
             Operation::Write(write) => world.1.partition_of(write.key.bytes()).group(),
             Operation::Get { key, .. } => world.1.partition_of(key.bytes()).group(),
-            _ => GroupId(1 + u32::try_from(self.dice.below(u64::from(world.0.partitions))).expect("small")),
+            _ => GroupId(1 + u32::try_from(self.rng.below(u64::from(world.0.partitions))).expect("in range")),
         };
-        let give_up_at = if ordered { u64::MAX } else { now + PATIENCE_US };
+        let give_up_at = if ordered { u64::MAX } else { now + RETRY_FOR_US };
         env.trace.record(now, format_args!("client {} begins {task:?} {group}", self.number));
-        self.under_way = Some(UnderWay {
+        self.pending = Some(Pending {
             task,
             group,
             operation,
@@ -211,7 +208,13 @@ impl Client {
         Ok(())
     }
 
-    fn obey(&mut self, order: Order, now: u64, scenario: &Scenario, history: &mut History) -> (Task, Operation) {
+    fn prepare_order(
+        &mut self,
+        order: Order,
+        now: u64,
+        scenario: &Scenario,
+        history: &mut History,
+    ) -> (Task, Operation) {
         match order {
             Order::Read(key, consistency) => (Task::Read(key), Operation::Get { key: key_name(key), consistency }),
             Order::Put(key, ttl_ms) => {
@@ -221,7 +224,7 @@ impl Client {
     }
 
     fn choose(&mut self, now: u64, scenario: &Scenario, history: &mut History) -> (Task, Operation) {
-        let key = self.dice.index(scenario.keys);
+        let key = self.rng.index(scenario.keys);
         let mix = scenario.mix;
         let choices = [
             (mix.read, Choice::Read(Consistency::Linearizable)),
@@ -236,22 +239,22 @@ impl Client {
             (mix.delete, Choice::Delete(When::Always)),
             (mix.delete_version, Choice::Delete(When::AsSeen)),
         ];
-        let idempotent = self.dice.chance(scenario.idempotent);
-        match self.dice.weighted(&choices).expect("some weight is not 0") {
+        let idempotent = self.rng.chance(scenario.idempotent);
+        match self.rng.weighted(&choices).expect("some weight is not 0") {
             Choice::Read(Consistency::Stale) => {
                 (Task::Stale(key), Operation::Get { key: key_name(key), consistency: Consistency::Stale })
             }
             Choice::Read(consistency) => (Task::Read(key), Operation::Get { key: key_name(key), consistency }),
             Choice::Scan => {
-                let consistency = *self.dice.pick(&[Consistency::Linearizable, Consistency::Quorum]);
-                // As a member asks whose page was not consistent at first.
-                let pause_us = self.dice.below(2) * self.dice.below(100_000);
+                let consistency = *self.rng.pick(&[Consistency::Linearizable, Consistency::Quorum]);
+                // Mimics a member that rereads an inconsistent page.
+                let pause_us = self.rng.below(2) * self.rng.below(100_000);
                 let scan =
                     Scan { txns: Some(TxnQuery { within_us: 100_000, after_index: None, pause_us }), ..scan_all() };
                 (Task::Scan, Operation::Scan { scan, consistency })
             }
             Choice::Put(when, expires) => {
-                let ttl_ms = expires.then(|| self.dice.within(1..=3000));
+                let ttl_ms = expires.then(|| self.rng.within(1..=3000));
                 let condition = self.condition(key, when);
                 self.write(now, key, condition, Change::Put { ttl_ms }, idempotent, (scenario, history))
             }
@@ -283,7 +286,7 @@ impl Client {
         let id = history.invoke(now, key, condition, change, None);
         let change = match change {
             Change::Put { ttl_ms } => {
-                let bytes = usize::try_from(self.dice.within(scenario.value_bytes.clone())).expect("small");
+                let bytes = usize::try_from(self.rng.within(scenario.value_bytes.clone())).expect("in range");
                 partition::Change::Put { value: value_of(id, bytes), ttl_ms }
             }
             Change::Delete => partition::Change::Delete,
@@ -293,28 +296,28 @@ impl Client {
         (Task::Write { id, idempotent }, Operation::Write(write))
     }
 
-    /// Sends what is under way to a member.
+    /// Sends the current operation to a member.
     fn attempt(&mut self, world: (&Scenario, &Map), env: &mut Environment) {
-        let Some(task) = self.under_way.as_mut() else { return };
-        let question = Question {
+        let Some(task) = self.pending.as_mut() else { return };
+        let options = RequestOptions {
             group: task.group,
             operation: &task.operation,
             hint: task.hint.take(),
             wait_ms: 0,
-            patience_us: u64::MAX,
+            limit_us: u64::MAX,
         };
-        let attempt = self.asker.ask(question, world, &mut self.dice, env);
+        let attempt = self.requester.send(options, world, &mut self.rng, env);
         task.attempt = Some(attempt.number);
     }
 
-    /// No answer has come, or one that says that nobody knows.
-    fn unanswered(&mut self, scenario: &Scenario, env: &mut Environment) {
-        let Some(task) = self.under_way.as_mut() else { return };
+    /// Handles a timeout or an unknown outcome.
+    fn on_unknown_outcome(&mut self, scenario: &Scenario, env: &mut Environment) {
+        let Some(task) = self.pending.as_mut() else { return };
         if let Task::Write { idempotent, .. } = task.task {
             task.unknown = true;
             if !idempotent {
-                env.trace.record(env.events.now(), format_args!("client {} knows nothing of it", self.number));
-                self.under_way = None;
+                env.trace.record(env.events.now(), format_args!("client {} has an unknown outcome", self.number));
+                self.pending = None;
                 self.think(scenario, env);
                 return;
             }
@@ -323,62 +326,62 @@ impl Client {
     }
 
     fn try_again(&mut self, follows_hint: bool, env: &mut Environment) {
-        let backoff = self.dice.within(1_000..=if follows_hint { 3_000 } else { 50_000 });
+        let backoff = self.rng.within(1_000..=if follows_hint { 3_000 } else { 50_000 });
         env.events.after(backoff, Event::Client { client: self.number, what: ClientEvent::Next });
     }
 
     fn think(&mut self, scenario: &Scenario, env: &mut Environment) {
-        let pause = if self.orders.is_empty() { self.dice.within(scenario.think_us.clone()) } else { 1000 };
+        let pause = if self.orders.is_empty() { self.rng.within(scenario.think_us.clone()) } else { 1000 };
         env.events.after(pause, Event::Client { client: self.number, what: ClientEvent::Next });
     }
 
     fn give_up(&mut self, scenario: &Scenario, env: &mut Environment, history: &mut History) {
-        if let Some(UnderWay { task: Task::Write { id, .. }, unknown: false, .. }) = self.under_way.take() {
+        if let Some(Pending { task: Task::Write { id, .. }, unknown: false, .. }) = self.pending.take() {
             history.refuse(id);
         }
         env.trace.record(env.events.now(), format_args!("client {} gives up", self.number));
         self.think(scenario, env);
     }
 
-    fn answered(
+    fn on_reply(
         &mut self,
-        mut task: UnderWay,
+        mut task: Pending,
         reply: Reply,
         world: (&Scenario, &Map),
         env: &mut Environment,
         history: &mut History,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), RunError> {
         let now = env.events.now();
-        env.trace.record(now, format_args!("client {} is told {}", self.number, show(&reply)));
+        env.trace.record(now, format_args!("client {} receives {}", self.number, show(&reply)));
         match reply {
-            // A transaction came in between: it is over soon.
+            // A transaction holds the key, so retry soon.
             Reply::Write(Outcome::Blocked) => {
-                self.under_way = Some(task);
+                self.pending = Some(task);
                 self.try_again(true, env);
                 return Ok(());
             }
             Reply::Refused(refusal) => {
                 if let Refusal::NotLeader { leader: Some(leader) } = refusal {
-                    task.hint = self.dice.chance(900).then(|| members_index(leader));
+                    task.hint = self.rng.chance(900).then(|| members_index(leader));
                 }
                 let follows = task.hint.is_some();
-                self.under_way = Some(task);
+                self.pending = Some(task);
                 self.try_again(follows, env);
                 return Ok(());
             }
             Reply::OutcomeUnknown(_) => {
-                self.under_way = Some(task);
-                self.unanswered(world.0, env);
+                self.pending = Some(task);
+                self.on_unknown_outcome(world.0, env);
                 return Ok(());
             }
             Reply::Write(outcome) => return self.written(task, outcome, world, env, history),
             Reply::Get(item) => self.read(&task, item, now, history)?,
             Reply::Scan(page) => self.scanned(&task, &page, now, world, history)?,
             Reply::Lock(_) | Reply::LockView(_) | Reply::Locks { .. } => {
-                return Err(Broken::Nonsense("a client was told of a lock that did not ask for it"));
+                return Err(RunError::BadResponse("a key-value client received a lock response"));
             }
             Reply::Txn(_) | Reply::Many(_) | Reply::KnownTxn(_) | Reply::Txns(_) => {
-                return Err(Broken::Nonsense("a client was told of a transaction that did not ask for it"));
+                return Err(RunError::BadResponse("a key-value client received a transaction response"));
             }
             Reply::Map(_)
             | Reply::Changed(_)
@@ -387,7 +390,7 @@ impl Client {
             | Reply::PastMap(_)
             | Reply::Policy(_)
             | Reply::PolicyReplaced(_) => {
-                return Err(Broken::Nonsense("a client was told of the map that did not ask for it"));
+                return Err(RunError::BadResponse("a key-value client received a map response"));
             }
         }
         self.think(world.0, env);
@@ -396,12 +399,12 @@ impl Client {
 
     fn written(
         &mut self,
-        mut task: UnderWay,
+        mut task: Pending,
         outcome: Outcome,
         world: (&Scenario, &Map),
         env: &mut Environment,
         history: &mut History,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), RunError> {
         let outcome = without_ttl(outcome);
         match task.task {
             Task::Write { id, idempotent } => {
@@ -412,25 +415,25 @@ impl Client {
                     Outcome::ConditionFailed { current } => current,
                     _ => None,
                 };
-                if idempotent && self.dice.chance(200) {
+                if idempotent && self.rng.chance(200) {
                     task.task = Task::Repeat { id, outcome };
                     task.give_up_at = 0;
-                    self.under_way = Some(task);
+                    self.pending = Some(task);
                     self.attempt(world, env);
                     return Ok(());
                 }
             }
             Task::Repeat { id, outcome: first } if first != outcome => {
-                return Err(Broken::RepeatedOtherwise { write: id, first, second: outcome });
+                return Err(RunError::RepeatDiffers { write: id, first, second: outcome });
             }
             Task::Repeat { .. } => {}
-            _ => return Err(Broken::Nonsense("a read was answered as a write")),
+            _ => return Err(RunError::BadResponse("a read got a write response")),
         }
         self.think(world.0, env);
         Ok(())
     }
 
-    fn read(&mut self, task: &UnderWay, item: Option<Item>, now: u64, history: &mut History) -> Result<(), Broken> {
+    fn read(&mut self, task: &Pending, item: Option<Item>, now: u64, history: &mut History) -> Result<(), RunError> {
         let seen = item.map(seen).transpose()?;
         match task.task {
             Task::Read(key) => {
@@ -438,19 +441,19 @@ impl Client {
                 history.reads.push(Read { key, invoked: task.invoked, returned: now, seen });
             }
             Task::Stale(key) => history.stale.push(StaleRead { key, returned: now, seen }),
-            _ => return Err(Broken::Nonsense("a read was answered that was not asked")),
+            _ => return Err(RunError::BadResponse("a write or scan got a get response")),
         }
         Ok(())
     }
 
     fn scanned(
         &mut self,
-        task: &UnderWay,
+        task: &Pending,
         page: &Page,
         now: u64,
         (scenario, map): (&Scenario, &Map),
         history: &mut History,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), RunError> {
         for (key, seen) in page_contents(page, scenario, map, task.group)? {
             history.reads.push(Read { key, invoked: task.invoked, returned: now, seen });
         }
@@ -458,35 +461,35 @@ impl Client {
     }
 }
 
-/// What a page of all keys says of each key of its partition.
+/// Returns the state of every key of a partition, according to a full scan.
 pub fn page_contents(
     page: &Page,
     scenario: &Scenario,
     map: &Map,
     group: GroupId,
-) -> Result<Vec<(usize, Option<Seen>)>, Broken> {
+) -> Result<Vec<(usize, Option<Seen>)>, RunError> {
     if page.more || !page.items.is_sorted_by(|a, b| a.0 < b.0) {
-        return Err(Broken::Nonsense("a page is out of order, or short"));
+        return Err(RunError::BadResponse("a page is unsorted or incomplete"));
     }
     let of_group = |key: &usize| map.partition_of(key_name(*key).bytes()).group() == group;
     let mut contents: Vec<_> = (0..scenario.keys).filter(of_group).map(|key| (key, None)).collect();
     for (name, item) in &page.items {
         let number = key_number(name);
         let Some(place) = contents.iter_mut().find(|(key, _)| Some(*key) == number) else {
-            return Err(Broken::Nonsense("a page holds a key that is not of its partition"));
+            return Err(RunError::BadResponse("a page contains a key of another partition"));
         };
         place.1 = Some(seen(item.clone())?);
     }
     Ok(contents)
 }
 
-/// What a value tells.
-pub fn seen(item: Item) -> Result<Seen, Broken> {
-    let write = write_of(&item.value).ok_or(Broken::Nonsense("a value was read that nobody has put"))?;
+/// Identifies the write that produced an item.
+pub fn seen(item: Item) -> Result<Seen, RunError> {
+    let write = write_of(&item.value).ok_or(RunError::BadResponse("a read returned a value that was never written"))?;
     Ok(Seen { write, version: item.version })
 }
 
-/// A reply without its values.
+/// Formats a reply without its values.
 fn show(reply: &Reply) -> String {
     match reply {
         Reply::Get(item) => match item.clone().map(seen) {
@@ -498,7 +501,7 @@ fn show(reply: &Reply) -> String {
     }
 }
 
-/// The number of a member in the simulator.
+/// Returns the id of the member at this index.
 pub fn member_id(index: usize) -> MemberId {
     MemberId::new(index as u64 + 1).expect("not 0")
 }

@@ -1,4 +1,4 @@
-//! A member's disk: keeps what was synced, and of the rest what the seed says.
+//! A simulated disk. Synced data survives a power loss, and the seed decides the fate of unsynced data.
 //!
 //! ```text
 //!  write_at, set_len ─▶ unsynced changes ──sync_data──▶ durable bytes
@@ -9,12 +9,12 @@
 //!                             └───────────────────────▶ durable names
 //! ```
 //!
-//! A disk of limited size counts the blocks that were written, as file systems do: a file can be longer than what it takes.
+//! Like a real file system, a disk of limited size counts only written blocks, so files can be sparse.
 //!
-//! After a sync that fails, a process still reads what it has written, and the next sync succeeds without writing it.
+//! After a failed sync, the process can still read its writes, and the next sync succeeds without persisting them.
 //!
-//! A process sees the disk through a `Session`; once that has ended (the process died) it changes nothing any more. A
-//! disk can be told to lose power after so many operations, so that a crash can hit the middle of anything.
+//! A process accesses the disk through a `Session`, which rejects all operations after the process has died. A power
+//! loss can be scheduled after any number of operations, so a crash can interrupt any sequence of writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,41 +23,38 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use annulus_storage::{self as storage, Disk, DiskFile, Space};
 
-use super::dice::Dice;
+use super::rng::Rng;
 
-/// What a disk writes as a whole.
+/// The unit of atomic writes.
 const SECTOR_BYTES: u64 = 512;
 
-/// What files take on a disk of limited size is a multiple of this.
+/// The unit of space allocation.
 const BLOCK_BYTES: u64 = 4096;
-/// Size of a member's disk where there are faults. A member needs to know it to keep a reserve.
+/// Disk size in runs with faults. A member needs a known size to keep a reserve.
 pub const SIZE_BYTES: u64 = 16 << 20;
 
-/// A member's disk.
+/// A member's in-memory disk, with fault injection.
 #[derive(Debug, Clone, Default)]
 pub struct SimulatedDisk(Arc<Mutex<Volume>>);
 
-/// What a loss of power did.
+/// The effects of a power loss on unsynced changes.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Losses {
-    /// Unsynced changes of files that are there.
     pub kept: u64,
-    /// Unsynced changes of files that are gone.
     pub lost: u64,
-    /// Unsynced writes of which some sectors are there.
+    /// Writes of which only some sectors survived.
     pub torn: u64,
-    /// Unsynced new, changed and removed names that are as before.
+    /// Creations, renames and removals that were rolled back.
     pub names: u64,
 }
 
-/// How kind a loss of power is to what was not synced.
+/// Determines which unsynced changes survive a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kindness {
-    /// Everything is kept, and what can be read stays so: only the process died.
+pub enum CrashMode {
+    /// Only the process died, so the page cache survives.
     KeepsAll,
-    /// Everything is lost.
     LosesAll,
-    /// Each change is kept, lost or torn by itself.
+    /// Each change is independently kept, lost or torn.
     Mixed,
 }
 
@@ -66,7 +63,7 @@ struct Volume {
     session: u64,
     off: bool,
     operations_left: Option<u64>,
-    /// Bytes that all files may take.
+    /// Capacity in bytes.
     size: Option<u64>,
     refused_for_space: u64,
     /// Syncs that still succeed before one fails.
@@ -100,7 +97,7 @@ struct FileBytes {
     current: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<Change>,
-    /// Blocks that take space.
+    /// Allocated blocks.
     blocks: BTreeSet<u64>,
 }
 
@@ -112,7 +109,7 @@ enum Change {
 }
 
 impl SimulatedDisk {
-    /// Access for a process that starts now; those before it have none any more.
+    /// Opens the disk for a new process, and invalidates all earlier sessions.
     pub fn begin_session(&self) -> Arc<dyn Disk> {
         let mut volume = self.volume();
         volume.session += 1;
@@ -122,7 +119,7 @@ impl SimulatedDisk {
         Arc::new(storage::Volume::open(Arc::new(session)))
     }
 
-    /// Lets the power go off in the middle of the operation after so many.
+    /// Schedules a power loss after this number of successful operations.
     pub fn lose_power_after(&self, operations: u64) {
         self.volume().operations_left = Some(operations);
     }
@@ -132,60 +129,60 @@ impl SimulatedDisk {
         self.volume().off
     }
 
-    /// Limits what all files may take, or ends the limit. Files that take more already keep it.
+    /// Sets or removes the capacity. Existing files keep their space.
     pub fn set_size(&self, bytes: Option<u64>) {
         self.volume().size = bytes;
     }
 
-    /// Lets files take no more space than they do now, as when another program has taken the rest, or [`SIZE_BYTES`] again.
+    /// Shrinks the capacity to the used space, as if another program had filled the disk, or restores [`SIZE_BYTES`].
     pub fn set_full(&self, full: bool) {
         let mut volume = self.volume();
         volume.size = Some(if full { volume.used() } else { SIZE_BYTES });
     }
 
-    /// How often a write found no space since this was last called.
+    /// Returns and resets the number of writes that failed because the disk was full.
     pub fn take_refused(&self) -> u64 {
         std::mem::take(&mut self.volume().refused_for_space)
     }
 
-    /// Lets a sync fail after so many.
+    /// Schedules a sync failure after this number of successful syncs.
     pub fn fail_sync_after(&self, syncs: u64) {
         self.volume().syncs_left = Some(syncs);
     }
 
-    /// How many syncs have failed since this was last called. No more are going to.
+    /// Returns and resets the number of failed syncs, and cancels further failures.
     pub fn take_failed_syncs(&self) -> u64 {
         let mut volume = self.volume();
         volume.syncs_left = None;
         std::mem::take(&mut volume.failed_syncs)
     }
 
-    /// The power stays on.
+    /// Cancels a scheduled power loss.
     pub fn forget_power_loss(&self) {
         self.volume().operations_left = None;
     }
 
-    /// How many changes there were so far, and a hash of them all.
+    /// Returns the number of changes so far, and their hash.
     pub fn fingerprint(&self) -> (u64, u64) {
         let volume = self.volume();
         (volume.operations, volume.fingerprint)
     }
 
-    /// How many bytes were written so far.
+    /// Returns the total number of bytes written.
     pub fn written(&self) -> u64 {
         self.volume().written
     }
 
-    /// The power goes off now, if it has not yet. The process that had the disk must be gone when this returns.
+    /// Cuts the power. The caller must also stop the process that uses the disk.
     pub fn cut_power(&self) {
         let mut volume = self.volume();
         volume.off = true;
         volume.operations_left = None;
     }
 
-    /// What is left when the power comes back.
-    pub fn settle(&self, kindness: Kindness, dice: &mut Dice) -> Losses {
-        self.volume().settle(kindness, dice)
+    /// Decides which unsynced changes survive the crash.
+    pub fn settle(&self, mode: CrashMode, rng: &mut Rng) -> Losses {
+        self.volume().settle(mode, rng)
     }
 
     fn volume(&self) -> MutexGuard<'_, Volume> {
@@ -194,17 +191,17 @@ impl SimulatedDisk {
 }
 
 impl Volume {
-    fn settle(&mut self, kindness: Kindness, dice: &mut Dice) -> Losses {
+    fn settle(&mut self, mode: CrashMode, rng: &mut Rng) -> Losses {
         let mut losses = Losses::default();
         for (directory, changes) in std::mem::take(&mut self.name_changes) {
-            let kept = match kindness {
-                Kindness::KeepsAll => changes.len(),
-                Kindness::LosesAll => 0,
-                Kindness::Mixed => dice.index(changes.len() + 1),
+            let kept = match mode {
+                CrashMode::KeepsAll => changes.len(),
+                CrashMode::LosesAll => 0,
+                CrashMode::Mixed => rng.index(changes.len() + 1),
             };
             losses.names += (changes.len() - kept) as u64;
-            let there = directory.is_empty() || self.durable_names.contains_key(&directory);
-            for change in changes.into_iter().take(if there { kept } else { 0 }) {
+            let exists = directory.is_empty() || self.durable_names.contains_key(&directory);
+            for change in changes.into_iter().take(if exists { kept } else { 0 }) {
                 change.apply(&mut self.durable_names);
             }
         }
@@ -212,12 +209,12 @@ impl Volume {
         let names = &self.names;
         self.files.retain(|number, _| names.values().any(|node| *node == Node::File(*number)));
         for file in self.files.values_mut() {
-            file.settle(kindness, dice, &mut losses);
+            file.settle(mode, rng, &mut losses);
         }
         losses
     }
 
-    /// Lets one changing operation pass, or not.
+    /// Records a mutating operation, or fails it if the power is off.
     fn operate(&mut self, session: u64, kind: u64, about: &[u64]) -> io::Result<()> {
         self.live(session)?;
         if let Some(left) = &mut self.operations_left {
@@ -249,7 +246,7 @@ impl Volume {
         self.files.get_mut(&number).ok_or_else(not_found)
     }
 
-    /// Bytes that files take. Those that have lost their name take nothing.
+    /// Returns the allocated bytes, excluding unlinked files.
     fn used(&self) -> u64 {
         let named = self.names.values().filter_map(|node| match node {
             Node::File(number) => self.files.get(number),
@@ -258,7 +255,7 @@ impl Volume {
         named.map(|file| file.blocks.len() as u64 * BLOCK_BYTES).sum()
     }
 
-    /// Takes space for a part of a file, or refuses to.
+    /// Allocates blocks for a range of a file, or fails if the disk is full.
     fn take_space(&mut self, number: u64, bytes: Range<u64>) -> io::Result<()> {
         let blocks = bytes.start / BLOCK_BYTES..bytes.end.div_ceil(BLOCK_BYTES);
         let file = self.file(number)?;
@@ -303,12 +300,12 @@ impl FileBytes {
         }
     }
 
-    fn settle(&mut self, kindness: Kindness, dice: &mut Dice, losses: &mut Losses) {
+    fn settle(&mut self, mode: CrashMode, rng: &mut Rng, losses: &mut Losses) {
         for change in self.unsynced.drain(..) {
-            let fate = match kindness {
-                Kindness::KeepsAll => 0,
-                Kindness::LosesAll => 1,
-                Kindness::Mixed => dice.below(3),
+            let fate = match mode {
+                CrashMode::KeepsAll => 0,
+                CrashMode::LosesAll => 1,
+                CrashMode::Mixed => rng.below(3),
             };
             match (fate, change) {
                 (0, change) => {
@@ -318,18 +315,18 @@ impl FileBytes {
                 (1, _) | (_, Change::Length(_) | Change::Release(_)) => losses.lost += 1,
                 (_, Change::Write(offset, bytes)) => {
                     losses.torn += 1;
-                    for sector in sectors(offset, &bytes).filter(|_| dice.chance(500)) {
+                    for sector in sectors(offset, &bytes).filter(|_| rng.chance(500)) {
                         sector.apply(&mut self.durable);
                     }
                 }
             }
         }
-        if kindness != Kindness::KeepsAll {
+        if mode != CrashMode::KeepsAll {
             self.current.clone_from(&self.durable);
         }
         let length = self.current.len() as u64;
         self.blocks.retain(|block| block * BLOCK_BYTES < length);
-        // What was released and is there again takes space again.
+        // Blocks whose release was lost are allocated again.
         let has_bytes = |(_, block): &(usize, &[u8])| block.iter().any(|byte| *byte != 0);
         let blocks = self.current.chunks(to_usize(BLOCK_BYTES)).enumerate().filter(has_bytes);
         self.blocks.extend(blocks.map(|(number, _)| number as u64));
@@ -355,7 +352,7 @@ fn write(bytes: &mut Vec<u8>, offset: u64, written: &[u8]) {
     bytes[from..to].copy_from_slice(written);
 }
 
-/// The write in pieces that a disk writes as a whole.
+/// Splits a write at sector boundaries.
 fn sectors(offset: u64, bytes: &[u8]) -> impl Iterator<Item = Change> + '_ {
     let mut done = 0;
     std::iter::from_fn(move || {
@@ -494,7 +491,7 @@ impl Disk for Session {
     }
 }
 
-/// A file as one process has it open.
+/// A file handle that belongs to one session.
 #[derive(Debug)]
 struct OpenFile {
     volume: Arc<Mutex<Volume>>,
@@ -578,7 +575,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_synced_survives_and_what_was_not_may_be_lost() {
+    fn only_synced_data_is_sure_to_survive() {
         let disk = SimulatedDisk::default();
         let session = disk.begin_session();
         let file = session.create("a").unwrap();
@@ -589,7 +586,7 @@ mod tests {
         session.create("b").unwrap();
         disk.cut_power();
         assert!(file.write_at(0, b"late").is_err());
-        let losses = disk.settle(Kindness::LosesAll, &mut Dice::new(1));
+        let losses = disk.settle(CrashMode::LosesAll, &mut Rng::new(1));
         assert_eq!(losses, Losses { kept: 0, lost: 1, torn: 0, names: 1 });
         let session = disk.begin_session();
         let mut bytes = [0; 6];
@@ -599,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn the_power_goes_off_in_the_middle_of_the_operation_it_was_told() {
+    fn power_fails_at_the_scheduled_operation() {
         let disk = SimulatedDisk::default();
         let session = disk.begin_session();
         disk.lose_power_after(2);

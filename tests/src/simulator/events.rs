@@ -1,4 +1,4 @@
-//! Virtual time: what is still to happen, in order. Nothing takes time except by being put in here for later.
+//! Virtual time and the event queue. Time passes only between scheduled events.
 
 use std::collections::BTreeMap;
 
@@ -7,139 +7,110 @@ use annulus_core::lane::{Operation, Reply};
 use annulus_core::txn::Answer;
 use bytes::Bytes;
 
-use super::admin::{AdminAnswer, AdminRequest};
+use super::admin::{AdminRequest, AdminResponse};
 use super::faults::FaultEvent;
-use super::txns::shell::{Demand, ShellEvent};
+use super::txns::runner::{RunnerEvent, TxnRequest};
 
-/// Something that happens at a point in time.
+/// An event in the simulation.
 #[derive(Debug)]
 pub enum Event {
-    /// To a member's process. With a life, only to that one: whatever a process had begun ends with it.
+    /// An event for a member's process.
     Node {
-        /// The member.
         member: usize,
-        /// Which of its processes; `None` for what comes from outside.
+        /// If set, the event is dropped once this process has exited. `None` for external events.
         life: Option<u64>,
-        /// What happens.
         what: NodeEvent,
     },
-    /// To a client.
     Client {
-        /// The client.
         client: usize,
-        /// What happens.
         what: ClientEvent,
     },
-    /// An operator is answered.
+    /// A response for the operator.
     Admin {
-        /// Which of its questions.
+        /// The number of the request.
         number: u64,
-        /// What.
-        answer: AdminAnswer,
+        answer: AdminResponse,
     },
     /// A fault begins or ends.
     Fault(FaultEvent),
-    /// The world looks at all replicas.
+    /// Checks all replicas.
     Probe,
     /// The run's next phase may be due.
     Phase,
 }
 
-/// Something that happens to a member's process.
+/// An event that a member's process handles.
 #[derive(Debug)]
 pub enum NodeEvent {
-    /// Time has passed.
     Tick,
-    /// The lane thread does a round.
+    /// The lane thread runs a round.
     Round {
-        /// The lane.
         lane: usize,
     },
     /// The WAL thread's work is done.
     WalDone {
-        /// The lane.
         lane: usize,
     },
     /// The checkpoint thread's work is done.
     CheckpointDone {
-        /// The lane.
         lane: usize,
     },
-    /// The copy of the newest map is on the disk.
+    /// The newest map is durable.
     MapStored,
-    /// The link to another member is noticed to be down.
+    /// The member detects that a link is down.
     Unreachable {
-        /// The other member.
         peer: usize,
     },
     /// A frame from another member.
     Frame {
-        /// The other member.
         from: usize,
         /// The frame, header and payload.
         bytes: Bytes,
     },
-    /// A client's request.
     Request(ClientRequest),
-    /// A client's transaction.
-    Demand(Demand),
-    /// Something happens to the transactions that it makes happen.
-    Shell(ShellEvent),
-    /// A client waits no more for the answer to a request, and its connection says so.
-    HangUp {
-        /// The client.
+    TxnRequest(TxnRequest),
+    /// An event for the transactions that the member coordinates.
+    TxnRunner(RunnerEvent),
+    /// A client closed the connection of a pending request.
+    Disconnect {
         client: usize,
-        /// Its attempt.
         attempt: u64,
     },
-    /// An operator asks for something.
     Admin(AdminRequest),
 }
 
 /// A client's request on its way to a member.
 #[derive(Debug)]
 pub struct ClientRequest {
-    /// The client.
     pub client: usize,
     /// The client's number for this attempt.
     pub attempt: u64,
-    /// The group that the key is in.
     pub group: GroupId,
-    /// How long the client waits.
     pub timeout_ms: u32,
-    /// Whether the member may send it on to another.
+    /// Whether the member may forward the request to the leader.
     pub forward: bool,
-    /// What is asked.
     pub operation: Operation,
 }
 
-/// Something that happens to a client.
+/// An event that a client handles.
 #[derive(Debug)]
 pub enum ClientEvent {
-    /// It is time for the next operation, or for the next attempt at the one under way.
+    /// Starts the next operation, or retries the current one.
     Next,
-    /// An answer has come.
-    Answer {
-        /// To which attempt.
+    Response {
         attempt: u64,
-        /// The answer.
         reply: Reply,
     },
-    /// A member has told what came of a transaction.
-    Learned {
-        /// To which attempt.
+    TxnResponse {
         attempt: u64,
-        /// What.
         answer: Answer,
     },
-    /// An attempt has taken too long.
     Timeout {
-        /// The attempt.
         attempt: u64,
     },
 }
 
-/// The clock and what is still to happen.
+/// The virtual clock and the queue of scheduled events.
 #[derive(Debug, Default)]
 pub struct Events {
     now: u64,
@@ -153,20 +124,21 @@ impl Events {
         self.now
     }
 
-    /// Lets something happen so many microseconds from now. Of what happens at the same time, the first said is first.
+    /// Schedules an event. Events with the same time run in the order in which they were scheduled.
     pub fn after(&mut self, delay_us: u64, event: Event) {
         self.sequence += 1;
         self.queue.insert((self.now + delay_us, self.sequence), event);
     }
 
-    /// Everything that a member's process has begun happens so much later.
+    /// Postpones all timers and pending work of a member's process.
     pub fn delay_process(&mut self, index: usize, delay_us: u64) {
-        let is_its = |event: &Event| matches!(event, Event::Node { member, life: Some(_), .. } if *member == index);
-        let its: Vec<_> = self.queue.extract_if(.., |_, event| is_its(event)).collect();
-        self.queue.extend(its.into_iter().map(|((at, sequence), event)| ((at + delay_us, sequence), event)));
+        let belongs_to_process =
+            |event: &Event| matches!(event, Event::Node { member, life: Some(_), .. } if *member == index);
+        let delayed: Vec<_> = self.queue.extract_if(.., |_, event| belongs_to_process(event)).collect();
+        self.queue.extend(delayed.into_iter().map(|((at, sequence), event)| ((at + delay_us, sequence), event)));
     }
 
-    /// Moves on to the next thing that happens by this time; if there is none, to that time.
+    /// Returns the next event that is due by `time`. If there is none, advances the clock to `time`.
     pub fn pop_until(&mut self, time: u64) -> Option<Event> {
         if self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= time) {
             return self.pop();
@@ -175,7 +147,7 @@ impl Events {
         None
     }
 
-    /// Moves on to the next thing that happens.
+    /// Advances the clock to the next event and returns that event.
     pub fn pop(&mut self) -> Option<Event> {
         let ((time, _), event) = self.queue.pop_first()?;
         self.now = time;

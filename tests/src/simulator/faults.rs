@@ -1,140 +1,130 @@
-//! What can go wrong, and how often it has: a run in which nothing went wrong has shown nothing.
+//! Fault types and coverage counters. A run without faults proves little, so tests check that each fault occurred.
 //!
-//! Three names for one trouble: [`super::scenario::Kind`] is what is drawn, by the scenario's weights; [`FaultEvent`]
-//! is what is put into the queue for later, such as its end; [`Fault`] is what is counted once it has had an effect. A
-//! new fault needs the first and the last, and an arm of `begin` in `nemesis`.
+//! - [`super::scenario::Kind`] is drawn at random, using the scenario's weights.
+//! - [`FaultEvent`] is a scheduled step of a fault, such as its end.
+//! - [`Fault`] is counted once the fault has had an effect.
+//!
+//! A new fault needs a `Kind`, a `Fault`, and a match arm in `begin` in `nemesis`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use annulus_core::id::GroupId;
 
-/// A class of faults.
+/// A fault or rare situation that is counted for coverage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A process died at some moment.
     Crash,
-    /// A process died in the middle of a disk operation.
     CrashInDiskOperation,
     /// All processes died at once.
     CrashOfAll,
     /// A write that was not synced was lost.
     WriteLost,
-    /// A write that was not synced was there in part.
+    /// An unsynced write survived only in part.
     WriteTorn,
     /// A new, changed or removed name that was not synced was lost.
     NameLost,
-    /// A message was lost.
     MessageLost,
-    /// A message came much later than others.
     MessageDelayed,
     /// A message overtook an earlier one.
     MessageReordered,
-    /// A message came twice.
     MessageDuplicated,
     /// Members could not reach each other.
     Cut,
     /// A member could reach another and not be reached by it.
     CutOneWay,
-    /// A process stood still while its clock went on.
+    /// A process was paused while its clock kept running.
     Pause,
-    /// A machine was suspended: its clock went on, and its timers did not.
+    /// A machine was suspended: its clock kept running, but its timers stopped.
     Suspension,
     /// A clock ran faster or slower.
     ClockRate,
-    /// A disk took long.
     SlowDisk,
     /// A file could not grow.
     DiskFull,
-    /// A disk reported that it could not write what it had accepted.
+    /// The disk failed to persist writes that it had accepted.
     FailedSync,
-    /// A group's configuration began to change.
     MoveStarted,
-    /// A group's configuration came to what was meant.
     MoveFinished,
-    /// A change of a group's configuration was taken back.
     MoveCancelled,
-    /// A member that was not there before was let in.
     MemberJoined,
-    /// A member that held nothing any more was let go.
+    /// An empty member was removed.
     MemberGone,
     /// The replication factor rose.
     ReplicasAdded,
     /// The replication factor fell.
     ReplicasRemoved,
-    /// A member that leads the map group died.
     MapLeaderCrashed,
-    /// A member that leads a group whose configuration is changing died.
+    /// The leader of a group crashed during a move.
     MovingLeaderCrashed,
-    /// A member lost its volume for good, or for a long time.
+    /// A member lost its volume permanently or for a long time.
     VolumeLost,
     /// A member that had lost its volume was replaced by another of the same name.
     MemberReplaced,
     /// A member came back with the volume that it had lost.
     OldVolumeBack,
-    /// An operator was told that another has taken over.
+    /// An operator's request was rejected because of a stale fence.
     OperatorDeposed,
-    /// A client that waited for a lock was given it.
+    /// A client acquired a lock after waiting.
     LockWaitedFor,
-    /// A client was told that its wait for a lock is over.
+    /// A wait for a lock timed out.
     LockWaitOver,
-    /// A client that waited for a lock was gone, and the leader was told.
+    /// The leader was notified that a waiter had disconnected.
     WaitCancelled,
-    /// A client asked for a lock again, and found the place that it had.
+    /// A retry of an acquire kept its position in the queue.
     PlaceFoundAgain,
-    /// A client that held a lock stood still.
+    /// A client was paused while it held a lock.
     HolderStopped,
-    /// A client was told that its lease is over.
+    /// A client learned that its lease had expired.
     LeaseOver,
-    /// A new leader, or one that stood still, has given all leases another term.
+    /// A new or resumed leader extended all leases.
     LeasesExtended,
     /// A write with a token that is not the newest was refused.
     StaleFenceRefused,
-    /// A transaction over several partitions was done.
+    /// A transaction committed in several partitions.
     TxnAcrossPartitions,
-    /// A transaction in one partition was done.
+    /// A transaction committed in a single partition.
     TxnAlone,
-    /// A partition's leader let a transaction wait for a younger one.
+    /// A transaction waited for a younger one.
     TxnWaited,
-    /// A transaction gave way to an older one.
-    TxnGaveWay,
-    /// An attempt at a transaction was aborted, and another was made.
+    /// A transaction yielded to an older one.
+    TxnYielded,
+    /// A transaction was retried after an aborted attempt.
     TxnAttemptAborted,
-    /// A partition said at once that a condition does not hold.
+    /// A partition reported a false condition immediately.
     TxnFailedFast,
-    /// A coordinator has found another's attempt at its transaction.
+    /// A coordinator found another coordinator's attempt of the same transaction.
     TxnFoundUnderWay,
-    /// A client gave one transaction to two members.
+    /// A client sent the same transaction to two members.
     TxnTriedByTwo,
-    /// A transaction that was done was asked for again, and answered as before.
+    /// A retry of a committed transaction returned the original result.
     TxnRepeated,
-    /// A transaction was done while one of its groups was changing its configuration.
+    /// A transaction committed while one of its groups was moving.
     TxnWhileMoving,
-    /// A member died while it made a transaction happen.
     CoordinatorCrashed,
-    /// A partition has refused an attempt that somebody took for abandoned.
+    /// A partition rejected a prepare because recovery considered the attempt abandoned.
     PreparePrevented,
-    /// Whoever found an abandoned transaction has had it committed.
+    /// Recovery committed an abandoned transaction.
     RecoveryCommitted,
-    /// Whoever found an abandoned transaction has had it aborted.
+    /// Recovery aborted an abandoned transaction.
     RecoveryAborted,
-    /// Steps towards the ends of several transactions were taken together.
-    SettledTogether,
-    /// A partition's leader let a read wait for a transaction.
+    /// The finish steps of several transactions were batched.
+    FinishBatched,
+    /// A read was blocked by a transaction.
     ReadWaited,
-    /// A partition's leader let a write wait for a transaction.
+    /// A write was blocked by a transaction.
     WriteWaited,
-    /// Some keys had changed while they were read, and were read again.
+    /// A snapshot read was retried because keys changed.
     SnapshotRetried,
-    /// Some keys changed all the time, and were held to be read.
+    /// A snapshot read had to hold its keys because they kept changing.
     SnapshotHeld,
-    /// A transaction has said whether a lock is held that is its condition.
+    /// A transaction evaluated a lock condition.
     LockNamed,
     /// A process of an older release has ended because it does not support the store's format level.
     OlderReleaseRejected,
 }
 
-/// All of them.
+/// All variants of [`Fault`].
 pub const ALL: [Fault; 60] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
@@ -178,7 +168,7 @@ pub const ALL: [Fault; 60] = [
     Fault::TxnAcrossPartitions,
     Fault::TxnAlone,
     Fault::TxnWaited,
-    Fault::TxnGaveWay,
+    Fault::TxnYielded,
     Fault::TxnAttemptAborted,
     Fault::TxnFailedFast,
     Fault::TxnFoundUnderWay,
@@ -189,7 +179,7 @@ pub const ALL: [Fault; 60] = [
     Fault::PreparePrevented,
     Fault::RecoveryCommitted,
     Fault::RecoveryAborted,
-    Fault::SettledTogether,
+    Fault::FinishBatched,
     Fault::ReadWaited,
     Fault::WriteWaited,
     Fault::SnapshotRetried,
@@ -198,26 +188,26 @@ pub const ALL: [Fault; 60] = [
     Fault::OlderReleaseRejected,
 ];
 
-/// How often each fault has happened.
+/// Number of occurrences of each fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counters(BTreeMap<Fault, u64>);
 
 impl Counters {
-    /// It has happened so many times more.
+    /// Counts further occurrences of a fault.
     pub fn add(&mut self, fault: Fault, times: u64) {
         if times > 0 {
             *self.0.entry(fault).or_default() += times;
         }
     }
 
-    /// Adds all that another run has counted.
+    /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Self) {
         for (fault, times) in &other.0 {
             self.add(*fault, *times);
         }
     }
 
-    /// How often it has happened.
+    /// Returns the count of a fault.
     pub fn of(&self, fault: Fault) -> u64 {
         self.0.get(&fault).copied().unwrap_or_default()
     }
@@ -239,49 +229,21 @@ pub enum FaultEvent {
     /// The next fault is drawn.
     Draw,
     /// A member is cut off from all others.
-    Isolate {
-        /// The member.
-        member: usize,
-    },
+    Isolate { member: usize },
     /// A cut ends.
-    Mend {
-        /// The cut's name.
-        number: u64,
-    },
+    EndCut { number: u64 },
     /// A process is started again.
-    Start {
-        /// The member.
-        member: usize,
-    },
+    Start { member: usize },
     /// A process dies, unless it has died already.
-    Crash {
-        /// The member.
-        member: usize,
-        /// Which of its processes.
-        life: u64,
-    },
-    /// Something happens to the leader of a group whose configuration has just begun to change.
-    HitMove {
-        /// The group.
-        group: GroupId,
-    },
-    /// The leader of a group that is in a joint configuration is heard by few for a while.
-    Silence {
-        /// The leader.
-        member: usize,
-        /// The group.
-        group: GroupId,
-    },
+    Crash { member: usize, life: u64 },
+    /// Injects a fault into the leader of a group whose move has just started.
+    HitMove { group: GroupId },
+    /// Temporarily cuts off a leader in a joint configuration from part of its group.
+    Silence { member: usize, group: GroupId },
     /// A member that had lost its volume has it again.
-    OldVolume {
-        /// The member.
-        member: usize,
-    },
-    /// The weather is fine again.
-    CalmNetwork,
+    OldVolume { member: usize },
+    /// Network conditions return to normal.
+    RestoreNetwork,
     /// A member's disk is fast and has room again.
-    CalmDisk {
-        /// The member.
-        member: usize,
-    },
+    RestoreDisk { member: usize },
 }

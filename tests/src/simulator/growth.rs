@@ -1,8 +1,10 @@
-//! What an operation costs in stores of different sizes: clients in proportion to the members, each with one request
-//! under way to the leader of its key, nothing that goes wrong, and all that the members do counted.
+//! Measures the cost of an operation in stores of different sizes, without faults.
+//!
+//! The number of clients is proportional to the number of members. Each client has one request in flight, which it
+//! sends directly to the leader.
 //!
 //! ```text
-//!  elect ─▶ every group has a leader ─▶ warm up ─▶ count: so many operations ─▶ Growth
+//!  elect ─▶ every group has a leader ─▶ warm up ─▶ measure N operations ─▶ Growth
 //! ```
 
 use std::time::Duration;
@@ -13,10 +15,10 @@ use annulus_core::partition::{Change, Condition, Consistency, Key, Write};
 use annulus_core::replica::Replica;
 use bytes::Bytes;
 
-use super::dice::Dice;
 use super::events::{ClientEvent, ClientRequest, Event, NodeEvent};
 use super::lane;
 use super::node::Member;
+use super::rng::Rng;
 use super::scenario::Scenario;
 use super::work::Work;
 use super::world::{self, Environment};
@@ -25,14 +27,13 @@ use super::world::{self, Environment};
 const CLIENTS: usize = 43;
 /// Keys for each member.
 const KEYS: u64 = 2000;
-/// Bytes of a value.
 const VALUE_BYTES: usize = 256;
-/// How long elections may take, in microseconds.
+/// Time limit for the initial elections.
 const ELECTED_WITHIN_US: u64 = 20_000_000;
-/// How long a client waits that was turned away, in microseconds.
-const TURNED_AWAY_US: u64 = 1_000;
+/// Backoff after a rejected request.
+const BACKOFF_US: u64 = 1_000;
 
-/// What clients do.
+/// The workload of a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Load {
     /// Linearizable reads.
@@ -41,26 +42,25 @@ pub enum Load {
     Put,
 }
 
-/// What was counted.
+/// The result of a measurement.
 #[derive(Debug, Clone, Copy)]
 pub struct Growth {
-    /// Operations that were answered well.
+    /// Successful operations.
     pub operations: u64,
-    /// Requests that were answered otherwise.
+    /// Unsuccessful requests.
     pub turned_away: u64,
-    /// What the members have done for them.
     pub work: Work,
-    /// How long the code of the members was at it, by the clock that was handed in.
+    /// CPU time spent in member code.
     pub busy: Duration,
-    /// How long it took on the simulator's clock.
+    /// Elapsed virtual time.
     pub took: Duration,
 }
 
-/// Counts the work of so many operations. `clock` says how much processor time this thread has used; only
-/// [`Growth::busy`] depends on it.
+/// Measures the work for `operations` operations. `clock` returns the CPU time of this thread, and affects only
+/// [`Growth::busy`].
 ///
 /// # Errors
-/// When a member can't go on.
+/// Fails if a member stops with an error.
 pub fn measure(
     members: usize,
     load: Load,
@@ -86,9 +86,9 @@ struct Store<'a> {
     scenario: Scenario,
     load: Load,
     env: Environment,
-    dice: Dice,
+    rng: Rng,
     members: Vec<Member>,
-    /// Who leads, by group; filled when all have a leader.
+    /// The leader of each group. Empty until all groups have one.
     leaders: Vec<usize>,
     clock: &'a dyn Fn() -> Duration,
     done: u64,
@@ -99,13 +99,13 @@ struct Store<'a> {
 impl<'a> Store<'a> {
     fn new(members: usize, load: Load, clock: &'a dyn Fn() -> Duration) -> Self {
         let scenario = Scenario::quiet(members);
-        let mut dice = Dice::new(members as u64);
+        let mut rng = Rng::new(members as u64);
         Self {
-            env: Environment::new(&scenario, dice.fork()),
+            env: Environment::new(&scenario, rng.fork()),
             members: (0..members).map(|index| Member::new(index, &scenario)).collect(),
             scenario,
             load,
-            dice,
+            rng,
             leaders: Vec::new(),
             clock,
             done: 0,
@@ -125,7 +125,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Starts all members, waits until every group has a leader, and lets every client ask for something.
+    /// Starts all members, waits for the elections, and sends each client's first request.
     fn start(&mut self) -> Result<(), lane::Error> {
         let map = world::first_map(&self.scenario, &self.members);
         for member in &mut self.members {
@@ -142,11 +142,11 @@ impl<'a> Store<'a> {
                 self.leaders = map.groups().map(leads).collect::<Option<_>>().unwrap_or_default();
             }
         }
-        (0..CLIENTS * self.members.len()).for_each(|client| self.ask(client));
+        (0..CLIENTS * self.members.len()).for_each(|client| self.send_request(client));
         Ok(())
     }
 
-    /// Lets clients work until so many more operations are done.
+    /// Runs until `operations` further operations have succeeded.
     fn serve(&mut self, operations: u64) -> Result<(), lane::Error> {
         let until = self.done + operations;
         while self.done < until {
@@ -167,26 +167,26 @@ impl<'a> Store<'a> {
                 }
                 self.env.maps.clear();
             }
-            Event::Client { client, what: ClientEvent::Answer { reply, .. } } => match reply {
+            Event::Client { client, what: ClientEvent::Response { reply, .. } } => match reply {
                 Reply::Write(_) | Reply::Get(_) => {
                     self.done += 1;
-                    self.ask(client);
+                    self.send_request(client);
                 }
                 _ => {
                     self.turned_away += 1;
-                    self.env.events.after(TURNED_AWAY_US, Event::Client { client, what: ClientEvent::Next });
+                    self.env.events.after(BACKOFF_US, Event::Client { client, what: ClientEvent::Next });
                 }
             },
-            Event::Client { client, what: ClientEvent::Next } => self.ask(client),
+            Event::Client { client, what: ClientEvent::Next } => self.send_request(client),
             Event::Client { .. } | Event::Admin { .. } | Event::Fault(_) | Event::Probe | Event::Phase => {}
         }
         Ok(())
     }
 
-    fn ask(&mut self, client: usize) {
-        let number = self.dice.below(KEYS * self.members.len() as u64);
+    fn send_request(&mut self, client: usize) {
+        let number = self.rng.below(KEYS * self.members.len() as u64);
         let key = Key::new(Bytes::from(format!("bench-{number:08}"))).expect("a short key");
-        let map = self.members[0].map.as_ref().expect("it has the first map");
+        let map = self.members[0].map.as_ref().expect("the member is bootstrapped");
         let group = map.partition_of(key.bytes()).group();
         let operation = match self.load {
             Load::Get => Operation::Get { key, consistency: Consistency::Linearizable },
@@ -206,7 +206,7 @@ impl<'a> Store<'a> {
         let request = ClientRequest { client, attempt: 0, group, timeout_ms: 10_000, forward: true, operation };
         let member = self.leaders[group.0 as usize];
         let (low, high) = self.scenario.latency_us;
-        let delay = self.dice.within(low..=high);
+        let delay = self.rng.within(low..=high);
         self.env.events.after(delay, Event::Node { member, life: None, what: NodeEvent::Request(request) });
     }
 }

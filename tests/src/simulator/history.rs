@@ -1,32 +1,28 @@
-//! What clients asked and what they were told, in virtual time: the evidence that the checkers judge.
+//! The history of client operations in virtual time, which is the input of the checkers.
 //!
-//! A write that was never answered may or may not have happened, at any time since it was asked. A write that was
-//! refused has certainly not happened: it is struck out, so that its value can never be read without being noticed.
+//! A write without a response may take effect at any time after it was invoked, or never. A rejected write must never
+//! take effect, so reading its value is a violation.
 
 use annulus_core::partition::{Condition, Outcome};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Names a write. Every put writes a value that tells which write it is from.
+/// Index into [`History::writes`]. Each put embeds its id in its value.
 pub type WriteId = u32;
 
 /// A value as it was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Seen {
-    /// The write that it is from.
     pub write: WriteId,
-    /// Its version.
     pub version: u64,
 }
 
-/// What a write was to do.
+/// The kind of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// Put this write's own value.
     Put {
-        /// How long it may be there.
         ttl_ms: Option<u64>,
     },
-    /// Delete the key.
     Delete,
 }
 
@@ -35,68 +31,58 @@ pub enum Change {
 pub struct Fence {
     /// The number of the lock.
     pub lock: usize,
-    /// The token.
     pub token: u64,
 }
 
-/// A write.
+/// A recorded put or delete.
 #[derive(Debug, Clone)]
 pub struct Write {
     /// The number of the key.
     pub key: usize,
-    /// What had to hold.
     pub condition: Condition,
-    /// What it was to do.
     pub change: Change,
-    /// The lock that it was done under.
     pub fence: Option<Fence>,
-    /// When it was asked for.
     pub invoked: u64,
-    /// What came of it, and when that was known.
+    /// The time and outcome of the response.
     pub answer: Option<(u64, Outcome)>,
-    /// It was part of a transaction that was done: when that was told, and which version it has written.
+    /// For a put in a committed transaction: the time of the response, and the version.
     pub committed: Option<(u64, u64)>,
-    /// It has certainly not happened.
+    /// The write definitely had no effect.
     pub refused: bool,
 }
 
-/// A read that holds for a moment between its question and its answer.
+/// A linearizable read, which takes effect between `invoked` and `returned`.
 #[derive(Debug, Clone, Copy)]
 pub struct Read {
     /// The number of the key.
     pub key: usize,
-    /// When it was asked.
     pub invoked: u64,
-    /// When it was answered.
     pub returned: u64,
-    /// What was there.
     pub seen: Option<Seen>,
 }
 
-/// A read of what one replica happened to have.
+/// A read of one replica's local state.
 #[derive(Debug, Clone, Copy)]
 pub struct StaleRead {
     /// The number of the key.
     pub key: usize,
-    /// When it was answered.
     pub returned: u64,
-    /// What was there.
     pub seen: Option<Seen>,
 }
 
-/// Everything that clients asked and were told.
+/// All key operations of a run.
 #[derive(Debug, Default)]
 pub struct History {
     /// All writes, by id.
     pub writes: Vec<Write>,
-    /// All reads that were answered, scans taken apart.
+    /// Completed reads. A scan counts as one read per key.
     pub reads: Vec<Read>,
-    /// All stale reads that were answered, scans taken apart.
+    /// Completed stale reads. A scan counts as one read per key.
     pub stale: Vec<StaleRead>,
 }
 
 impl History {
-    /// A client asks for a write.
+    /// Records the start of a write.
     pub fn invoke(
         &mut self,
         now: u64,
@@ -119,23 +105,23 @@ impl History {
         id
     }
 
-    /// The write was answered.
+    /// Records the response to a write.
     pub fn answer(&mut self, id: WriteId, now: u64, outcome: Outcome) {
         self.writes[id as usize].answer = Some((now, outcome));
     }
 
-    /// The put was part of a transaction that is done. Nobody was told whether there was anything before.
+    /// Records a put of a committed transaction. Its response does not show whether the key existed before.
     pub fn commit(&mut self, id: WriteId, now: u64, version: u64) {
         self.writes[id as usize].committed = Some((now, version));
     }
 
-    /// The write has certainly not happened and never will.
+    /// Records that a write had no effect and never will.
     pub fn refuse(&mut self, id: WriteId) {
         self.writes[id as usize].refused = true;
     }
 }
 
-/// The outcome without the remaining time of the key, which is another one when a write is repeated.
+/// Removes the remaining TTL from an outcome, because it differs between retries.
 pub fn without_ttl(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Written { version, created, .. } => Outcome::Written { version, created, ttl_ms: None },
@@ -143,7 +129,7 @@ pub fn without_ttl(outcome: Outcome) -> Outcome {
     }
 }
 
-/// The value that a write puts: it tells the write, and its own length.
+/// Returns the value of a write, which encodes the write's id and the length.
 pub fn value_of(write: WriteId, bytes: usize) -> Bytes {
     let mut value = BytesMut::with_capacity(8 + bytes);
     value.put_u32(write);
@@ -152,7 +138,7 @@ pub fn value_of(write: WriteId, bytes: usize) -> Bytes {
     value.freeze()
 }
 
-/// The write that a value is from. `None` when no write has ever put it.
+/// Returns the id that is encoded in a value, or `None` if the value is malformed.
 pub fn write_of(value: &Bytes) -> Option<WriteId> {
     let write = u32::from_be_bytes(value.get(..4)?.try_into().ok()?);
     let bytes = u32::from_be_bytes(value.get(4..8)?.try_into().ok()?);

@@ -1,4 +1,4 @@
-//! A lane as its three threads drive it: lane thread, WAL thread, checkpoint thread. Here they are steps of one thread.
+//! Models the lane thread, WAL thread and checkpoint thread of a lane as steps of a single thread.
 //!
 //! ```text
 //!  inbox ──▶ round ──Append, Rotate──▶ wal_queue ─▶ WAL thread ──Frozen──▶ checkpoint thread
@@ -8,8 +8,8 @@
 //!     └─────────────Persisted, Checkpointed, DiskFull──┘◀──┘
 //! ```
 //!
-//! Nothing here takes time: the member that owns the lane calls `*_done` when it says that the work is done, so a crash
-//! in between loses the work. What is done in which order is what `annulus_node::runtime` does.
+//! These steps take no time. The member calls `*_done` after a simulated delay, so a crash before that loses the work.
+//! The order of steps is the same as in `annulus_node::runtime`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,71 +25,67 @@ use annulus_storage::{
     self as storage, Checkpointed, Checkpointer, Disk, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Wal,
 };
 
-/// Most rounds whose writes are not durable yet; then the lane only waits for the disk.
+/// Maximum number of rounds that are not yet durable. At this limit, the lane accepts no inputs.
 const ROUNDS_IN_FLIGHT: usize = 64;
-/// An entry that says nothing but what kind it is has fewer bytes.
+/// Upper bound on the size of an entry without a payload.
 const SHORT_ENTRY_BYTES: usize = 16;
 
-/// When a lane's overlay is written down.
+/// Thresholds that trigger a checkpoint.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// A checkpoint is due when the overlay has this many bytes. With another one frozen, writes are turned away at this
-    /// size, and leaders' entries at twice of it.
+    /// A checkpoint is due at this overlay size. While another overlay is frozen, the lane rejects writes at this size,
+    /// and replicated entries at twice this size.
     pub overlay_bytes: usize,
     /// A checkpoint is due when the overlay is this old.
     pub overlay_age: Duration,
 }
 
-/// Why a lane can't go on.
+/// A fatal error of a lane.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The core says so.
     #[error(transparent)]
     Core(#[from] annulus_core::replica::Error),
-    /// The storage says so.
     #[error(transparent)]
     Storage(#[from] storage::Error),
 }
 
-/// A lane with everything that belongs to it in one process.
+/// A lane with its storage, and the queues between its threads.
 pub struct LaneThreads {
-    /// Its number.
     pub number: u32,
-    /// How many lanes its member has.
+    /// Number of lanes of the member.
     lanes: u32,
-    /// The core.
     pub lane: Lane<LaneState>,
     wal: Wal,
     checkpointer: Checkpointer,
     identity: Arc<IdentityFile>,
     space: LaneSpace,
     limits: Limits,
-    inbox: Vec<Learned>,
+    inbox: Vec<InboxMessage>,
     events: Vec<LaneEvent>,
     wal_queue: VecDeque<WalCommand>,
     wal_work: Option<WalWork>,
     checkpoint: Option<(Frozen, Segment)>,
     checkpointing: bool,
-    /// The overlay has filled while the one before was written down: the next checkpoint follows at once.
+    /// The overlay filled up during the last checkpoint, so the next one starts immediately.
     behind: bool,
     /// The last checkpoint has deleted something, and only the next one frees its space.
     frees_space: bool,
     checkpoint_waits: bool,
     disk: DiskState,
     wal_waits: bool,
-    told_full: bool,
+    reported_full: bool,
     overlay_since: Instant,
     rounds: u64,
     layering: u64,
-    round_asked: bool,
+    round_scheduled: bool,
     ticked: Instant,
-    /// When a round has last taken what had come, and when one had before the round of the last tick.
-    took: Instant,
-    took_before_tick: Instant,
+    /// Last time at which a round drained the inbox.
+    drained_at: Instant,
+    drained_before_tick: Instant,
     extensions: u64,
 }
 
-enum Learned {
+enum InboxMessage {
     Input(Input),
     Map(Arc<Map>),
     Evict(bool),
@@ -114,16 +110,16 @@ enum WalWork {
     Checkpointed(Checkpointed),
 }
 
-/// What the WAL thread has come to do.
+/// The result of one step of the WAL thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WalDone {
     /// Rounds are durable.
     Persisted,
-    /// A segment is begun: the checkpoint thread has work.
+    /// A new segment was started, so the checkpoint can be written.
     Rotated,
     /// The WAL behind a checkpoint is dropped.
     Checkpointed,
-    /// The disk is full: what could not be done is to be tried again.
+    /// The disk is full, and the remaining work must be retried.
     Full,
 }
 
@@ -158,40 +154,40 @@ impl LaneThreads {
             checkpoint_waits: false,
             disk: DiskState::default(),
             wal_waits: false,
-            told_full: false,
+            reported_full: false,
             overlay_since: now,
             rounds: 0,
             layering: 0,
-            round_asked: false,
+            round_scheduled: false,
             ticked: now,
-            took: now,
-            took_before_tick: now,
+            drained_at: now,
+            drained_before_tick: now,
             extensions: 0,
         }
     }
 
-    /// Puts something into the inbox.
+    /// Queues an input for the next round.
     pub fn push(&mut self, input: Input) {
-        self.inbox.push(Learned::Input(input));
+        self.inbox.push(InboxMessage::Input(input));
     }
 
     /// Puts a newer map into the inbox.
     pub fn push_map(&mut self, map: Arc<Map>) {
-        self.inbox.push(Learned::Map(map));
+        self.inbox.push(InboxMessage::Map(map));
     }
 
-    /// Has all leaders handed over and none taken, or not any more.
+    /// Starts or ends a leader eviction.
     pub fn push_evict(&mut self, evicted: bool) {
-        self.inbox.push(Learned::Evict(evicted));
+        self.inbox.push(InboxMessage::Evict(evicted));
     }
 
-    /// Whether a round should be done and none was asked for yet; then one is asked for.
-    pub fn ask_for_round(&mut self) -> bool {
-        let asks = (self.takes_inputs() && !self.inbox.is_empty()) || !self.events.is_empty();
-        asks && !std::mem::replace(&mut self.round_asked, true)
+    /// Returns true if the caller must schedule a round: there is work, and no round is scheduled yet.
+    pub fn schedule_round(&mut self) -> bool {
+        let has_work = (self.takes_inputs() && !self.inbox.is_empty()) || !self.events.is_empty();
+        has_work && !std::mem::replace(&mut self.round_scheduled, true)
     }
 
-    /// How many rounds were done.
+    /// Returns the number of rounds so far.
     pub fn rounds(&self) -> u64 {
         self.rounds
     }
@@ -201,17 +197,17 @@ impl LaneThreads {
         self.layering
     }
 
-    /// When a round has last taken a tick.
+    /// Returns the time at which the last tick was processed.
     pub fn ticked(&self) -> Instant {
         self.ticked
     }
 
-    /// What had come by then was with the lane at its last tick.
-    pub fn took_before_tick(&self) -> Instant {
-        self.took_before_tick
+    /// Returns the time up to which all inputs were processed before the last tick.
+    pub fn drained_before_tick(&self) -> Instant {
+        self.drained_before_tick
     }
 
-    /// How often leaders here have given all leases another term since this was asked last.
+    /// Returns and resets the number of times that leaders in this lane extended all leases.
     pub fn take_extensions(&mut self) -> u64 {
         std::mem::take(&mut self.extensions)
     }
@@ -220,27 +216,27 @@ impl LaneThreads {
         self.lane.rounds_in_flight() < ROUNDS_IN_FLIGHT
     }
 
-    /// One round of the lane thread.
+    /// Runs one round of the lane thread.
     pub fn round(&mut self, now: Instant) -> Result<Output, Error> {
-        self.round_asked = false;
+        self.round_scheduled = false;
         self.rounds += 1;
         let takes = self.takes_inputs();
         let inputs = if takes { std::mem::take(&mut self.inbox) } else { Vec::new() };
-        let took = self.took;
-        self.took = if takes { now } else { took };
+        let drained_at = self.drained_at;
+        self.drained_at = if takes { now } else { drained_at };
         for event in std::mem::take(&mut self.events) {
             self.event(now, event)?;
         }
-        for told in inputs {
-            match told {
-                Learned::Input(input) => {
+        for message in inputs {
+            match message {
+                InboxMessage::Input(input) => {
                     if matches!(input, Input::Tick) {
-                        (self.ticked, self.took_before_tick) = (now, took);
+                        (self.ticked, self.drained_before_tick) = (now, drained_at);
                         self.space.volume().tend();
                     }
                     self.lane.step(now, input)?;
                 }
-                Learned::Map(map) => {
+                InboxMessage::Map(map) => {
                     let (number, lanes) = (self.number, self.lanes);
                     let mine = |group: GroupId| group.0 % lanes == number;
                     match self.lane.map() {
@@ -248,7 +244,7 @@ impl LaneThreads {
                         _ => self.lane.adopt(&map, mine, now)?,
                     }
                 }
-                Learned::Evict(evicted) => self.lane.evict(evicted),
+                InboxMessage::Evict(evicted) => self.lane.evict(evicted),
             }
         }
         self.end_round(now)
@@ -271,7 +267,7 @@ impl LaneThreads {
         Ok(())
     }
 
-    /// The end of a round, also of the first one, which has no inputs.
+    /// Finishes a round and returns its output. Also used for the first round, which has no inputs.
     pub fn end_round(&mut self, now: Instant) -> Result<Output, Error> {
         let (disk, free_bytes) = self.space.plan(self.lane.state());
         self.disk = if self.wal_waits { DiskState::Full } else { disk };
@@ -291,7 +287,7 @@ impl LaneThreads {
         Ok(output)
     }
 
-    /// In how many entries leaders here give all leases another term.
+    /// Counts the `ExtendLeases` entries written by leaders in this lane.
     fn count_extensions(&self, writes: &Writes) -> u64 {
         let leads = |group: GroupId| group != GroupId::MAP && self.lane.replica(group).is_some_and(Replica::leads);
         let entries = writes.groups().iter().filter(|write| leads(write.group)).flat_map(|write| &write.entries);
@@ -345,7 +341,7 @@ impl LaneThreads {
         self.overlay_since = now;
     }
 
-    /// Gives the WAL thread something to do, if it has nothing and there is something.
+    /// Starts the next queued work if the WAL thread is idle. Returns whether work was started.
     pub fn begin_wal_work(&mut self) -> bool {
         if self.wal_work.is_some() {
             return false;
@@ -367,20 +363,20 @@ impl LaneThreads {
         true
     }
 
-    /// The WAL thread is done with what it was given.
+    /// Completes the WAL thread's current work.
     pub fn wal_done(&mut self) -> Result<WalDone, Error> {
-        let work = self.wal_work.take().expect("the WAL thread was given something to do");
+        let work = self.wal_work.take().expect("the WAL thread has work");
         let (result, left) = self.do_wal_work(work);
         self.wal_work = left;
         match result {
             Ok(done) => {
-                if std::mem::take(&mut self.told_full) {
+                if std::mem::take(&mut self.reported_full) {
                     self.events.push(LaneEvent::DiskFull(false));
                 }
                 Ok(done)
             }
             Err(error) if error.is_disk_full() => {
-                if !std::mem::replace(&mut self.told_full, true) {
+                if !std::mem::replace(&mut self.reported_full, true) {
                     self.events.push(LaneEvent::DiskFull(true));
                 }
                 Ok(WalDone::Full)
@@ -389,7 +385,7 @@ impl LaneThreads {
         }
     }
 
-    /// Does the work, or gives back what is left of it.
+    /// Performs the work. On failure, also returns the unfinished part.
     fn do_wal_work(&mut self, work: WalWork) -> (storage::Result<WalDone>, Option<WalWork>) {
         match work {
             WalWork::Append(mut rounds, mut appended) => {
@@ -426,12 +422,12 @@ impl LaneThreads {
         }
     }
 
-    /// How full the disk is, as of the last round.
+    /// Returns the disk state as of the last round.
     pub fn disk_state(&self) -> DiskState {
         self.disk
     }
 
-    /// The checkpoint thread is done with the overlay it was given.
+    /// Completes the checkpoint of the frozen overlay.
     pub fn checkpoint_done(&mut self) -> Result<(), Error> {
         let (frozen, segment) = self.checkpoint.take().expect("the checkpoint thread was given an overlay");
         let checkpointed = self.checkpointer.write(frozen, segment)?;
@@ -439,12 +435,12 @@ impl LaneThreads {
         Ok(())
     }
 
-    /// The power goes off while the WAL thread and the checkpoint thread are at what they were given, if they were given
-    /// anything: `limit` is called before each and says after how many disk operations.
-    pub fn die_at_work(mut self, mut limit: impl FnMut()) {
+    /// Simulates a power loss during pending WAL and checkpoint work. `limit` is called before each of them, to
+    /// schedule the power loss.
+    pub fn crash_during_work(mut self, mut limit: impl FnMut()) {
         if let Some(work) = self.wal_work.take() {
             limit();
-            // Nobody is left to hear what came of it.
+            // The process is dying, so the result is irrelevant.
             let _ = self.do_wal_work(work);
         }
         if let Some((frozen, segment)) = self.checkpoint.take() {

@@ -1,14 +1,16 @@
-//! Whether the history of one key can be explained by a single register that does one thing after the other.
+//! Checks that the history of one key is linearizable.
 //!
-//! The algorithm is that of Wing and Gong, with Lowe's memory of what was tried: look for an order of the operations in
-//! which each takes effect between its question and its answer, depth first, and never go on twice from the same set
-//! of operations and the same register. Four things keep the search short. A key's versions rise with every write, so
-//! writes whose version is known can be in one order only, and a value that was overwritten never comes back: an order
-//! that leaves a read of it behind is given up at once. What can come next and changes nothing does come next. And an
-//! operation without an answer is tried last, one of each kind: most of them never happened, or what they did was seen
-//! and their version is known; of two that do the same, it does not matter which one did it.
+//! This is the algorithm of Wing and Gong, with Lowe's memoization. A depth-first search looks for an order in which
+//! each operation takes effect between its invocation and its response. It never revisits the same set of operations
+//! with the same register state. Four rules prune the search:
 //!
-//! A search that takes too many steps has failed: it has not shown that all is well.
+//! - Versions increase with every write, so writes with known versions have only one possible order.
+//! - An overwritten value never returns, so a branch is abandoned if a remaining read needs that value.
+//! - An operation that can run next and changes nothing runs immediately.
+//! - Operations without a response are tried last, and only one of each kind. Most of them had no effect or have a
+//!   known version, and operations of the same kind are interchangeable.
+//!
+//! Exceeding the step limit is a failure, because the history was not shown to be linearizable.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -16,75 +18,47 @@ use annulus_core::partition::{Condition, Outcome};
 
 use super::history::{Seen, WriteId};
 
-/// Most steps of one search.
-const MOST_STEPS: u64 = 2_000_000;
+const MAX_STEPS: u64 = 2_000_000;
 
 /// One operation on the key.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
-    /// It takes effect after this.
     pub invoked: u64,
-    /// It takes effect before this; `None`: at any time after, or never.
+    /// With `None`, the operation may take effect at any later time, or never.
     pub returned: Option<u64>,
-    /// What it does.
     pub action: Action,
 }
 
-/// What an operation does to the register.
+/// The effect of an operation on the register.
 #[derive(Debug, Clone, Copy)]
 pub enum Action {
-    /// It sees this.
     Read(Option<Seen>),
-    /// It puts its value.
     Put {
-        /// Which value.
         write: WriteId,
-        /// What had to hold.
         condition: Condition,
-        /// What came of it, if that is known.
         outcome: Option<Outcome>,
-        /// The version that it wrote, if anybody has seen it.
+        /// The written version, if any client observed it.
         version: Option<u64>,
-        /// Whether its value expires.
         expires: bool,
     },
-    /// It deletes the key.
     Delete {
-        /// What had to hold.
         condition: Condition,
-        /// What came of it, if that is known.
         outcome: Option<Outcome>,
     },
     /// The value that this write has put expires.
     Expire(WriteId),
 }
 
-/// Why a history can't be explained.
+/// A failed linearizability check.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// There is no such order.
     #[error("no order explains the operations; the longest explains {explained} of {operations}: {stuck}")]
-    NotLinearizable {
-        /// How many operations the best order held.
-        explained: usize,
-        /// How many there are.
-        operations: usize,
-        /// Where it got stuck.
-        stuck: String,
-    },
-    /// The search was given up.
-    #[error("no order was found in {MOST_STEPS} steps; the longest explains {explained} of {operations}: {stuck}")]
-    TooManySteps {
-        /// How many operations the best order held.
-        explained: usize,
-        /// How many there are.
-        operations: usize,
-        /// Where it got stuck.
-        stuck: String,
-    },
+    NotLinearizable { explained: usize, operations: usize, stuck: String },
+    #[error("no order was found in {MAX_STEPS} steps; the longest explains {explained} of {operations}: {stuck}")]
+    TooManySteps { explained: usize, operations: usize, stuck: String },
 }
 
-/// What the key holds. A version of 0 was never seen by anybody.
+/// The state of the key. Version 0 means that no client has observed the version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Register {
     value: Option<Seen>,
@@ -107,19 +81,19 @@ struct Search<'a> {
     visited: HashSet<(Vec<u64>, Register)>,
 }
 
-/// A point that the search may come back to.
+/// A backtracking point of the search.
 struct Step {
     register: Register,
     versions_written: usize,
     completed_done: usize,
     first_undone: usize,
-    /// Calls that were done at this point because they change nothing.
+    /// Calls that were applied immediately because they change nothing.
     free: Vec<usize>,
-    /// Some call can't be done any more.
+    /// A remaining call has become impossible.
     dead: bool,
     candidates: Vec<usize>,
     next: usize,
-    /// The call that is done at this point for now.
+    /// The candidate that is currently being tried.
     taken: Option<usize>,
 }
 
@@ -160,7 +134,7 @@ impl<'a> Search<'a> {
             };
             step.next += 1;
             steps += 1;
-            if steps > MOST_STEPS {
+            if steps > MAX_STEPS {
                 return Err(self.error(&best, true));
             }
             let call = &self.calls[at];
@@ -195,7 +169,7 @@ impl<'a> Search<'a> {
         self.done[at / 64] & (1 << (at % 64)) != 0
     }
 
-    /// The point after what is done now: what changes nothing is done too, then which calls may come next.
+    /// Applies all calls that change nothing, and collects the candidates for the next call.
     fn step(&mut self, register: Register, versions_written: usize, completed: usize, first_undone: usize) -> Step {
         let mut free = Vec::new();
         let mut first_undone = first_undone;
@@ -211,10 +185,10 @@ impl<'a> Search<'a> {
             idle.iter().for_each(|at| self.mark(*at, true));
             free.extend(idle);
         };
-        // One that nobody answered, but whose version was seen, has happened too.
+        // A write without a response must have taken effect if its version was observed.
         let seen = self.pending.iter().filter(|at| self.calls[**at].version().is_some() && !self.is_done(**at));
         let dead = candidates.iter().chain(seen).any(|at| register.is_past(&self.calls[*at].action));
-        // A write with a version says most about what was there before it.
+        // Try writes with a known version first, because they constrain the search most.
         candidates.sort_by_key(|at| (self.calls[*at].version().is_none(), self.calls[*at].returned));
         let mut kinds = Vec::new();
         for at in self.pending.iter().filter(|at| !self.is_done(**at) && self.calls[**at].invoked <= end) {
@@ -228,7 +202,7 @@ impl<'a> Search<'a> {
         Step { register, versions_written, completed_done, first_undone, free, dead, candidates, next: 0, taken: None }
     }
 
-    /// Calls with an answer of which one must come next if no pending one does, and when the first of them has returned.
+    /// Returns the completed calls that may be next, and the earliest of their response times.
     fn window(&self, first_undone: usize) -> (Vec<usize>, u64) {
         let mut candidates = Vec::new();
         let mut end = u64::MAX;
@@ -247,7 +221,7 @@ impl<'a> Search<'a> {
 
     fn error(&self, (explained, register, candidates): &(usize, Register, Vec<usize>), gave_up: bool) -> Error {
         let next: Vec<String> = candidates.iter().take(6).map(|at| format!("{:?}", self.calls[*at])).collect();
-        let stuck = format!("the register holds {register:?}, and next may come {}", next.join(" or "));
+        let stuck = format!("the register holds {register:?}, and the next call may be {}", next.join(" or "));
         let (explained, operations) = (*explained, self.completed);
         if gave_up {
             Error::TooManySteps { explained, operations, stuck }
@@ -258,7 +232,7 @@ impl<'a> Search<'a> {
 }
 
 impl Call {
-    /// Calls of one kind that were never answered can take each other's place; `None` for those that can't.
+    /// Calls without a response are interchangeable if they have the same kind. Returns `None` for unique calls.
     fn kind(&self) -> Option<(bool, Condition)> {
         match self.action {
             Action::Delete { condition, .. } => Some((false, condition)),
@@ -277,7 +251,7 @@ impl Call {
 }
 
 impl Register {
-    /// What the register holds after the action; `None` when the action can't happen now as it did.
+    /// Returns the state after the action, or `None` if its recorded outcome is impossible in this state.
     fn after(mut self, action: &Action, known: &[u64]) -> Option<Self> {
         match *action {
             Action::Read(None) => self.value.is_none().then_some(self),
@@ -293,7 +267,7 @@ impl Register {
         }
     }
 
-    /// Whether the action needs a version that was there and is gone for ever.
+    /// Whether the action needs a version that was already overwritten or deleted.
     fn is_past(self, action: &Action) -> bool {
         let needed = match *action {
             Action::Read(seen) => seen.map(|seen| seen.version),
@@ -305,8 +279,8 @@ impl Register {
             }
             _ => None,
         };
-        let is_there = |version| self.value.is_some_and(|value| value.version == version);
-        needed.is_some_and(|version| version <= self.highest && !is_there(version))
+        let is_current = |version| self.value.is_some_and(|value| value.version == version);
+        needed.is_some_and(|version| version <= self.highest && !is_current(version))
     }
 
     fn put(
@@ -332,7 +306,7 @@ impl Register {
 
     fn delete(self, known: &[u64], condition: Condition, outcome: Option<Outcome>) -> Option<Self> {
         match outcome {
-            // One that found nothing to delete explains nothing: it need not have happened at all.
+            // A pending delete of a missing key has no effect, so the search need not try it.
             None | Some(Outcome::Deleted) => {
                 let held = self.holding(known, condition)?;
                 held.value.map(|_| held.without_value())
@@ -365,8 +339,8 @@ impl Register {
         holds.then_some(self)
     }
 
-    /// Whether the value's version is this one. A version that nobody had seen with its value becomes known by that, unless
-    /// it is `known` to be another value's.
+    /// Whether the value has this version. An unobserved version is set to `version`, unless that is `known` to belong
+    /// to another value.
     fn fix(&mut self, known: &[u64], version: u64) -> bool {
         let highest = self.highest;
         match &mut self.value {
@@ -384,7 +358,7 @@ impl Register {
     }
 }
 
-/// The version of each write of a key that anybody has seen.
+/// The observed version of each write of a key.
 pub type Versions = BTreeMap<WriteId, u64>;
 
 #[cfg(test)]
@@ -414,13 +388,13 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_begins_after_a_write_was_answered_sees_it() {
+    fn a_read_sees_every_acknowledged_write() {
         let calls = vec![put(1, 0, Some(10), 1), read(11, 12, None)];
         assert!(matches!(check(calls), Err(Error::NotLinearizable { explained: 1, .. })));
     }
 
     #[test]
-    fn two_reads_never_see_a_write_come_and_go() {
+    fn reads_cannot_go_back_to_an_older_value() {
         let calls =
             vec![put(1, 0, Some(1), 1), put(2, 2, Some(20), 2), read(3, 5, Some((2, 2))), read(6, 8, Some((1, 1)))];
         assert!(check(calls).is_err());
@@ -438,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_failed_must_have_had_a_reason() {
+    fn a_failed_condition_must_match_the_register() {
         let failed = |condition, current| Call {
             invoked: 5,
             returned: Some(6),

@@ -1,12 +1,12 @@
-//! Whole nodes in one thread, on virtual time: everything that is decided by chance is decided by the seed.
+//! Deterministic simulation of a whole store, in one thread and in virtual time. The seed determines every run.
 //!
 //! ```text
-//!   scenario ─ what the run is made of          trace ─ what happened, the same bytes for the same seed
+//!   scenario ─ parameters of the run            trace ─ event log, identical for the same seed
 //!      │
 //!   world ── events (virtual time) ── nemesis ─────────────────────────────┐
 //!      │                                                                    ▼
 //!   client, locks, txns ─────▶ node ── lane (its threads) ── core Lane      crashes, cuts, pauses, clocks,
-//!      │   ◀─replies──    │ ▲            │                             slow and full disks, bad weather
+//!      │   ◀─replies──    │ ▲            │                             slow and full disks, lost messages
 //!      ▼                  │ └─frames─ network                               │
 //!   history               └────────── storage: WAL, overlay, redb, identity │
 //!      │                                 └── disk (loses what is not synced)┘
@@ -14,19 +14,17 @@
 //!   checks, linearizability, locks::checks
 //! ```
 //!
-//! `operated` is the same store for a test that plays the machines and the operator: members run when they are told to, and
-//! answer what their admin ports are asked (`admin`).
+//! `operated` provides the same store to tests that control the machines and run the real operator. Those tests start
+//! and stop members, and send requests to their admin ports (`admin`).
 //!
-//! The core and the storage are the very code of the node, redb included. Only the shell is a model: where the node has
-//! threads, sockets and timers, here are steps that the event queue puts in order. Nothing here reads a clock or draws
-//! from anything but the seed's [`dice::Dice`].
+//! The core and the storage, including redb, are production code. Only threads, sockets and timers are modelled, as
+//! steps in the event queue. The simulator never reads a real clock, and its only source of randomness is
+//! [`rng::Rng`].
 
 pub mod admin;
-pub mod asking;
 pub mod checks;
 pub mod client;
 mod crashes;
-pub mod dice;
 pub mod disk;
 pub mod events;
 pub mod faults;
@@ -42,7 +40,9 @@ pub mod node;
 pub mod operated;
 pub mod operator;
 mod releases;
+pub mod requester;
 pub mod ring_checks;
+pub mod rng;
 pub mod scenario;
 pub mod seeds;
 pub mod trace;

@@ -1,37 +1,33 @@
-//! The network between members: which messages arrive, when, and how often.
+//! The simulated network, which can drop, delay, duplicate and reorder messages.
 //!
-//! Frames of a link arrive in order unless the weather says otherwise. Clients reach every member; they only lose
-//! messages. What carries clients' requests between members is never doubled, as it is over TCP.
+//! Frames on a link arrive in order unless [`MessageFaults`] reorders them. Clients are never partitioned, but can lose
+//! messages. As with TCP, forwarded client requests are never duplicated.
 
 use std::collections::BTreeMap;
 
-use super::dice::Dice;
 use super::faults::{Counters, Fault};
+use super::rng::Rng;
 
-/// How the network behaves for a while.
+/// Current rates of message faults. Probabilities are per mille.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Weather {
-    /// Messages lost, in 1000.
+pub struct MessageFaults {
     pub lost: u32,
-    /// Messages that come twice, in 1000.
     pub doubled: u32,
-    /// Messages that may overtake others, in 1000.
     pub reordered: u32,
-    /// Messages that come late, in 1000.
     pub late: u32,
-    /// How late at most, in microseconds.
+    /// Maximum extra delay of a late message.
     pub late_us: u64,
 }
 
-/// What happens to a message.
+/// The result of sending a message.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// It arrives after each of these delays, in microseconds.
+pub enum Delivery {
+    /// One copy arrives after each of these delays, in microseconds.
     Arrives(Vec<u64>),
-    /// It is lost, and nobody is told.
+    /// The message is silently dropped.
     Lost,
-    /// There is no way: a connection would break.
-    NoWay,
+    /// The link is cut, so a real connection would break.
+    Unreachable,
 }
 
 /// The network between members.
@@ -39,83 +35,82 @@ pub enum Fate {
 pub struct Network {
     /// The shortest and the longest time that a message takes, in microseconds.
     latency_us: (u64, u64),
-    /// How it behaves now.
-    pub weather: Weather,
-    /// Cuts by number: pairs (from, to) that nothing passes between.
+    pub message_faults: MessageFaults,
+    /// The blocked links (from, to) of each active cut.
     cuts: BTreeMap<u64, Vec<(usize, usize)>>,
     cut_numbers: u64,
-    /// When the last message of a link arrives.
+    /// Arrival time of the last message on each link.
     last_arrival: BTreeMap<(usize, usize), u64>,
 }
 
 impl Network {
-    /// A network that does what it should.
+    /// Creates a network without faults.
     pub fn new(latency_us: (u64, u64)) -> Self {
         Self {
             latency_us,
-            weather: Weather::default(),
+            message_faults: MessageFaults::default(),
             cuts: BTreeMap::new(),
             cut_numbers: 0,
             last_arrival: BTreeMap::new(),
         }
     }
 
-    /// Nothing passes between these pairs (from, to) until the cut with the returned number is mended.
+    /// Blocks these links (from, to). Returns the number to pass to [`Self::end_cut`].
     pub fn cut(&mut self, pairs: Vec<(usize, usize)>) -> u64 {
         self.cut_numbers += 1;
         self.cuts.insert(self.cut_numbers, pairs);
         self.cut_numbers
     }
 
-    /// Mends a cut, if it is still there.
-    pub fn mend(&mut self, number: u64) {
+    /// Removes a cut, if it is still active.
+    pub fn end_cut(&mut self, number: u64) {
         self.cuts.remove(&number);
     }
 
-    /// Mends everything.
+    /// Removes all cuts and message faults.
     pub fn heal(&mut self) {
         self.cuts.clear();
-        self.weather = Weather::default();
+        self.message_faults = MessageFaults::default();
     }
 
     fn passes(&self, from: usize, to: usize) -> bool {
         !self.cuts.values().flatten().any(|pair| *pair == (from, to))
     }
 
-    /// What happens to a message between members.
+    /// Decides the delivery of a message between members.
     pub fn send(
         &mut self,
         now: u64,
         (from, to): (usize, usize),
         may_double: bool,
-        dice: &mut Dice,
+        rng: &mut Rng,
         counters: &mut Counters,
-    ) -> Fate {
+    ) -> Delivery {
         if !self.passes(from, to) {
-            return Fate::NoWay;
+            return Delivery::Unreachable;
         }
-        let weather = self.weather;
-        if dice.chance(weather.lost) {
+        let message_faults = self.message_faults;
+        if rng.chance(message_faults.lost) {
             counters.add(Fault::MessageLost, 1);
-            return Fate::Lost;
+            return Delivery::Lost;
         }
-        let mut arrivals = vec![self.arrival(now, (from, to), dice, counters)];
-        if may_double && dice.chance(weather.doubled) {
+        let mut arrivals = vec![self.arrival(now, (from, to), rng, counters)];
+        if may_double && rng.chance(message_faults.doubled) {
             counters.add(Fault::MessageDuplicated, 1);
-            arrivals.push(self.arrival(now, (from, to), dice, counters));
+            arrivals.push(self.arrival(now, (from, to), rng, counters));
         }
-        Fate::Arrives(arrivals.into_iter().map(|arrival| arrival - now).collect())
+        Delivery::Arrives(arrivals.into_iter().map(|arrival| arrival - now).collect())
     }
 
-    fn arrival(&mut self, now: u64, link: (usize, usize), dice: &mut Dice, counters: &mut Counters) -> u64 {
-        let mut arrival = now + dice.within(self.latency_us.0..=self.latency_us.1);
-        if dice.chance(self.weather.late) {
+    fn arrival(&mut self, now: u64, link: (usize, usize), rng: &mut Rng, counters: &mut Counters) -> u64 {
+        let mut arrival = now + rng.within(self.latency_us.0..=self.latency_us.1);
+        if rng.chance(self.message_faults.late) {
             counters.add(Fault::MessageDelayed, 1);
-            arrival += dice.below(self.weather.late_us.max(1));
+            arrival += rng.below(self.message_faults.late_us.max(1));
         }
         let last = self.last_arrival.entry(link).or_default();
         if arrival < *last {
-            if dice.chance(self.weather.reordered) {
+            if rng.chance(self.message_faults.reordered) {
                 counters.add(Fault::MessageReordered, 1);
             } else {
                 arrival = *last;
@@ -125,12 +120,12 @@ impl Network {
         arrival
     }
 
-    /// What happens to a message between a client and a member.
-    pub fn send_client(&mut self, dice: &mut Dice, counters: &mut Counters) -> Fate {
-        if dice.chance(self.weather.lost / 4) {
+    /// Decides the delivery of a message between a client and a member.
+    pub fn send_client(&mut self, rng: &mut Rng, counters: &mut Counters) -> Delivery {
+        if rng.chance(self.message_faults.lost / 4) {
             counters.add(Fault::MessageLost, 1);
-            return Fate::Lost;
+            return Delivery::Lost;
         }
-        Fate::Arrives(vec![dice.within(self.latency_us.0..=self.latency_us.1)])
+        Delivery::Arrives(vec![rng.within(self.latency_us.0..=self.latency_us.1)])
     }
 }

@@ -8,12 +8,12 @@ use annulus_core::map::level::SUPPORTED;
 use annulus_core::replica::Replica;
 
 use super::client::member_id;
-use super::disk::Kindness;
+use super::disk::CrashMode;
 use super::faults::Fault;
-use super::node::{Carries, Member};
+use super::node::{FrameKind, Member};
 use super::ring_checks::Violation;
 use super::scenario::Scenario;
-use super::world::{Broken, Environment, World, members_index};
+use super::world::{Environment, RunError, World, members_index};
 
 /// The release of a member's process.
 #[derive(Debug, Clone, Copy, Default)]
@@ -29,9 +29,9 @@ pub struct Release {
 impl Member {
     /// Chooses the release of a new process. If an older release can't read the map on the disk, this release starts instead.
     pub(super) fn choose_release(&mut self, scenario: &Scenario, env: &mut Environment) {
-        let is_older = scenario.older_releases > 0 && env.dice.chance(scenario.older_releases);
+        let is_older = scenario.older_releases > 0 && env.rng.chance(scenario.older_releases);
         let level = self.map.as_ref().map_or(0, |map| map.level);
-        let older = if is_older { env.dice.below(u64::from(SUPPORTED)) as u16 } else { SUPPORTED };
+        let older = if is_older { env.rng.below(u64::from(SUPPORTED)) as u16 } else { SUPPORTED };
         env.counters.add(Fault::OlderReleaseRejected, u64::from(older < level));
         let supported = if older < level { SUPPORTED } else { older };
         let highest_supported = self.release.highest_supported.max(supported);
@@ -48,7 +48,7 @@ impl Member {
     pub(super) fn send_supported_level(&mut self, to: usize, env: &mut Environment) {
         if self.release.supported > 0 {
             let frame = FrameWriter::with_supported_level(self.release.supported);
-            self.send(to, frame, Carries::Messages, env);
+            self.send(to, frame, FrameKind::Messages, env);
         }
     }
 
@@ -67,8 +67,8 @@ impl Member {
         if self.release.supported == 0 {
             return;
         }
-        let process = self.process.as_mut().expect("it runs");
-        // The core is that of this release. An older one supports less.
+        let process = self.process.as_mut().expect("the member is running");
+        // The core is always the current release, so override its own level.
         process.levels.insert(member_id(self.index), self.release.supported);
         let lanes = process.lanes.len();
         let lane = &mut process.lanes[GroupId::MAP.0 as usize % lanes].lane;
@@ -95,11 +95,11 @@ impl World {
     }
 
     /// Restarts all members of older releases with this release.
-    pub(super) fn update_releases(&mut self) -> Result<(), Broken> {
+    pub(super) fn update_releases(&mut self) -> Result<(), RunError> {
         self.scenario.older_releases = 0;
         for index in 0..self.members.len() {
             if self.members[index].process.is_some() && self.members[index].release.supported < SUPPORTED {
-                self.end(index, Kindness::KeepsAll);
+                self.end(index, CrashMode::KeepsAll);
                 self.start(index)?;
             }
         }

@@ -1,5 +1,4 @@
-//! What must hold of the ring: of every map that any member has applied, of every configuration that a replica acts on,
-//! and of where everything is in the end.
+//! Checks of the ring: every applied map, every group configuration, and the final placement of replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,107 +14,50 @@ use super::faults::{Counters, Fault};
 use super::node::Member;
 use super::world::members_index;
 
-/// Generations of a group's table that are looked at: no run gets as far.
+/// Number of table generations to search. No run reaches this number.
 const GENERATIONS: u32 = 60;
 
-/// What a run has broken.
+/// A violated invariant of the ring.
 #[derive(Debug, thiserror::Error)]
 pub enum Violation {
-    /// A command of an operator took effect after one of a newer operator was done.
-    #[error("a command under fence {fence} was done, and had been asked after one under {highest} was done")]
-    OldOperatorObeyed {
-        /// The command's fence.
-        fence: u64,
-        /// The highest that was known to be in force.
-        highest: u64,
-    },
-    /// A command was answered with something else.
-    #[error("a command was answered with {0}")]
+    #[error("a command with fence {fence} was accepted, although fence {highest} was accepted before it was sent")]
+    StaleFenceAccepted { fence: u64, highest: u64 },
+    #[error("unexpected response to a command: {0}")]
     WrongAnswer(String),
-    /// The format level has risen to one that a member has never supported.
     #[error("map {epoch} has format level {level}, which member {member} has never supported")]
-    LevelTooEarly {
-        /// The member.
-        member: usize,
-        /// The level.
-        level: u16,
-        /// The map's epoch.
-        epoch: u64,
-    },
-    /// Two maps have one epoch.
+    LevelTooEarly { member: usize, level: u16, epoch: u64 },
     #[error("two maps have epoch {0}")]
     TwoMaps(u64),
-    /// The fence fell.
     #[error("the fence fell from {before} to {after} with map {epoch}")]
-    FenceFell {
-        /// The map's epoch.
-        epoch: u64,
-        /// The fence before.
-        before: u64,
-        /// The fence in this map.
-        after: u64,
-    },
-    /// Two members have led one group in one term.
+    FenceFell { epoch: u64, before: u64, after: u64 },
     #[error("members {0} and {1} have both led {2} in term {3}")]
     TwoLeaders(usize, usize, GroupId, u64),
-    /// A replica that lacks what is committed could be elected.
+    /// A replica that lacks committed entries could be elected.
     #[error(
         "{group}: member {member} could be elected by {by:?}, with a log that ends at {last}, when {committed} is committed"
     )]
-    Forgetful {
-        /// The group.
-        group: GroupId,
-        /// Whose replica could lead.
-        member: MemberId,
-        /// Who would vote for it.
-        by: Vec<u64>,
-        /// Where its log ends.
-        last: u64,
-        /// What is known to be committed.
-        committed: u64,
-    },
-    /// A group has other voters than the map says, although nothing of it moves.
-    #[error(
-        "{group} has the voters {voters:?} at entry {applied}, and map {epoch} says {wanted:?} and moves nothing of it"
-    )]
-    Astray {
-        /// The group.
-        group: GroupId,
-        /// Who votes, or is about to.
-        voters: Vec<u64>,
-        /// The last entry that was applied then.
-        applied: u64,
-        /// The map's epoch.
-        epoch: u64,
-        /// Who should vote.
-        wanted: Vec<u64>,
-    },
-    /// All voters of a group are there, and it would never have a leader again if one of them were lost.
-    #[error("{group}: without member {lost} nobody could be elected, by what the others know: {others}")]
-    Fragile {
-        /// The group.
-        group: GroupId,
-        /// Who must not be lost.
-        lost: u64,
-        /// How the others stand.
-        others: String,
-    },
-    /// The map's history does not tell how the map came about.
+    StaleReplicaElectable { group: GroupId, member: MemberId, by: Vec<u64>, last: u64, committed: u64 },
+    /// A group's voters differ from the map, although the group has no move.
+    #[error("{group} has voters {voters:?} at entry {applied}, but map {epoch} has {wanted:?} and no move")]
+    VotersDiffer { group: GroupId, voters: Vec<u64>, applied: u64, epoch: u64, wanted: Vec<u64> },
+    /// The loss of a single voter would leave a healthy group permanently without a leader.
+    #[error("{group} could not elect a leader without member {lost}: {others}")]
+    NotFaultTolerant { group: GroupId, lost: u64, others: String },
     #[error("the history of the map has a gap, or gives no reason: {0}")]
     History(String),
 }
 
-/// What was seen of the ring so far.
+/// The maps, leaders and configurations observed so far.
 #[derive(Debug, Default)]
 pub struct Ring {
     maps: BTreeMap<u64, Arc<Map>>,
     leaders: BTreeMap<(GroupId, u64), usize>,
-    /// For each group, the last entry that any replica has applied, and who votes since then.
+    /// For each group, the highest applied index and the voters at that index.
     configurations: BTreeMap<GroupId, (u64, Vec<u64>)>,
 }
 
 impl Ring {
-    /// A member has applied this map.
+    /// Records and checks a map that a member has applied.
     pub fn observe(&mut self, map: &Arc<Map>, counters: &mut Counters) -> Result<(), Violation> {
         map.check();
         if let Some(known) = self.maps.get(&map.epoch) {
@@ -133,14 +75,14 @@ impl Ring {
         Ok(())
     }
 
-    /// A member leads a group.
+    /// Records a leader, and checks that its term has no other.
     pub fn lead(&mut self, group: GroupId, term: u64, member: usize) -> Result<(), Violation> {
         let first = *self.leaders.entry((group, term)).or_insert(member);
         if first == member { Ok(()) } else { Err(Violation::TwoLeaders(first, member, group, term)) }
     }
 
-    /// A group's configuration is what the newest map says, unless the map moves something of it: a move has an end only
-    /// when nobody can change the configuration any more by what an older map says. To be asked after each step of a member.
+    /// Checks that every group without a move has the voters of the newest map. A move may end only when no older map
+    /// can change the configuration. Call this after each step of a member.
     pub fn check_configurations(&mut self, member: &Member, map: &Map) -> Result<(), Violation> {
         for group in map.groups() {
             let replica = member.replica(group).filter(|replica| !replica.is_blank());
@@ -158,14 +100,14 @@ impl Ring {
             wanted.sort_unstable();
             if !map.moves.contains_key(&group) && wanted != *voters {
                 let (voters, applied, epoch) = (voters.clone(), *applied, map.epoch);
-                return Err(Violation::Astray { group, voters, applied, epoch, wanted });
+                return Err(Violation::VotersDiffer { group, voters, applied, epoch, wanted });
             }
         }
         Ok(())
     }
 }
 
-/// Counts what is different.
+/// Counts the changes between two maps.
 fn count(before: &Map, after: &Map, counters: &mut Counters) {
     for (group, moving) in &after.moves {
         match before.moves.get(group) {
@@ -192,8 +134,7 @@ fn voting(members: &[Member], group: GroupId) -> BTreeMap<u64, &Replica> {
     replicas.filter(|(_, replica)| replica.has_vote()).collect()
 }
 
-/// Who of those whom this replica would ask for their votes would give them, by what their logs hold; and whether that is
-/// enough.
+/// Returns the voters whose logs allow them to vote for this replica, and whether they form a quorum.
 fn votes_for(replica: &Replica, replicas: &BTreeMap<u64, &Replica>) -> (Vec<u64>, bool) {
     let last = replica.last();
     let votes = |voter: &u64| {
@@ -209,34 +150,34 @@ fn votes_for(replica: &Replica, replicas: &BTreeMap<u64, &Replica>) -> (Vec<u64>
     (voters.filter(votes).collect(), is_enough)
 }
 
-fn may_stand(id: u64, replica: &Replica) -> bool {
+fn may_campaign(id: u64, replica: &Replica) -> bool {
     let state = &replica.configuration().state;
     !replica.is_blank() && (state.voters.contains(&id) || state.voters_outgoing.contains(&id))
 }
 
-/// No replica that lacks an entry which is committed may be able to find the votes for its election: whatever messages are
-/// lost and whoever stands still, it must not lead. Judged by what each replica that runs would do now.
+/// Checks that no replica that lacks a committed entry could win an election now, regardless of lost messages and
+/// pauses. Considers only running replicas.
 pub fn check_elections(members: &[Member], map: &Map) -> Result<(), Violation> {
     map.groups().try_for_each(|group| {
         let replicas = voting(members, group);
         let committed = replicas.values().map(|replica| replica.committed()).max().unwrap_or_default();
         for (id, replica) in &replicas {
             let last = replica.last().index;
-            if last >= committed || replica.applied().index < replica.committed() || !may_stand(*id, replica) {
+            if last >= committed || replica.applied().index < replica.committed() || !may_campaign(*id, replica) {
                 continue;
             }
             let (by, is_enough) = votes_for(replica, &replicas);
             if is_enough {
                 let member = MemberId::new(*id).expect("ids are not 0");
-                return Err(Violation::Forgetful { group, member, by, last, committed });
+                return Err(Violation::StaleReplicaElectable { group, member, by, last, committed });
             }
         }
         Ok(())
     })
 }
 
-/// Whichever voter of a group that is where it is to be is lost, the others can elect a leader by what they know, though
-/// they never hear from the lost one again. Judged where all of them run, and have applied what they know to be committed.
+/// Checks that each group without a move could elect a leader after permanently losing any one voter. Skips a group
+/// unless all its voters are running and have applied their committed entries.
 pub fn check_survival(members: &[Member], map: &Map) -> Result<(), Violation> {
     for group in map.groups().filter(|group| !map.moves.contains_key(group)) {
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
@@ -250,12 +191,12 @@ pub fn check_survival(members: &[Member], map: &Map) -> Result<(), Violation> {
         for lost in voters {
             let mut left = replicas.clone();
             left.remove(&lost.get());
-            if !left.iter().any(|(id, replica)| may_stand(*id, replica) && votes_for(replica, &left).1) {
+            if !left.iter().any(|(id, replica)| may_campaign(*id, replica) && votes_for(replica, &left).1) {
                 let show = |(id, replica): (&u64, &&Replica)| {
                     format!("{id} is at {:?} with {:?}", replica.last(), replica.configuration().state)
                 };
                 let others: Vec<String> = left.iter().map(show).collect();
-                return Err(Violation::Fragile { group, lost: lost.get(), others: others.join("; ") });
+                return Err(Violation::NotFaultTolerant { group, lost: lost.get(), others: others.join("; ") });
             }
         }
     }
@@ -263,11 +204,11 @@ pub fn check_survival(members: &[Member], map: &Map) -> Result<(), Violation> {
 }
 
 /// Returns the difference if the planner would change a settled map. Slow.
-pub fn planned_otherwise(map: &Map) -> Option<String> {
+pub fn planner_diff(map: &Map) -> Option<String> {
     let mut planned = map.clone();
     command::retarget(&mut planned);
     let otherwise = planned != *map || planner::next(map, &Reports::default(), Instant(0)).is_some();
-    otherwise.then(|| format!("map {} would be planned otherwise: {planned:?} and not {map:?}", map.epoch))
+    otherwise.then(|| format!("the planner would change map {} to {planned:?} from {map:?}", map.epoch))
 }
 
 /// Returns the first difference between the members and the map.
@@ -278,25 +219,26 @@ pub fn unsettled(members: &[Member], map: &Map) -> Option<String> {
     for member in members.iter().filter(|member| member.process.is_some()) {
         let known = member.process.as_ref().and_then(|process| process.map.as_ref());
         let runs = |id: MemberId| id != member.id() && members[members_index(id)].process.is_some();
-        // One that was never let in has none; one that is let go hears of it only if it knows somebody who is still there.
-        let hears = |known: &Map| known.members.iter().any(|other| map.member(other.id).is_some() && runs(other.id));
-        let hears = map.member(member.id()).is_some() || known.is_some_and(|known| hears(known));
-        if hears && known.is_none_or(|known| known.epoch != map.epoch) {
-            return Some(format!("member {} has not heard of map {}", member.index, map.epoch));
+        // A member that never joined has no map. A removed member gets the new map only if it knows a remaining member.
+        let gets_maps =
+            |known: &Map| known.members.iter().any(|other| map.member(other.id).is_some() && runs(other.id));
+        let gets_maps = map.member(member.id()).is_some() || known.is_some_and(|known| gets_maps(known));
+        if gets_maps && known.is_none_or(|known| known.epoch != map.epoch) {
+            return Some(format!("member {} has not received map {}", member.index, map.epoch));
         }
         let stray = map
             .groups()
-            .filter(|_| hears)
+            .filter(|_| gets_maps)
             .find(|group| !map.holds(member.id(), *group) && holds_something(member, *group));
         if let Some(group) = stray {
-            return Some(format!("member {} still has something of {group}", member.index));
+            return Some(format!("member {} still has data of {group}", member.index));
         }
     }
-    map.groups().find_map(|group| astray(members, map, group))
+    map.groups().find_map(|group| configuration_mismatch(members, map, group))
 }
 
-/// How a group's replicas differ from what the map says, if they do.
-fn astray(members: &[Member], map: &Map, group: GroupId) -> Option<String> {
+/// Describes how a group's replicas differ from the map, if they do.
+fn configuration_mismatch(members: &[Member], map: &Map, group: GroupId) -> Option<String> {
     let (voters, _) = map.group(group)?;
     let mut wanted: Vec<u64> = voters.iter().map(|id| id.get()).collect();
     wanted.sort_unstable();
@@ -309,7 +251,7 @@ fn astray(members: &[Member], map: &Map, group: GroupId) -> Option<String> {
         found.sort_unstable();
         let others = [&state.learners, &state.voters_outgoing, &state.learners_next];
         if found != wanted || others.iter().any(|ids| !ids.is_empty()) {
-            return Some(format!("{group} on member {voter} has {state:?}, and the map says {wanted:?}"));
+            return Some(format!("{group} on member {voter} has {state:?}, but the map has {wanted:?}"));
         }
     }
     None
@@ -323,32 +265,32 @@ fn holds_something(member: &Member, group: GroupId) -> bool {
             found = true;
             std::ops::ControlFlow::Break(())
         });
-        read.expect("the disk is whole");
+        read.expect("the state is readable");
         found
     };
     lane.replica(group).is_some() || (0..GENERATIONS).any(has_records)
 }
 
-/// The history, newest first, tells of every epoch up to the map's, and why.
+/// Checks that the history (newest first) covers every epoch up to the map's, each with a reason.
 pub fn check_history(events: &[Past], map: &Map) -> Result<(), Violation> {
-    let broken = |what: String| Err(Violation::History(what));
-    let Some(newest) = events.first() else { return broken("it is empty".to_owned()) };
+    let failure = |what: String| Err(Violation::History(what));
+    let Some(newest) = events.first() else { return failure("it is empty".to_owned()) };
     if newest.epoch != map.epoch {
-        return broken(format!("it ends at {}, and the map is {}", newest.epoch, map.epoch));
+        return failure(format!("it ends at {}, and the map is {}", newest.epoch, map.epoch));
     }
     for pair in events.windows(2) {
         if pair[1].epoch + 1 != pair[0].first_epoch || pair[0].first_epoch > pair[0].epoch {
-            return broken(format!("{:?} after {:?}", pair[0], pair[1]));
+            return failure(format!("{:?} after {:?}", pair[0], pair[1]));
         }
     }
-    let is_dumb = |event: &&Past| match &event.reason {
+    let lacks_reason = |event: &&Past| match &event.reason {
         Reason::Bootstrap => event.epoch != 1,
         Reason::Level(level) => *level == 0,
-        Reason::Members(told) => told.is_empty() && event.fence == 0,
-        Reason::Drain(told) | Reason::Undrain(told) | Reason::Remove(told) => told.is_empty(),
+        Reason::Members(message) => message.is_empty() && event.fence == 0,
+        Reason::Drain(message) | Reason::Undrain(message) | Reason::Remove(message) => message.is_empty(),
         Reason::Moves { started, finished, cancelled, message } => {
             started + finished + cancelled == 0 && message.is_empty()
         }
     };
-    events.iter().find(is_dumb).map_or(Ok(()), |event| broken(format!("{event:?}")))
+    events.iter().find(lacks_reason).map_or(Ok(()), |event| failure(format!("{event:?}")))
 }

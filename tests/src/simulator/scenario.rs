@@ -1,25 +1,25 @@
-//! What a run is made of: how large the store is, what clients do, what goes wrong how often. Drawn from the seed.
+//! The random parameters of a run: store size, workload and fault rates.
 //!
-//! Each run leaves some kinds of faults out: a fault that happens all the time can keep others from mattering.
+//! Each run omits some kinds of faults, because a frequent fault can mask the effects of others.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use annulus_core::lane::LogBudget;
 
-use super::dice::Dice;
 use super::lane::Limits;
 use super::locks::Plan;
+use super::rng::Rng;
 use super::txns;
 
-/// What a run is to bring out. All are the same simulator and the same checks.
+/// Biases a run towards one class of bugs. All profiles use the same checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// Everything, as the seed says.
+    /// No bias.
     General,
-    /// Members die often, with power, and come back at once.
+    /// Frequent crashes and power losses, with quick restarts.
     Crashes,
-    /// Members stand still, are suspended or are cut off for about as long as a lease lasts.
+    /// Pauses, suspensions and cuts that last about as long as a lease.
     Leases,
     /// Members are cut off in pairs while those that both can reach are restarted.
     Bounces,
@@ -27,25 +27,25 @@ pub enum Profile {
     Checkpoints,
     /// All members die right after elections.
     Elections,
-    /// Disks are slow, and leaders come and go.
+    /// Slow disks and frequent leader changes.
     SlowDisks,
     /// Members join and leave all the time, while others die and are cut off.
     Rings,
-    /// The same few members take turns, so that replicas come back to where they were before.
+    /// A few members repeatedly join and leave, so that replicas return to earlier locations.
     Turns,
-    /// Members follow maps long after they have heard of them, and what is asked for is often taken back.
+    /// Members adopt maps with long delays, and changes are often reverted.
     LateMaps,
-    /// Whatever begins to move is hit at once.
+    /// Faults hit a group as soon as its move starts.
     Moves,
     /// Two operators contradict each other, while the map group's leaders die.
     Operators,
     /// Members lose their volumes, are replaced, and come back.
     Replacements,
-    /// Members die and are back while others are still at what they had sent on.
+    /// Members restart while their forwarded requests are still in flight.
     Answers,
-    /// Clients wait for locks, hold them, write under them and lose them, whatever members do.
+    /// A heavy lock workload, with all kinds of faults.
     Locks,
-    /// Clients use transactions over several partitions, whatever members do.
+    /// A heavy transaction workload, with all kinds of faults.
     Transactions,
     /// Members switch between two releases, while others join and leave.
     Releases,
@@ -54,13 +54,10 @@ pub enum Profile {
 /// A kind of fault that is drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A member dies now.
     Crash,
-    /// A member dies after so many disk operations.
+    /// A member crashes after a random number of disk operations.
     CrashInDiskOperation,
-    /// All members die.
     CrashOfAll,
-    /// A member stands still.
     Pause,
     /// A member's machine is suspended.
     Suspend,
@@ -73,31 +70,25 @@ pub enum Kind {
     /// Two members are cut off from each other, and later all others restart.
     Bounce,
     /// Messages are lost, late, doubled or out of order.
-    Weather,
-    /// A disk takes long.
+    MessageFaults,
     SlowDisk,
-    /// A disk is full.
     DiskFull,
-    /// A disk can't write what it has accepted.
+    /// A disk fails to persist writes that it has accepted.
     FailedSync,
     /// A clock changes its rate.
     ClockRate,
-    /// The member that leads the map group dies.
     CrashMapLeader,
     /// The member that leads a group whose configuration is changing dies or is cut off.
     HitMovingLeader,
-    /// A member loses its volume.
     LoseVolume,
 }
 
-/// How often clients do what, by weight.
+/// Relative weights of client operations.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Mix {
     /// Linearizable reads.
     pub read: u32,
-    /// Quorum reads.
     pub quorum: u32,
-    /// Stale reads.
     pub stale: u32,
     /// Scans of one partition.
     pub scan: u32,
@@ -105,61 +96,54 @@ pub struct Mix {
     pub put: u32,
     /// Puts that expire.
     pub put_ttl: u32,
-    /// Puts if a version is as last seen.
+    /// Puts that require the last seen version.
     pub put_version: u32,
-    /// Puts if the key is not there.
+    /// Puts that require the key to be absent.
     pub put_absent: u32,
-    /// Puts if the key is there.
+    /// Puts that require the key to exist.
     pub put_exists: u32,
-    /// Deletes.
     pub delete: u32,
-    /// Deletes if a version is as last seen.
+    /// Deletes that require the last seen version.
     pub delete_version: u32,
 }
 
-/// How often operators ask for what, by weight.
+/// Relative weights of operator commands.
 #[derive(Debug, Clone, Copy)]
 pub struct Commands {
-    /// Let another member in.
     pub join: u32,
-    /// Let a member go.
     pub leave: u32,
-    /// One in, another out.
+    /// Add one member and remove another.
     pub exchange: u32,
-    /// Move everything away from a member.
     pub drain: u32,
-    /// Take that back.
     pub undrain: u32,
-    /// Remove a member that holds nothing, or is thought to.
+    /// Remove a member that may or may not be empty.
     pub remove: u32,
-    /// Another weight, zone or address.
+    /// Change a weight, zone or address.
     pub alter: u32,
-    /// The members that were desired before: takes back what is under way.
+    /// Restore the previous member list, which cancels moves in progress.
     pub back: u32,
     /// Change the replication factor.
     pub resize: u32,
 }
 
-/// What a run is made of.
+/// All parameters of a run.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// Members of the store.
+    /// Number of initial members.
     pub members: usize,
-    /// Whether there is no store yet: then members begin without a map, and only when somebody has them run.
-    pub is_unmade: bool,
-    /// Others that can join.
+    /// If set, members start only on request and without a map.
+    pub needs_bootstrap: bool,
+    /// Number of additional members that can join.
     pub spares: usize,
-    /// Most members that can take the place of others that have lost their volumes.
+    /// Maximum number of replacements for members with lost volumes.
     pub replacements: usize,
-    /// Zones that they are in; 0: none are told apart.
+    /// Number of zones, or 0 for none.
     pub zones: usize,
-    /// Time between two commands of an operator, in microseconds; `None`: the ring stays as it is.
+    /// Time between two commands of an operator. With `None`, there are no operators.
     pub command_gap_us: Option<RangeInclusive<u64>>,
-    /// What operators ask for.
     pub commands: Commands,
     /// Copies of each partition.
     pub replication: usize,
-    /// Partitions.
     pub partitions: u32,
     /// Processes per 1000 that start with a release that supports only format level 0.
     pub older_releases: u32,
@@ -167,58 +151,51 @@ pub struct Scenario {
     pub lanes: u32,
     /// Keys that clients use.
     pub keys: usize,
-    /// Clients.
     pub clients: usize,
-    /// How long clients wait between two operations, in microseconds.
+    /// Delay between two operations of a client.
     pub think_us: RangeInclusive<u64>,
-    /// How often they do what.
     pub mix: Mix,
-    /// Requests that a member may send on to another, in 1000.
+    /// Probability that a request may be forwarded, per mille.
     pub forward: u32,
-    /// Writes that carry an idempotency key, in 1000.
+    /// Probability that a write has an idempotency key, per mille.
     pub idempotent: u32,
-    /// Bytes of a value.
     pub value_bytes: RangeInclusive<u64>,
-    /// How long there are faults, in microseconds.
+    /// Duration of the faulty phase.
     pub faulty_us: u64,
     /// Kinds of faults by weight.
     pub faults: Vec<(u32, Kind)>,
-    /// Elections after which all members die, in 1000.
+    /// Probability that all members crash after an election, per mille.
     pub crash_after_election: u32,
-    /// Moves at whose beginning something happens to the group's leader, in 1000.
+    /// Probability that a fault hits the leader when a move starts, per mille.
     pub hit_after_move: u32,
-    /// Joint configurations whose leader is heard by few when they end, in 1000.
+    /// Probability that a leader is silenced at the end of a joint configuration, per mille.
     pub silence_in_joint: u32,
     /// Time between two faults, in microseconds.
     pub fault_gap_us: RangeInclusive<u64>,
-    /// How long a member that died stays down, in microseconds.
+    /// Downtime after a crash.
     pub down_us: RangeInclusive<u64>,
-    /// How long a member stands still, in microseconds.
+    /// Duration of a pause.
     pub pause_us: RangeInclusive<u64>,
-    /// How much later at most, after a pause, what has come from one source is looked at than what has come from another,
-    /// in microseconds.
+    /// Maximum skew between event sources after a pause.
     pub lag_us: u64,
-    /// How long a cut lasts, in microseconds.
+    /// Duration of a network cut.
     pub cut_us: RangeInclusive<u64>,
     /// See [`annulus_core::replica::Settings`].
     pub election_timeout: Duration,
-    /// How much of the logs stays for followers that lag.
+    /// Amount of log kept for lagging followers.
     pub log_budget: LogBudget,
-    /// How long a message takes, in microseconds.
+    /// Minimum and maximum network latency.
     pub latency_us: (u64, u64),
-    /// How long a sync of the WAL takes, in microseconds.
+    /// Duration of a WAL sync.
     pub sync_us: RangeInclusive<u64>,
-    /// How long a checkpoint takes, in microseconds.
+    /// Duration of a checkpoint.
     pub checkpoint_us: RangeInclusive<u64>,
-    /// How long it takes to write a map down, in microseconds.
+    /// Time to persist a map.
     pub map_write_us: RangeInclusive<u64>,
-    /// Every so many rounds of a lane all its records are checked against each other; 0: nothing is checked.
+    /// Rounds between consistency checks of a lane's records. 0 disables the checks.
     pub check_every: u64,
-    /// When lanes write their overlays down.
     pub limits: Limits,
-    /// What is done with locks.
     pub locks: Plan,
-    /// What is done with transactions.
     pub txns: txns::Plan,
 }
 
@@ -226,15 +203,15 @@ const MILLI: u64 = 1000;
 const SECOND: u64 = 1_000_000;
 
 impl Scenario {
-    /// What this seed gives.
-    pub fn draw(dice: &mut Dice, profile: Profile) -> Self {
-        let members = dice.weighted(&[(8, 3), (1, 1), (2, 5)]).expect("weights");
-        let replication = if members == 5 && dice.chance(500) { 5 } else { members.min(3) };
-        let partitions = *dice.pick(&[1, 2, 4]);
-        let overlay = *dice.pick(&[4 << 10, 16 << 10, 64 << 10]);
+    /// Draws a scenario for a profile.
+    pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
+        let members = rng.weighted(&[(8, 3), (1, 1), (2, 5)]).expect("weights");
+        let replication = if members == 5 && rng.chance(500) { 5 } else { members.min(3) };
+        let partitions = *rng.pick(&[1, 2, 4]);
+        let overlay = *rng.pick(&[4 << 10, 16 << 10, 64 << 10]);
         let mut scenario = Self {
             members,
-            is_unmade: false,
+            needs_bootstrap: false,
             spares: 0,
             replacements: 0,
             zones: 0,
@@ -242,54 +219,54 @@ impl Scenario {
             commands: Commands::EVEN,
             replication,
             partitions,
-            older_releases: *dice.pick(&[0, 0, 0, 300]),
-            lanes: *dice.pick(&[1, 1, 2]),
-            keys: *dice.pick(&[4, 8, 12]),
-            clients: *dice.pick(&[3, 5, 8]),
-            think_us: MILLI..=*dice.pick(&[10, 40, 150]) * MILLI,
-            mix: Mix::draw(dice),
-            forward: *dice.pick(&[0, 700, 1000]),
-            idempotent: *dice.pick(&[0, 100, 300]),
-            value_bytes: 0..=*dice.pick(&[32, 256, 2048]),
-            faulty_us: dice.within(10 * SECOND..=40 * SECOND),
-            faults: Kind::draw(dice),
-            crash_after_election: *dice.pick(&[0, 0, 0, 50]),
-            hit_after_move: *dice.pick(&[0, 0, 100, 500]),
+            older_releases: *rng.pick(&[0, 0, 0, 300]),
+            lanes: *rng.pick(&[1, 1, 2]),
+            keys: *rng.pick(&[4, 8, 12]),
+            clients: *rng.pick(&[3, 5, 8]),
+            think_us: MILLI..=*rng.pick(&[10, 40, 150]) * MILLI,
+            mix: Mix::draw(rng),
+            forward: *rng.pick(&[0, 700, 1000]),
+            idempotent: *rng.pick(&[0, 100, 300]),
+            value_bytes: 0..=*rng.pick(&[32, 256, 2048]),
+            faulty_us: rng.within(10 * SECOND..=40 * SECOND),
+            faults: Kind::draw(rng),
+            crash_after_election: *rng.pick(&[0, 0, 0, 50]),
+            hit_after_move: *rng.pick(&[0, 0, 100, 500]),
             silence_in_joint: 0,
-            fault_gap_us: 50 * MILLI..=*dice.pick(&[500, 1500, 5000]) * MILLI,
-            down_us: 20 * MILLI..=*dice.pick(&[200, 2000, 5000]) * MILLI,
-            pause_us: 50 * MILLI..=*dice.pick(&[500, 2000]) * MILLI,
+            fault_gap_us: 50 * MILLI..=*rng.pick(&[500, 1500, 5000]) * MILLI,
+            down_us: 20 * MILLI..=*rng.pick(&[200, 2000, 5000]) * MILLI,
+            pause_us: 50 * MILLI..=*rng.pick(&[500, 2000]) * MILLI,
             lag_us: 5 * MILLI,
-            cut_us: 100 * MILLI..=*dice.pick(&[1000, 4000]) * MILLI,
+            cut_us: 100 * MILLI..=*rng.pick(&[1000, 4000]) * MILLI,
             election_timeout: Duration::from_millis(500),
             log_budget: LogBudget::default(),
-            latency_us: *dice.pick(&[(50, 300), (200, 2000), (1000, 20_000)]),
-            sync_us: *dice.pick(&[200, 1000])..=*dice.pick(&[1000, 10_000]),
-            checkpoint_us: 2 * MILLI..=*dice.pick(&[20, 200, 1000]) * MILLI,
-            map_write_us: 500..=*dice.pick(&[20, 20, 500]) * MILLI,
+            latency_us: *rng.pick(&[(50, 300), (200, 2000), (1000, 20_000)]),
+            sync_us: *rng.pick(&[200, 1000])..=*rng.pick(&[1000, 10_000]),
+            checkpoint_us: 2 * MILLI..=*rng.pick(&[20, 200, 1000]) * MILLI,
+            map_write_us: 500..=*rng.pick(&[20, 20, 500]) * MILLI,
             check_every: 1,
             limits: Limits {
                 overlay_bytes: overlay,
-                overlay_age: Duration::from_millis(*dice.pick(&[300, 1000, 5000])),
+                overlay_age: Duration::from_millis(*rng.pick(&[300, 1000, 5000])),
             },
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
         };
-        scenario.draw_ring(dice);
-        scenario.draw_log(dice);
-        scenario.suit(profile, dice);
-        scenario.locks = Plan::draw(dice, profile);
-        scenario.txns = txns::Plan::draw(dice, profile);
+        scenario.draw_ring(rng);
+        scenario.draw_log(rng);
+        scenario.apply_profile(profile, rng);
+        scenario.locks = Plan::draw(rng, profile);
+        scenario.txns = txns::Plan::draw(rng, profile);
         scenario
     }
 
-    /// A store of so many partitions that an operator makes and changes, of not more processes than this, while everything may
-    /// go wrong: seldom enough that the operator gets somewhere.
-    pub fn operated(dice: &mut Dice, partitions: u32, slots: usize) -> Self {
-        let mut scenario = Self::draw(dice, Profile::General);
+    /// Draws a scenario for a store that the real operator manages, with up to `slots` members. Faults are rare enough
+    /// for the operator to make progress.
+    pub fn operated(rng: &mut Rng, partitions: u32, slots: usize) -> Self {
+        let mut scenario = Self::draw(rng, Profile::General);
         scenario.faults.extend([(2, Kind::CrashMapLeader), (3, Kind::HitMovingLeader)]);
         Self {
-            is_unmade: true,
+            needs_bootstrap: true,
             members: 3,
             spares: 0,
             replacements: slots - 3,
@@ -299,10 +276,10 @@ impl Scenario {
             replication: 3,
             partitions,
             faulty_us: u64::MAX,
-            fault_gap_us: 500 * MILLI..=*dice.pick(&[3, 10]) * SECOND,
+            fault_gap_us: 500 * MILLI..=*rng.pick(&[3, 10]) * SECOND,
             map_write_us: 500..=20 * MILLI,
-            latency_us: (50, *dice.pick(&[500, 5000])),
-            think_us: 10 * MILLI..=*dice.pick(&[50, 300]) * MILLI,
+            latency_us: (50, *rng.pick(&[500, 5000])),
+            think_us: 10 * MILLI..=*rng.pick(&[50, 300]) * MILLI,
             crash_after_election: 0,
             check_every: 8,
             locks: Plan::NONE,
@@ -311,11 +288,11 @@ impl Scenario {
         }
     }
 
-    /// A store of this size as people run it, to which nothing happens.
+    /// Returns a scenario with realistic settings and no faults.
     pub fn quiet(members: usize) -> Self {
         Self {
             members,
-            is_unmade: false,
+            needs_bootstrap: false,
             spares: 0,
             replacements: 0,
             zones: 0,
@@ -356,31 +333,31 @@ impl Scenario {
     }
 
     /// In many runs logs keep little or nothing, so that followers that lag need snapshots.
-    fn draw_log(&mut self, dice: &mut Dice) {
+    fn draw_log(&mut self, rng: &mut Rng) {
         let default = LogBudget::default();
-        let everyone_bytes = *dice.pick(&[default.everyone_bytes, 16 << 10, 0]);
-        let needed_bytes = *dice.pick(&[default.needed_bytes, 4 << 10, 0]);
+        let everyone_bytes = *rng.pick(&[default.everyone_bytes, 16 << 10, 0]);
+        let needed_bytes = *rng.pick(&[default.needed_bytes, 4 << 10, 0]);
         self.log_budget = LogBudget { everyone_bytes, needed_bytes };
     }
 
-    /// Half of the runs leave the ring as it is: what goes wrong there has nothing to do with its changes.
-    fn draw_ring(&mut self, dice: &mut Dice) {
-        if dice.chance(500) {
+    /// Half of the runs never change the ring, so their failures cannot be caused by moves.
+    fn draw_ring(&mut self, rng: &mut Rng) {
+        if rng.chance(500) {
             return;
         }
-        self.spares = *dice.pick(&[1, 2, 3]);
+        self.spares = *rng.pick(&[1, 2, 3]);
         self.replacements = if self.replication >= 3 { 3 } else { 0 };
-        self.zones = *dice.pick(&[0, 0, 2, 3]);
-        self.command_gap_us = Some(50 * MILLI..=*dice.pick(&[500, 2000, 5000]) * MILLI);
+        self.zones = *rng.pick(&[0, 0, 2, 3]);
+        self.command_gap_us = Some(50 * MILLI..=*rng.pick(&[500, 2000, 5000]) * MILLI);
         self.faults.extend([(2, Kind::CrashMapLeader), (3, Kind::HitMovingLeader), (1, Kind::LoseVolume)]);
     }
 
-    /// All members that there can ever be.
+    /// Returns the maximum number of members in the run.
     pub fn slots(&self) -> usize {
         self.members + self.spares + self.replacements
     }
 
-    fn suit(&mut self, profile: Profile, dice: &mut Dice) {
+    fn apply_profile(&mut self, profile: Profile, rng: &mut Rng) {
         if profile != Profile::General {
             self.members = 3;
             self.replication = 3;
@@ -403,14 +380,14 @@ impl Scenario {
                 self.think_us = MILLI..=20 * MILLI;
             }
             Profile::Leases => {
-                self.faults = vec![(6, Kind::Pause), (2, Kind::CutOneWay), (1, Kind::Weather), (1, Kind::Cut)];
+                self.faults = vec![(6, Kind::Pause), (2, Kind::CutOneWay), (1, Kind::MessageFaults), (1, Kind::Cut)];
                 self.faults.push((3, Kind::Suspend));
                 self.fault_gap_us = 200 * MILLI..=1500 * MILLI;
                 self.faulty_us = 60 * SECOND;
-                // Long enough for another to be elected and to answer a write.
+                // Long enough for a new leader to be elected and acknowledge a write.
                 self.pause_us = 900 * MILLI..=1800 * MILLI;
                 self.lag_us = 50 * MILLI;
-                // Heartbeats are under way for long enough that many pauses begin before their answers come.
+                // With this latency, many pauses start while a heartbeat is in flight.
                 self.latency_us = (MILLI, 20 * MILLI);
                 self.think_us = MILLI..=20 * MILLI;
                 self.clients = 8;
@@ -425,11 +402,11 @@ impl Scenario {
                 self.partitions = 4;
                 self.clients = 8;
                 self.keys = 12;
-                // Few writes: whoever is cut off must not fall behind, or it can't be elected.
+                // Few writes, because an isolated replica that falls behind cannot be elected.
                 self.mix = Mix { read: 300, put: 2, ..Mix::default() };
             }
             Profile::Answers => {
-                // Those without a replica send everything on, from their first moment.
+                // Members without a replica forward all requests as soon as they start.
                 self.members = 5;
                 self.forward = 1000;
                 self.faults = vec![(6, Kind::Crash), (2, Kind::SlowDisk), (1, Kind::CutPair)];
@@ -440,57 +417,57 @@ impl Scenario {
                 self.clients = 8;
                 self.idempotent = 0;
             }
-            Profile::Elections | Profile::SlowDisks | Profile::Checkpoints => self.suit_disks(profile),
-            Profile::Locks => self.suit_locks(dice),
-            Profile::Transactions => self.suit_transactions(dice),
-            _ => self.suit_rings(profile),
+            Profile::Elections | Profile::SlowDisks | Profile::Checkpoints => self.tune_disks(profile),
+            Profile::Locks => self.tune_locks(rng),
+            Profile::Transactions => self.tune_transactions(rng),
+            _ => self.tune_rings(profile),
         }
     }
 
-    /// Everything may go wrong, but not all the time: what is to be seen takes some seconds.
-    fn suit_locks(&mut self, dice: &mut Dice) {
+    /// Enables all faults, with gaps long enough for leases and waits of several seconds.
+    fn tune_locks(&mut self, rng: &mut Rng) {
         self.faulty_us = 40 * SECOND;
         self.clients = 2;
         self.keys = 4;
         self.partitions = 2;
-        self.forward = *dice.pick(&[0, 1000]);
+        self.forward = *rng.pick(&[0, 1000]);
         self.idempotent = 0;
-        self.faults = Kind::draw(dice);
+        self.faults = Kind::draw(rng);
         self.faults.extend([(4, Kind::Crash), (1, Kind::CrashOfAll), (2, Kind::Pause)]);
         self.fault_gap_us = 200 * MILLI..=2500 * MILLI;
         self.down_us = MILLI..=800 * MILLI;
         self.pause_us = 50 * MILLI..=1800 * MILLI;
-        if dice.chance(500) {
+        if rng.chance(500) {
             self.spares = 1;
             self.command_gap_us = Some(500 * MILLI..=3000 * MILLI);
             self.faults.extend([(1, Kind::CrashMapLeader), (2, Kind::HitMovingLeader)]);
         }
     }
 
-    /// Everything may go wrong, and often enough that coordinators die and are cut off in between.
-    fn suit_transactions(&mut self, dice: &mut Dice) {
+    /// Enables all faults, often enough to interrupt coordinators.
+    fn tune_transactions(&mut self, rng: &mut Rng) {
         self.faulty_us = 25 * SECOND;
-        self.members = *dice.pick(&[3, 5]);
+        self.members = *rng.pick(&[3, 5]);
         self.clients = 2;
         self.keys = 4;
         self.partitions = 4;
         self.limits.overlay_bytes = self.limits.overlay_bytes.max(16 << 10);
-        self.forward = *dice.pick(&[0, 1000]);
+        self.forward = *rng.pick(&[0, 1000]);
         self.idempotent = 100;
-        self.latency_us = *dice.pick(&[(50, 500), (1000, 10_000)]);
-        self.faults = Kind::draw(dice);
+        self.latency_us = *rng.pick(&[(50, 500), (1000, 10_000)]);
+        self.faults = Kind::draw(rng);
         self.faults.extend([(6, Kind::Crash), (1, Kind::CrashOfAll), (2, Kind::Pause), (2, Kind::CutPair)]);
         self.fault_gap_us = 100 * MILLI..=1500 * MILLI;
         self.down_us = MILLI..=800 * MILLI;
         self.pause_us = 50 * MILLI..=1800 * MILLI;
-        if dice.chance(500) {
+        if rng.chance(500) {
             self.spares = 1;
             self.command_gap_us = Some(500 * MILLI..=3000 * MILLI);
             self.faults.extend([(1, Kind::CrashMapLeader), (2, Kind::HitMovingLeader)]);
         }
     }
 
-    fn suit_rings(&mut self, profile: Profile) {
+    fn tune_rings(&mut self, profile: Profile) {
         self.faulty_us = 30 * SECOND;
         self.fault_gap_us = 50 * MILLI..=1000 * MILLI;
         self.down_us = MILLI..=1000 * MILLI;
@@ -504,7 +481,7 @@ impl Scenario {
         match profile {
             Profile::Rings => {
                 self.spares = 3;
-                self.faults.extend([(2, Kind::Weather), (1, Kind::CrashMapLeader), (1, Kind::CrashOfAll)]);
+                self.faults.extend([(2, Kind::MessageFaults), (1, Kind::CrashMapLeader), (1, Kind::CrashOfAll)]);
             }
             Profile::Turns => {
                 self.spares = 1;
@@ -512,7 +489,7 @@ impl Scenario {
                 self.keys = 4;
                 self.commands = Commands { exchange: 10, drain: 3, undrain: 5, back: 4, ..Commands::NONE };
                 self.command_gap_us = Some(300 * MILLI..=1500 * MILLI);
-                self.faults.extend([(6, Kind::CutPair), (2, Kind::Weather), (4, Kind::SlowDisk)]);
+                self.faults.extend([(6, Kind::CutPair), (2, Kind::MessageFaults), (4, Kind::SlowDisk)]);
             }
             Profile::LateMaps => {
                 self.spares = 1;
@@ -520,7 +497,7 @@ impl Scenario {
                 self.keys = 4;
                 self.map_write_us = MILLI..=3000 * MILLI;
                 self.faulty_us = 60 * SECOND;
-                // What begins is often taken back before all have followed.
+                // Often revert a change before all members have adopted it.
                 self.commands = Commands { join: 4, exchange: 6, drain: 6, undrain: 8, back: 6, ..Commands::NONE };
                 self.command_gap_us = Some(200 * MILLI..=1500 * MILLI);
                 self.fault_gap_us = 50 * MILLI..=600 * MILLI;
@@ -561,7 +538,7 @@ impl Scenario {
         }
     }
 
-    fn suit_disks(&mut self, profile: Profile) {
+    fn tune_disks(&mut self, profile: Profile) {
         match profile {
             Profile::Elections => {
                 self.faulty_us = 60 * SECOND;
@@ -606,8 +583,8 @@ impl Commands {
 }
 
 impl Mix {
-    fn draw(dice: &mut Dice) -> Self {
-        let mut weight = |most: u64| u32::try_from(dice.within(0..=most)).expect("small");
+    fn draw(rng: &mut Rng) -> Self {
+        let mut weight = |most: u64| u32::try_from(rng.within(0..=most)).expect("in range");
         Self {
             read: 20 + weight(20),
             quorum: weight(10),
@@ -625,7 +602,7 @@ impl Mix {
 }
 
 impl Kind {
-    fn draw(dice: &mut Dice) -> Vec<(u32, Self)> {
+    fn draw(rng: &mut Rng) -> Vec<(u32, Self)> {
         let all = [
             (4, Self::Crash),
             (3, Self::CrashInDiskOperation),
@@ -636,18 +613,18 @@ impl Kind {
             (2, Self::CutPair),
             (3, Self::CutOneWay),
             (1, Self::Bounce),
-            (4, Self::Weather),
+            (4, Self::MessageFaults),
             (2, Self::SlowDisk),
             (1, Self::DiskFull),
             (1, Self::FailedSync),
             (2, Self::ClockRate),
         ];
-        all.into_iter().filter(|_| dice.chance(650)).collect()
+        all.into_iter().filter(|_| rng.chance(650)).collect()
     }
 }
 
 impl Profile {
-    /// All of them.
+    /// All variants of [`Profile`].
     pub const ALL: [Self; 17] = [
         Self::General,
         Self::Crashes,

@@ -1,11 +1,11 @@
-//! Many seeds at once: each runs by itself, so they share nothing but the processors.
+//! Runs independent seeds in parallel.
 
 use std::num::NonZero;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-/// What `run` gives for each seed from 1 up to `seeds`, in the order of the seeds. As many run at a time as there are processors.
+/// Calls `run` for seeds 1 to `seeds`, with one thread per CPU. Returns the results in seed order.
 pub fn each<T: Send>(seeds: u64, run: impl Fn(u64) -> T + Sync) -> Vec<T> {
     let (next, ended) = (AtomicU64::new(1), Mutex::new(Vec::new()));
     thread::scope(|scope| {
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_seed_runs_once_and_what_it_gives_stands_at_its_place() {
+    fn returns_one_result_per_seed_in_order() {
         assert_eq!(each(100, |seed| seed * 2), (1..=100).map(|seed| seed * 2).collect::<Vec<u64>>());
         assert!(each(0, |seed| seed).is_empty());
     }

@@ -1,10 +1,10 @@
-//! What happened, line by line. The same seed gives the same bytes.
+//! The event log of a run. The same seed always produces the same bytes.
 
 use std::fmt::{self, Write as _};
 
 use sha2::{Digest, Sha256};
 
-/// What happened in one run.
+/// A text log with virtual timestamps.
 #[derive(Debug, Default)]
 pub struct Trace {
     text: String,
@@ -12,21 +12,21 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// One that keeps nothing.
+    /// Creates a trace that discards all lines.
     pub fn silent() -> Self {
         Self { text: String::new(), silent: true }
     }
 
-    /// Adds a line about what happens at this time (in microseconds).
+    /// Appends a line with the timestamp `now`, in microseconds.
     pub fn record(&mut self, now: u64, what: fmt::Arguments<'_>) {
         if self.silent {
             return;
         }
         let written = writeln!(self.text, "{:>3}.{:06} {what}", now / 1_000_000, now % 1_000_000);
-        written.expect("a string takes any text");
+        written.expect("writing to a String cannot fail");
     }
 
-    /// All lines.
+    /// Returns the complete log.
     pub fn text(&self) -> &str {
         &self.text
     }

@@ -1,9 +1,9 @@
-//! What members have had to do, counted: how much work an operation is does not depend on the machine that counts.
+//! Counters of the members' work, which measure cost independently of the machine.
 
 use std::fmt;
 use std::ops::Sub;
 
-/// What members have had to do.
+/// The total work of all members.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Work {
     /// Rounds of lanes.
@@ -16,29 +16,23 @@ pub struct Work {
     pub frame_bytes: u64,
     /// Syncs of the WAL.
     pub syncs: u64,
-    /// Bytes written to disks: the WAL, and what checkpoints write.
+    /// Bytes written by the WAL and by checkpoints.
     pub disk_bytes: u64,
 }
 
-/// [`Work`] for each operation.
+/// Average [`Work`] per operation.
 #[derive(Debug, Clone, Copy)]
 pub struct PerOperation {
-    /// Rounds of lanes.
     pub rounds: f64,
-    /// Messages between replicas.
     pub messages: f64,
-    /// Frames.
     pub frames: f64,
-    /// Bytes of frames.
     pub frame_bytes: f64,
-    /// Syncs of the WAL.
     pub syncs: f64,
-    /// Bytes written to disks.
     pub disk_bytes: f64,
 }
 
 impl Work {
-    /// Shared among so many operations.
+    /// Divides the totals by the number of operations.
     pub fn per(&self, operations: u64) -> PerOperation {
         let share = |work: u64| work as f64 / operations as f64;
         PerOperation {
@@ -55,7 +49,7 @@ impl Work {
 impl Sub for Work {
     type Output = Self;
 
-    /// What was done since `before`.
+    /// Returns the work done since `before`.
     fn sub(self, before: Self) -> Self {
         Self {
             rounds: self.rounds - before.rounds,

@@ -1,13 +1,13 @@
-//! One run: the store, its clients, its network and what goes wrong, from the first start to the last comparison.
+//! The main loop and the phases of one simulated run.
 //!
 //! ```text
-//!  Faulty ──no more faults, all healed──▶ Settling ──every key read and written, clients done──▶ Reading
+//!  Faulty ──all faults end──────────────▶ Settling ──every key read and written, clients done──▶ Reading
 //!                                           │ too long: not live                                   │
 //!                                           ▼                                                      ▼
-//!                                         broken ◀──too long: replicas differ── Converging ◀── every key read again,
-//!                                                   or keep what has expired       │              and put to expire
+//!                                         failed ◀──too long: replicas differ── Converging ◀── every key read again,
+//!                                                   or keep expired keys           │              and put to expire
 //!                                                                                  ▼
-//!                                                                        the history is judged
+//!                                                                        the history is checked
 //! ```
 
 use std::cell::Cell;
@@ -22,175 +22,134 @@ use annulus_core::partition::{Consistency, Outcome, Page};
 use annulus_core::state::State;
 use sha2::{Digest, Sha256};
 
-use super::admin::{ADMIN_CLIENT, AdminAnswer};
+use super::admin::{ADMIN_CLIENT, AdminResponse};
 use super::checks::{self, Monotone, Violation};
 use super::client::{Client, Order, page_contents};
-use super::dice::Dice;
 use super::events::{ClientEvent, Event, Events, NodeEvent};
 use super::faults::{Counters, Fault, FaultEvent};
 use super::history::{History, StaleRead, WriteId};
 use super::lane;
 use super::locks;
-use super::locks::locker::{Locker, Shared};
+use super::locks::lock_client::{LockClient, Shared};
+use super::locks::observations::Observations;
 use super::locks::record::Record;
-use super::locks::sightings::Sightings;
 use super::network::Network;
 use super::node::{CLUSTER, Member};
 use super::operator::{Fences, Goal, Operator, Slot, View};
 use super::ring_checks::{self, Ring};
+use super::rng::Rng;
 use super::scenario::{Profile, Scenario};
 use super::trace::Trace;
 use super::txns;
 use super::txns::record::Record as TxnRecord;
-use super::txns::trader::{self, Trader};
+use super::txns::txn_client::{self, TxnClient};
 use super::work::Work;
 
-/// How long after everything is healed every key must have been read and written, and how long after that all replicas
-/// must be the same, in microseconds.
+/// Time limit for reading and writing every key after the last fault. Also the limit for replicas to converge.
 const SETTLED_WITHIN_US: u64 = 10_000_000;
-/// How long after everything is healed the ring must be as it was asked for last, in microseconds.
+/// Time limit for the ring to reach its goal after the last fault.
 const RING_SETTLED_WITHIN_US: u64 = 60_000_000;
-/// How long after the last client has let go of the locks each of them must have been taken and given back, in
-/// microseconds.
+/// Time limit for acquiring and releasing every lock after the workload has ended.
 const LOCKS_FREED_WITHIN_US: u64 = 30_000_000;
-/// How long after all clients are done nothing of a transaction may be left, in microseconds.
+/// Time limit for all transactions to finish after the workload has ended.
 const TXNS_ENDED_WITHIN_US: u64 = 15_000_000;
-/// How many operators change the ring.
+/// Number of concurrent operators.
 const OPERATORS: usize = 2;
-/// The last write of every key lets it expire after this long.
+/// TTL of the final write to each key.
 const LAST_TTL_MS: u64 = 200;
-/// What the keys of a partition's value records begin with (see `docs/storage.md`).
+/// First key byte of value records (see `docs/storage.md`).
 const VALUE_RECORD: u8 = 1;
-/// What the keys of its locks' records begin with.
+/// First key byte of lock records.
 const LOCK_RECORD: u8 = 5;
-/// How often all replicas are looked at, in microseconds.
+/// Interval between checks of all replicas.
 const PROBE_EVERY_US: u64 = 150_000;
-/// How often it is looked whether the next phase is due, in microseconds.
+/// Interval between checks for the end of a phase.
 const PHASE_EVERY_US: u64 = 50_000;
 
-/// What all parts of a run share.
+/// State shared by all components of a run.
 pub struct Environment {
-    /// The clock and what is still to happen.
     pub events: Events,
-    /// Chance.
-    pub dice: Dice,
-    /// What has happened.
+    pub rng: Rng,
     pub trace: Trace,
-    /// What carries messages.
     pub network: Network,
-    /// What has gone wrong.
     pub counters: Counters,
-    /// What replicas have shown and nobody has judged yet.
+    /// Replica contents that have not been checked yet.
     pub probed: Vec<Probed>,
-    /// Who has been elected (group, term, member) and nobody has taken note yet.
+    /// Elections (group, term, member) that have not been checked yet.
     pub elected: Vec<(GroupId, u64, usize)>,
-    /// Maps that members have applied and nobody has judged yet.
+    /// Applied maps that have not been checked yet.
     pub maps: Vec<Arc<Map>>,
-    /// What an operator was answered and has not taken note of yet.
-    pub answers: Vec<(u64, AdminAnswer)>,
-    /// What members have done.
+    /// Admin responses that the operator has not collected yet.
+    pub responses: Vec<(u64, AdminResponse)>,
     pub work: Work,
 }
 
 impl Environment {
-    /// That of a run that has not begun, and leaves no trace.
-    pub fn new(scenario: &Scenario, dice: Dice) -> Self {
+    /// Creates the initial environment, with tracing disabled.
+    pub fn new(scenario: &Scenario, rng: Rng) -> Self {
         Self {
             events: Events::default(),
             network: Network::new(scenario.latency_us),
-            dice,
+            rng,
             trace: Trace::silent(),
             counters: Counters::default(),
             probed: Vec::new(),
             elected: Vec::new(),
             maps: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             work: Work::default(),
         }
     }
 }
 
-/// What one replica has.
+/// The result of scanning one replica.
 #[derive(Debug)]
 pub struct Probed {
-    /// Its member.
     pub member: usize,
-    /// Which of its processes, and which of that one's replicas.
+    /// Identifies the member's process, and the replica within that process.
     pub life: (u64, u64),
-    /// Its group.
     pub group: GroupId,
-    /// Some of what it has.
-    pub has: Has,
+    pub contents: Contents,
 }
 
-/// Some of what a replica has.
+/// All keys or all locks of a replica.
 #[derive(Debug)]
-pub enum Has {
-    /// All its keys.
+pub enum Contents {
     Keys(Page),
-    /// All its locks.
     Locks(Vec<LockView>),
 }
 
-/// What a run has shown to be broken.
+/// The reason for a failed run.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
-    /// A check found it.
+pub enum RunError {
     #[error(transparent)]
     Check(#[from] Violation),
-    /// A check of the ring found it.
     #[error(transparent)]
     Ring(#[from] ring_checks::Violation),
-    /// A check of the locks found it.
     #[error(transparent)]
     Locks(#[from] locks::checks::Violation),
-    /// A check of the transactions found it.
     #[error(transparent)]
     Txns(#[from] txns::checks::Violation),
-    /// The ring was not as it was asked for.
-    #[error("{0} s after everything was healed the ring was not as it was asked for: {1}")]
+    #[error("the ring had not settled {0} s after the last fault: {1}")]
     RingNotSettled(u64, String),
-    /// A member could not go on.
     #[error("member {member} stopped: {}", chain(source))]
-    Stopped {
-        /// The member.
-        member: usize,
-        /// Why.
-        source: lane::Error,
-    },
+    Stopped { member: usize, source: lane::Error },
     /// An assertion failed.
     #[error("panicked: {0}")]
     Panicked(String),
-    /// Something cannot be what it is.
+    /// A client received an impossible response.
     #[error("{0}")]
-    Nonsense(&'static str),
-    /// An idempotent write was answered in two ways.
-    #[error("write {write} was answered with {first:?}, and with {second:?} when it was repeated")]
-    RepeatedOtherwise {
-        /// The write.
-        write: WriteId,
-        /// The first answer.
-        first: Outcome,
-        /// The second answer.
-        second: Outcome,
-    },
-    /// Keys could not be read or written although nothing was wrong any more.
-    #[error("{0} s after everything was healed some keys could not be read or written")]
+    BadResponse(&'static str),
+    #[error("write {write} returned {first:?}, but {second:?} when it was repeated")]
+    RepeatDiffers { write: WriteId, first: Outcome, second: Outcome },
+    #[error("some keys were still unavailable {0} s after the last fault")]
     NotLive(u64),
-    /// Locks could not be had although nobody wanted them any more.
-    #[error("{0} s after everybody had let go of the locks not each of them could be taken and given back")]
+    #[error("some locks were still unavailable {0} s after the workload ended")]
     LocksNotFreed(u64),
-    /// Transactions were left open although nobody was at them any more.
-    #[error("{0} s after all clients were done transactions were left: {1}")]
+    #[error("transactions were still open {0} s after the workload ended: {1}")]
     TxnsNotEnded(u64, String),
-    /// Replicas of one group stayed different, or kept keys that should have expired.
-    #[error("the replicas of {group} stay different, or keep what has expired: {replicas}")]
-    Different {
-        /// The group.
-        group: GroupId,
-        /// What each has.
-        replicas: String,
-    },
+    #[error("the replicas of {group} did not converge, or kept expired data: {replicas}")]
+    Different { group: GroupId, replicas: String },
 }
 
 fn chain(error: &lane::Error) -> String {
@@ -203,20 +162,19 @@ fn chain(error: &lane::Error) -> String {
     text
 }
 
-/// What a run has given.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// Everything that happened.
     pub trace: Trace,
-    /// What went wrong on purpose.
+    /// Injected faults.
     pub counters: Counters,
-    /// How many reads and writes were answered.
+    /// Number of completed client operations.
     pub answered: usize,
-    /// What was broken, if anything was.
-    pub broken: Option<Broken>,
+    /// `None` if the run passed.
+    pub failure: Option<RunError>,
 }
 
-/// Where a run is.
+/// The phases in the module's diagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Faulty,
@@ -225,7 +183,7 @@ pub(super) enum Phase {
     Converging,
 }
 
-/// One run.
+/// The complete state of a run.
 pub(super) struct World {
     pub(super) scenario: Scenario,
     /// The first map.
@@ -238,43 +196,43 @@ pub(super) struct World {
     pub(super) members: Vec<Member>,
     clients: Vec<Client>,
     operators: Vec<Operator>,
-    lockers: Vec<Locker>,
-    pub(super) traders: Vec<Trader>,
+    lock_clients: Vec<LockClient>,
+    pub(super) txn_clients: Vec<TxnClient>,
     fences: Fences,
     ring: Ring,
     history: History,
     monotone: Monotone,
     locks: Record,
-    sightings: Sightings,
+    observations: Observations,
     pub(super) txns: TxnRecord,
-    /// By when nothing of a transaction may be left.
+    /// Deadline for all transactions to finish.
     txns_end: u64,
     pub(super) phase: Phase,
     pub(super) phase_ends: u64,
-    /// By when the ring must be as it was asked for last.
+    /// Deadline for the ring to reach its goal.
     ring_ends: u64,
-    /// Which members were last seen to lead groups in joint configurations.
+    /// The members that were last seen leading a group in a joint configuration.
     pub(super) joint: BTreeSet<(usize, GroupId)>,
 }
 
 /// Runs one seed to its end.
 pub fn run(seed: u64, profile: Profile) -> Report {
-    let mut dice = Dice::new(seed);
-    let scenario = Scenario::draw(&mut dice, profile);
-    let mut world = World::new(format_args!("seed {seed}, {profile:?}"), scenario, dice);
-    let ended = guarded(|| world.run());
+    let mut rng = Rng::new(seed);
+    let scenario = Scenario::draw(&mut rng, profile);
+    let mut world = World::new(format_args!("seed {seed}, {profile:?}"), scenario, rng);
+    let ended = catch_panic(|| world.run());
     world.report(ended.err())
 }
 
-/// Takes a panic for what is broken.
-pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, Broken>) -> Result<T, Broken> {
+/// Runs `work`, and converts a panic into an error.
+pub(super) fn catch_panic<T>(work: impl FnOnce() -> Result<T, RunError>) -> Result<T, RunError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        Err(Broken::Panicked(text.unwrap_or("with something that is no text").to_owned()))
+        Err(RunError::Panicked(text.unwrap_or("non-string panic payload").to_owned()))
     })
 }
 
-/// What a member would be in the map.
+/// Returns a member's entry for the member list.
 fn desired(member: &Member, scenario: &Scenario) -> Desired {
     let index = member.index;
     Desired {
@@ -296,39 +254,39 @@ pub(super) fn first_map(scenario: &Scenario, members: &[Member]) -> Arc<Map> {
         MapMember { id, name, zone, weight, state, client_address, peer_address, admin_address }
     });
     let map = Map::bootstrap(CLUSTER, scenario.partitions, scenario.replication, named.collect());
-    let mut map = map.expect("the scenario makes sense");
+    let mut map = map.expect("the scenario is valid");
     map.check();
-    if scenario.is_unmade {
-        // Only how many partitions there are is known: that of the store is newer.
+    if scenario.needs_bootstrap {
+        // This map only provides the number of partitions. Any real map supersedes it.
         map.epoch = 0;
     }
     Arc::new(map)
 }
 
-/// The number of a member in the simulator.
+/// Returns the index of the member with this id.
 pub fn members_index(member: MemberId) -> usize {
     usize::try_from(member.get() - 1).expect("few members")
 }
 
 impl World {
-    pub(super) fn new(title: std::fmt::Arguments<'_>, scenario: Scenario, mut dice: Dice) -> Self {
+    pub(super) fn new(title: std::fmt::Arguments<'_>, scenario: Scenario, mut rng: Rng) -> Self {
         let members: Vec<Member> = (0..scenario.slots()).map(|index| Member::new(index, &scenario)).collect();
         let map = first_map(&scenario, &members);
-        // The last client does only as it is told.
-        let clients = (0..=scenario.clients).map(|number| Client::new(number, scenario.keys, dice.fork())).collect();
+        // The last client of each kind runs only prescribed operations.
+        let clients = (0..=scenario.clients).map(|number| Client::new(number, scenario.keys, rng.fork())).collect();
         let operators = 0..if scenario.command_gap_us.is_some() { OPERATORS } else { 0 };
         let operators: Vec<Operator> =
-            operators.map(|number| Operator::new(scenario.clients + 1 + number, dice.fork())).collect();
-        // As with the clients, the last does only as it is told.
+            operators.map(|number| Operator::new(scenario.clients + 1 + number, rng.fork())).collect();
         let first = scenario.clients + 1 + operators.len();
-        let lockers = first..if scenario.locks.lockers == 0 { first } else { first + scenario.locks.lockers + 1 };
-        let lockers: Vec<Locker> = lockers.map(|number| Locker::new(number, dice.fork())).collect();
-        // And so with these.
-        let first = first + lockers.len();
-        let traders = first..if scenario.txns.traders == 0 { first } else { first + scenario.txns.traders + 1 };
-        let traders = traders.map(|number| Trader::new(number, &scenario, dice.fork())).collect();
+        let lock_clients =
+            first..if scenario.locks.lock_clients == 0 { first } else { first + scenario.locks.lock_clients + 1 };
+        let lock_clients: Vec<LockClient> = lock_clients.map(|number| LockClient::new(number, rng.fork())).collect();
+        let first = first + lock_clients.len();
+        let txn_clients =
+            first..if scenario.txns.txn_clients == 0 { first } else { first + scenario.txns.txn_clients + 1 };
+        let txn_clients = txn_clients.map(|number| TxnClient::new(number, &scenario, rng.fork())).collect();
         let txns = TxnRecord { accounts: scenario.txns.accounts, ..TxnRecord::default() };
-        let mut env = Environment { trace: Trace::default(), ..Environment::new(&scenario, dice) };
+        let mut env = Environment { trace: Trace::default(), ..Environment::new(&scenario, rng) };
         env.trace.record(0, format_args!("{title}: {scenario:?}"));
         Self {
             phase_ends: scenario.faulty_us,
@@ -340,8 +298,8 @@ impl World {
             members,
             clients,
             operators,
-            lockers,
-            traders,
+            lock_clients,
+            txn_clients,
             fences: Fences::default(),
             ring: Ring::default(),
             ring_ends: 0,
@@ -349,35 +307,35 @@ impl World {
             history: History::default(),
             monotone: Monotone::default(),
             locks: Record::default(),
-            sightings: Sightings::default(),
+            observations: Observations::default(),
             txns,
             txns_end: 0,
             phase: Phase::Faulty,
         }
     }
 
-    fn run(&mut self) -> Result<(), Broken> {
-        self.set_out()?;
+    fn run(&mut self) -> Result<(), RunError> {
+        self.initialize()?;
         while let Some(event) = self.env.events.pop() {
             if self.handle(event)? {
-                return self.judge();
+                return self.check_history();
             }
         }
         unreachable!("ticks never end")
     }
 
-    /// What was found.
-    pub(super) fn report(mut self, broken: Option<Broken>) -> Report {
-        if let Some(broken) = &broken {
-            self.env.trace.record(self.env.events.now(), format_args!("BROKEN: {broken}"));
+    /// Ends the run and builds its report.
+    pub(super) fn report(mut self, failure: Option<RunError>) -> Report {
+        if let Some(failure) = &failure {
+            self.env.trace.record(self.env.events.now(), format_args!("BROKEN: {failure}"));
         }
         let answered = self.history.reads.len() + self.history.writes.iter().filter(|w| w.answer.is_some()).count();
         let answered = answered + self.locks.answered() + self.txns.answered();
-        Report { trace: self.env.trace, counters: self.env.counters, answered, broken }
+        Report { trace: self.env.trace, counters: self.env.counters, answered, failure }
     }
 
-    /// Starts the members, and lets clients, faults and checks begin.
-    pub(super) fn set_out(&mut self) -> Result<(), Broken> {
+    /// Starts the members, and schedules the first client, fault and check events.
+    pub(super) fn initialize(&mut self) -> Result<(), RunError> {
         for member in 0..self.members.len() {
             self.start(member)?;
         }
@@ -390,14 +348,14 @@ impl World {
             let client = orders + 1 + operator;
             self.env.events.after(1_000_000, Event::Client { client, what: ClientEvent::Next });
         }
-        if let Some(last) = self.lockers.last_mut() {
+        if let Some(last) = self.lock_clients.last_mut() {
             last.free = false;
         }
         let first = orders + 1 + self.operators.len();
-        if let Some(last) = self.traders.last_mut() {
+        if let Some(last) = self.txn_clients.last_mut() {
             last.free = false;
         }
-        for client in first..first + self.lockers.len() + self.traders.len() {
+        for client in first..first + self.lock_clients.len() + self.txn_clients.len() {
             self.env.events.after(300_000, Event::Client { client, what: ClientEvent::Next });
         }
         self.env.events.after(500_000, Event::Fault(FaultEvent::Draw));
@@ -406,26 +364,26 @@ impl World {
         Ok(())
     }
 
-    /// Judges everything that clients were told.
-    pub(super) fn judge(&mut self) -> Result<(), Broken> {
-        let found = locks::checks::places_found_again(&self.locks, &self.sightings);
+    /// Checks the histories of keys, locks and transactions.
+    pub(super) fn check_history(&mut self) -> Result<(), RunError> {
+        let found = locks::checks::places_found_again(&self.locks, &self.observations);
         self.env.counters.add(Fault::PlaceFoundAgain, found);
         let versions = checks::check_history(&self.history, self.scenario.keys)?;
-        locks::checks::check(&self.locks, &self.sightings, &self.history, &versions, &self.map)?;
+        locks::checks::check(&self.locks, &self.observations, &self.history, &versions, &self.map)?;
         txns::checks::check(&self.txns)?;
         Ok(txns::checks::check_keys(&self.txns, &versions)?)
     }
 
-    /// Lets one thing happen. Returns whether it was the last.
-    pub(super) fn handle(&mut self, event: Event) -> Result<bool, Broken> {
+    /// Handles one event. Returns whether the run is over.
+    pub(super) fn handle(&mut self, event: Event) -> Result<bool, RunError> {
         match event {
             Event::Node { member, life, what } => self.node_event(member, life, what)?,
             Event::Client { client: ADMIN_CLIENT, what } => {
-                if let ClientEvent::Answer { attempt, reply } = what {
-                    self.env.answers.push((attempt, AdminAnswer::Reply(reply)));
+                if let ClientEvent::Response { attempt, reply } = what {
+                    self.env.responses.push((attempt, AdminResponse::Reply(reply)));
                 }
             }
-            Event::Admin { number, answer } => self.env.answers.push((number, answer)),
+            Event::Admin { number, answer } => self.env.responses.push((number, answer)),
             Event::Client { client, what } if client >= self.clients.len() + self.operators.len() => {
                 self.user_event(client - self.clients.len() - self.operators.len(), what)?;
             }
@@ -452,7 +410,7 @@ impl World {
         Ok(false)
     }
 
-    fn node_event(&mut self, index: usize, life: Option<u64>, what: NodeEvent) -> Result<(), Broken> {
+    fn node_event(&mut self, index: usize, life: Option<u64>, what: NodeEvent) -> Result<(), RunError> {
         let now = self.env.events.now();
         let member = &mut self.members[index];
         if member.process.is_none() || life.is_some_and(|life| life != member.life) {
@@ -464,8 +422,8 @@ impl World {
                 NodeEvent::Request(_) => self.scenario.slots(),
                 _ => index,
             };
-            // What waits is read one after the other, from each source at its own pace.
-            member.source_lag_us[source] += self.env.dice.below(300);
+            // After a pause, the backlog of each source is processed in order, at its own pace.
+            member.source_lag_us[source] += self.env.rng.below(300);
             let delay = member.paused_until - now + member.source_lag_us[source];
             self.env.events.after(delay, Event::Node { member: index, life, what });
             return Ok(());
@@ -474,20 +432,20 @@ impl World {
         self.after_disk_work(index, result)?;
         self.end_if_too_old(index);
         self.silence_in_joint(index);
-        self.judge_ring()?;
+        self.check_ring()?;
         self.ring.check_configurations(&self.members[index], &self.map)?;
-        self.judge_probed()
+        self.check_probed()
     }
 
-    /// One of the operators does something, by the map of some member.
-    fn operator_event(&mut self, client: usize, what: ClientEvent) -> Result<(), Broken> {
+    /// Passes an event to an operator, sometimes with an outdated map.
+    fn operator_event(&mut self, client: usize, what: ClientEvent) -> Result<(), RunError> {
         let slots = self.slots();
         let operator = &mut self.operators[client - self.clients.len()];
         if self.phase == Phase::Faulty {
             let known = self.members.iter().filter_map(|member| member.process.as_ref()?.map.clone());
             let known: Vec<Arc<Map>> = known.collect();
-            let is_old = !known.is_empty() && self.env.dice.chance(300);
-            let map = if is_old { Arc::clone(self.env.dice.pick(&known)) } else { Arc::clone(&self.map) };
+            let is_old = !known.is_empty() && self.env.rng.chance(300);
+            let map = if is_old { Arc::clone(self.env.rng.pick(&known)) } else { Arc::clone(&self.map) };
             let view = View { scenario: &self.scenario, map: &map, slots: &slots };
             operator.handle(what, &view, &mut self.fences, &mut self.env)?;
         } else if client == self.clients.len() {
@@ -497,32 +455,33 @@ impl World {
         Ok(())
     }
 
-    /// One of the clients that use locks or transactions does something.
-    fn user_event(&mut self, number: usize, what: ClientEvent) -> Result<(), Broken> {
+    /// Passes an event to a lock client or a transaction client.
+    fn user_event(&mut self, number: usize, what: ClientEvent) -> Result<(), RunError> {
         let Self { scenario, map, locks, txns, history, env, .. } = self;
-        if let Some(number) = number.checked_sub(self.lockers.len()) {
+        if let Some(number) = number.checked_sub(self.lock_clients.len()) {
             let record = txns;
-            return self.traders[number].handle(what, &mut trader::Shared { scenario, map, record, history, env });
+            return self.txn_clients[number]
+                .handle(what, &mut txn_client::Shared { scenario, map, record, history, env });
         }
-        self.lockers[number].handle(what, &mut Shared { scenario, map, record: locks, history, env })
+        self.lock_clients[number].handle(what, &mut Shared { scenario, map, record: locks, history, env })
     }
 
     /// The number of the first client that uses transactions.
-    pub(super) fn first_trader(&self) -> usize {
-        self.clients.len() + self.operators.len() + self.lockers.len()
+    pub(super) fn first_txn_client(&self) -> usize {
+        self.clients.len() + self.operators.len() + self.lock_clients.len()
     }
 
     fn slots(&self) -> Vec<Slot> {
-        let born = self.members.iter().filter(|member| member.born);
+        let created = self.members.iter().filter(|member| member.created);
         let slot = |member: &Member| Slot {
             index: member.index,
             desired: desired(member, &self.scenario),
-            is_fit: !member.gone && !member.replaced,
+            is_usable: !member.gone && !member.replaced,
         };
-        born.map(slot).collect()
+        created.map(slot).collect()
     }
 
-    fn judge_ring(&mut self) -> Result<(), Broken> {
+    fn check_ring(&mut self) -> Result<(), RunError> {
         for map in std::mem::take(&mut self.env.maps) {
             self.ring.observe(&map, &mut self.env.counters)?;
             self.check_level(&map)?;
@@ -541,13 +500,13 @@ impl World {
         Ok(())
     }
 
-    fn judge_probed(&mut self) -> Result<(), Broken> {
+    fn check_probed(&mut self) -> Result<(), RunError> {
         let now = self.env.events.now();
-        for Probed { member, life, group, has } in std::mem::take(&mut self.env.probed) {
-            let page = match has {
-                Has::Keys(page) => page,
-                Has::Locks(views) => {
-                    views.iter().try_for_each(|view| self.sightings.observe(now, member, life, view))?;
+        for Probed { member, life, group, contents } in std::mem::take(&mut self.env.probed) {
+            let page = match contents {
+                Contents::Keys(page) => page,
+                Contents::Locks(views) => {
+                    views.iter().try_for_each(|view| self.observations.observe(now, member, life, view))?;
                     continue;
                 }
             };
@@ -565,32 +524,33 @@ impl World {
         if unsettled.is_some() || self.planned.get() == Some(self.map.epoch) {
             return unsettled;
         }
-        let otherwise = ring_checks::planned_otherwise(&self.map);
+        let otherwise = ring_checks::planner_diff(&self.map);
         self.planned.set(otherwise.is_none().then_some(self.map.epoch));
         otherwise
     }
 
-    /// What is not yet as it was asked for, if anything is.
+    /// Returns the reason why the ring has not reached its goal, if any.
     fn ring_unsettled(&self) -> Option<String> {
         let level = self.level_unsettled();
         if level.is_some() {
             return level;
         }
         let operator = self.operators.first()?;
-        let asking = (!operator.has_arrived(&self.map)).then(|| format!("map {} is not the goal", self.map.epoch));
-        let unsettled = asking.or_else(|| self.unsettled());
+        let off_goal =
+            (!operator.has_reached_goal(&self.map)).then(|| format!("map {} is not the goal", self.map.epoch));
+        let unsettled = off_goal.or_else(|| self.unsettled());
         unsettled.or_else(|| (!operator.has_read(&self.map)).then(|| "the history was not read".to_owned()))
     }
 
-    /// Goes on to the next phase if it is due. Returns whether there is none any more.
-    fn next_phase(&mut self) -> Result<bool, Broken> {
+    /// Enters the next phase if it is due. Returns whether the run is over.
+    fn next_phase(&mut self) -> Result<bool, RunError> {
         let now = self.env.events.now();
         match self.phase {
             Phase::Faulty if now >= self.phase_ends => {
                 self.heal()?;
                 self.clients.iter_mut().for_each(|client| client.free = false);
-                self.lockers.iter_mut().for_each(|locker| locker.free = false);
-                self.traders.iter_mut().for_each(|trader| trader.free = false);
+                self.lock_clients.iter_mut().for_each(|lock_client| lock_client.free = false);
+                self.txn_clients.iter_mut().for_each(|txn_client| txn_client.free = false);
                 let keys = 0..self.scenario.keys;
                 self.order(keys.flat_map(|key| [Order::Read(key, Consistency::Linearizable), Order::Put(key, None)]));
                 self.set_goal();
@@ -601,7 +561,7 @@ impl World {
                 if let Some(unsettled) = self.ring_unsettled() {
                     let seconds = RING_SETTLED_WITHIN_US / 1_000_000;
                     let late = now >= self.ring_ends;
-                    return if late { Err(Broken::RingNotSettled(seconds, unsettled)) } else { Ok(false) };
+                    return if late { Err(RunError::RingNotSettled(seconds, unsettled)) } else { Ok(false) };
                 }
                 if let Some(history) = self.operators.first().and_then(|operator| operator.history.as_ref()) {
                     ring_checks::check_history(history, &self.map)?;
@@ -611,7 +571,7 @@ impl World {
                 let each = keys.flat_map(|key| reads.map(|consistency| Order::Read(key, consistency)));
                 self.order(each);
                 self.order_locks();
-                self.order_txns(trader::Order::Look);
+                self.order_txns(txn_client::Order::Snapshot);
                 self.enter(Phase::Reading);
                 self.txns_end = now + TXNS_ENDED_WITHIN_US;
                 self.phase_ends = now + LOCKS_FREED_WITHIN_US;
@@ -619,10 +579,10 @@ impl World {
             Phase::Reading if self.are_idle() => {
                 if let Some(left) = self.txns_left() {
                     let seconds = TXNS_ENDED_WITHIN_US / 1_000_000;
-                    return if now >= self.txns_end { Err(Broken::TxnsNotEnded(seconds, left)) } else { Ok(false) };
+                    return if now >= self.txns_end { Err(RunError::TxnsNotEnded(seconds, left)) } else { Ok(false) };
                 }
                 self.check_known()?;
-                self.order_txns(trader::Order::Clear);
+                self.order_txns(txn_client::Order::Clear);
                 self.order((0..self.scenario.keys).map(|key| Order::Put(key, Some(LAST_TTL_MS))));
                 self.enter(Phase::Converging);
             }
@@ -633,24 +593,24 @@ impl World {
             _ if now < self.phase_ends => {}
             Phase::Converging => {
                 if let Some((group, replicas)) = self.differing() {
-                    return Err(Broken::Different { group, replicas });
+                    return Err(RunError::Different { group, replicas });
                 }
-                return Err(Broken::NotLive(SETTLED_WITHIN_US / 1_000_000));
+                return Err(RunError::NotLive(SETTLED_WITHIN_US / 1_000_000));
             }
-            Phase::Reading if !self.lockers.iter().all(Locker::is_idle) => {
-                return Err(Broken::LocksNotFreed(LOCKS_FREED_WITHIN_US / 1_000_000));
+            Phase::Reading if !self.lock_clients.iter().all(LockClient::is_idle) => {
+                return Err(RunError::LocksNotFreed(LOCKS_FREED_WITHIN_US / 1_000_000));
             }
-            _ => return Err(Broken::NotLive(SETTLED_WITHIN_US / 1_000_000)),
+            _ => return Err(RunError::NotLive(SETTLED_WITHIN_US / 1_000_000)),
         }
         Ok(false)
     }
 
-    /// The first operator asks for what the ring is to be in the end.
+    /// Gives the first operator a random final state of the ring.
     fn set_goal(&mut self) {
         let slots = self.slots();
         if let Some(operator) = self.operators.first_mut() {
-            let goal = Goal::draw(&slots, &self.map, &mut self.env.dice);
-            operator.aim(goal, &mut self.fences, &mut self.env);
+            let goal = Goal::draw(&slots, &self.map, &mut self.env.rng);
+            operator.set_goal(goal, &mut self.fences, &mut self.env);
         }
     }
 
@@ -667,27 +627,27 @@ impl World {
         self.env.events.after(1000, Event::Client { client, what: ClientEvent::Next });
     }
 
-    /// Each lock must be to be had, now that nobody wants it any more.
+    /// Makes the last lock client acquire every lock, which must now be available.
     fn order_locks(&mut self) {
-        let client = self.clients.len() + self.operators.len() + self.lockers.len() - 1;
-        if let Some(last) = self.lockers.last_mut() {
+        let client = self.clients.len() + self.operators.len() + self.lock_clients.len() - 1;
+        if let Some(last) = self.lock_clients.last_mut() {
             last.orders.extend(0..self.scenario.locks.locks);
             self.env.events.after(1000, Event::Client { client, what: ClientEvent::Next });
         }
     }
 
     fn are_idle(&self) -> bool {
-        let are_idle = self.clients.iter().all(Client::is_idle) && self.lockers.iter().all(Locker::is_idle);
-        are_idle && self.traders.iter().all(Trader::is_idle)
+        let are_idle = self.clients.iter().all(Client::is_idle) && self.lock_clients.iter().all(LockClient::is_idle);
+        are_idle && self.txn_clients.iter().all(TxnClient::is_idle)
     }
 
     /// A group whose replicas differ or still hold keys or locks, and how.
     fn differing(&self) -> Option<(GroupId, String)> {
-        let digests = |group: GroupId| -> Vec<Option<Digested>> {
+        let digests = |group: GroupId| -> Vec<Option<ReplicaDigest>> {
             let (voters, _) = self.map.group(group).expect("a group of the map");
             voters.iter().map(|voter| digest(&self.members[members_index(*voter)], group)).collect()
         };
-        let same = |digests: &[Option<Digested>]| match &digests[0] {
+        let same = |digests: &[Option<ReplicaDigest>]| match &digests[0] {
             Some(first) => first.keys == 0 && digests.iter().all(|digest| digest.as_ref() == Some(first)),
             None => false,
         };
@@ -697,18 +657,18 @@ impl World {
     }
 }
 
-/// What a replica has.
+/// A summary of a replica's state, for comparisons.
 #[derive(Debug, PartialEq, Eq)]
-struct Digested {
-    /// The last entry that it holds.
+struct ReplicaDigest {
+    /// The applied index.
     applied: u64,
     /// The hash of all its records.
     records: String,
-    /// How many keys and locks it has.
+    /// Number of keys and locks.
     keys: usize,
 }
 
-fn digest(member: &Member, group: GroupId) -> Option<Digested> {
+fn digest(member: &Member, group: GroupId) -> Option<ReplicaDigest> {
     let lane = member.lane(group)?;
     let replica = lane.replica(group)?;
     let (mut hash, mut keys) = (Sha256::new(), 0);
@@ -720,7 +680,7 @@ fn digest(member: &Member, group: GroupId) -> Option<Digested> {
         }
         std::ops::ControlFlow::Continue(())
     });
-    read.expect("the disk is whole");
+    read.expect("the state is readable");
     let records = hash.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-    Some(Digested { applied: replica.applied().index, records, keys })
+    Some(ReplicaDigest { applied: replica.applied().index, records, keys })
 }

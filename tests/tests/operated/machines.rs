@@ -1,22 +1,22 @@
-//! What runs where: a running pod is a process of the simulator, a volume is one of its disks, a dead machine is one without power.
+//! Maps Kubernetes objects to the simulator: pods are processes, volumes are disks, and a dead node loses power.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use annulus_operator::simulated::Cluster;
-use annulus_tests::simulator::admin::AdminAsks;
+use annulus_tests::simulator::admin::AdminCommand;
 use annulus_tests::simulator::operated::Operated;
-use annulus_tests::simulator::world::Broken;
+use annulus_tests::simulator::world::RunError;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use super::NAMESPACE;
 
-/// Processes that there can ever be: each volume is one's, and each loss of one makes another.
+/// Maximum number of simulated members. Each new volume uses one slot.
 pub const SLOTS: usize = 48;
 
-/// A pod that runs.
+/// A running pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Running {
     uid: String,
@@ -24,28 +24,28 @@ struct Running {
     node: String,
 }
 
-/// All machines.
+/// The nodes of the cluster and the processes on them.
 pub struct Machines {
     cluster: Cluster,
-    /// Who is on a volume.
+    /// The slot of each volume.
     slots: BTreeMap<String, usize>,
     running: BTreeMap<String, Running>,
     by_ip: BTreeMap<String, usize>,
-    /// Pods that were told to end.
+    /// UIDs of terminating pods.
     ending: BTreeSet<String>,
     ready: Arc<Mutex<BTreeSet<String>>>,
     /// Machines without power.
     pub dead: BTreeSet<String>,
-    /// Machines that the operator does not reach either.
+    /// Nodes that are isolated from other members and from the operator.
     pub cut: BTreeSet<String>,
 }
 
 impl Machines {
-    /// Those of a cluster.
+    /// Creates the machines, and connects the cluster's readiness probes to them.
     pub fn new(cluster: &Cluster) -> Self {
         let ready = Arc::new(Mutex::new(BTreeSet::new()));
-        let asked = Arc::clone(&ready);
-        cluster.set_ready(move |pod| asked.lock().unwrap_or_else(PoisonError::into_inner).contains(pod));
+        let probed = Arc::clone(&ready);
+        cluster.set_ready(move |pod| probed.lock().unwrap_or_else(PoisonError::into_inner).contains(pod));
         Self {
             cluster: cluster.clone(),
             slots: BTreeMap::new(),
@@ -58,7 +58,7 @@ impl Machines {
         }
     }
 
-    /// Which process answers at this address, if one does.
+    /// Returns the slot of the process at this address, if it is reachable.
     pub fn reached_at(&self, address: &str) -> Option<usize> {
         let host = address.rsplit_once(':')?.0;
         let slot = self.by_ip.get(host).copied();
@@ -73,8 +73,8 @@ impl Machines {
         self.running.values().filter(|running| running.node == node).map(|running| running.slot).collect()
     }
 
-    /// A second passes for the cluster, and what runs follows.
-    pub fn second(&mut self, store: &mut Operated) -> Result<(), Broken> {
+    /// Advances the cluster by one second and updates the processes.
+    pub fn second(&mut self, store: &mut Operated) -> Result<(), RunError> {
         let ready =
             self.running.iter().filter(|(_, running)| store.is_ready(running.slot)).map(|(name, _)| name.clone());
         *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = ready.collect();
@@ -83,8 +83,8 @@ impl Machines {
         self.follow(store)
     }
 
-    /// Processes run as pods do.
-    pub fn follow(&mut self, store: &mut Operated) -> Result<(), Broken> {
+    /// Starts and stops processes to match the running pods.
+    pub fn follow(&mut self, store: &mut Operated) -> Result<(), RunError> {
         let mut wanted = BTreeMap::new();
         self.by_ip.clear();
         for pod in self.cluster.list::<Pod>(Some(NAMESPACE)) {
@@ -100,9 +100,9 @@ impl Machines {
             if let Some(ip) = pod.status.as_ref().and_then(|status| status.pod_ip.clone()) {
                 self.by_ip.insert(ip, slot);
             }
-            // Whoever is told to end hands its leaders over first.
+            // A terminating member transfers its leadership first.
             if pod.metadata.deletion_timestamp.is_some() && self.ending.insert(uid.clone()) {
-                store.ask(slot, AdminAsks::Evict);
+                store.request(slot, AdminCommand::Evict);
             }
             wanted.insert(name, Running { uid, slot, node });
         }
@@ -111,7 +111,7 @@ impl Machines {
                 self.running.insert(name, running);
             } else {
                 let with_power = !self.dead.contains(&running.node);
-                store.record(format_args!("{name} runs no more in {}", running.slot));
+                store.record(format_args!("{name} stops in slot {}", running.slot));
                 store.stop(running.slot, with_power);
             }
         }

@@ -1,20 +1,20 @@
-//! The store and its operator together in one seed: the real core on simulated disks and a simulated network, and the operator's
-//! real rounds against a simulated API server, all on one clock, while everything may go wrong.
+//! Simulates the store together with its operator, with faults in both. The real core runs on simulated disks and a
+//! simulated network. The real reconcile loop runs against a simulated API server. All share one virtual clock.
 //!
 //! ```text
-//!   person ── what is wanted, what breaks ──▶ simulated API server ◀──▶ operators ── the real rounds
+//!   actions ── spec changes and faults ─────▶ simulated API server ◀──▶ operators ── the real rounds
 //!                                                   │                       │
-//!                                                machines                 stores ── what they ask of members
+//!                                                machines                 stores ── admin requests
 //!                                                   ▼                       ▼
 //!                                    the simulator: members, disks, network, clients, checks
 //! ```
 //!
-//! - `ANNULUS_SEEDS=200`: how many seeds are run (2 without).
-//! - `ANNULUS_SEED=17`: the seed that `replay` runs (without it, it does nothing).
+//! - `ANNULUS_SEEDS=200`: number of seeds (default 2).
+//! - `ANNULUS_SEED=17`: the seed for `replay`, which does nothing without it.
 
+mod actions;
 mod machines;
 mod operators;
-mod person;
 mod run;
 mod stores;
 
@@ -26,11 +26,10 @@ use annulus_tests::simulator::faults::Counters;
 use annulus_tests::simulator::seeds;
 use run::{Outcome, run};
 
-/// Where the cluster is.
+/// Namespace and name of the StorageCluster.
 const NAMESPACE: &str = "default";
-/// What it is called.
 const NAME: &str = "demo";
-/// Seeds when nobody says how many.
+/// Default for `ANNULUS_SEEDS`.
 const SEEDS: u64 = 2;
 
 fn number(variable: &str) -> Option<u64> {
@@ -47,24 +46,24 @@ fn save(outcome: &Outcome, name: &str) -> PathBuf {
     path
 }
 
-/// Runs a seed; if something is broken, saves what happened and says how to see it again.
+/// Runs a seed. On failure, saves the trace and returns a message with the replay command.
 fn run_seed(seed: u64) -> Result<Outcome, String> {
     let outcome = run(seed);
-    let Some(broken) = &outcome.broken else { return Ok(outcome) };
+    let Some(failure) = &outcome.failure else { return Ok(outcome) };
     let path = save(&outcome, &seed.to_string());
     Err(format!(
-        "seed {seed}: {broken}\nwhat happened: {}\nagain: ANNULUS_SEED={seed} cargo test --workspace --test operated replay \
+        "seed {seed}: {failure}\ntrace: {}\nreplay: ANNULUS_SEED={seed} cargo test --workspace --test operated replay \
          -- --nocapture",
         path.display()
     ))
 }
 
 #[test]
-fn whatever_is_asked_and_whatever_breaks_the_operated_store_settles_and_loses_nothing() {
+fn the_operated_store_converges_without_data_loss() {
     let count = number("ANNULUS_SEEDS").unwrap_or(SEEDS);
     let (mut counters, mut counts, mut failures) = (Counters::default(), BTreeMap::new(), Vec::new());
     let (mut answered, mut seconds) = (0, 0);
-    // Of an outcome only what is counted is kept: its trace is long.
+    // Keep only the counters, because traces are large.
     let ran = seeds::each(count, |seed| {
         let Outcome { counters, counts, answered, seconds, .. } = run_seed(seed)?;
         Ok::<_, String>((counters, counts, answered, seconds))
@@ -88,13 +87,13 @@ fn whatever_is_asked_and_whatever_breaks_the_operated_store_settles_and_loses_no
     println!("{count} seeds, {seconds} s, {answered} operations answered; {counts:?}; {counters}");
     assert!(failures.is_empty(), "seeds {failures:?} failed");
     if count >= 50 {
-        let never: Vec<&&str> = person::KINDS.iter().filter(|kind| !counts.contains_key(**kind)).collect();
+        let never: Vec<&&str> = actions::KINDS.iter().filter(|kind| !counts.contains_key(**kind)).collect();
         assert!(never.is_empty(), "{never:?} never happened");
     }
 }
 
 #[test]
-fn the_same_seed_gives_the_same_bytes() {
+fn the_same_seed_gives_the_same_trace() {
     let (first, second) = (run(1), run(1));
     if first.trace.text() != second.trace.text() {
         let paths = (save(&first, "first"), save(&second, "second"));
@@ -109,7 +108,7 @@ fn replay() {
     match run_seed(seed) {
         Ok(outcome) => {
             let path = save(&outcome, &seed.to_string());
-            println!("seed {seed} holds: {} operations; {:?}; {}", outcome.answered, outcome.counts, path.display());
+            println!("seed {seed} passed: {} operations; {:?}; {}", outcome.answered, outcome.counts, path.display());
         }
         Err(failure) => panic!("{failure}"),
     }

@@ -1,4 +1,4 @@
-//! The operator's process: the real rounds one after the other, which can be killed at any moment, or stand still and go on.
+//! The simulated operator process. It runs the real reconcile loop, and can be killed or paused at any time.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -17,49 +17,49 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::stores::Line;
+use super::stores::RequestQueue;
 
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LAST_RETRY: Duration = Duration::from_secs(60);
 
-/// What operators hear of without asking.
-pub struct Heard {
+/// The watch caches and the log, shared between operator processes and the test.
+pub struct Watches {
     caches: Mutex<Caches>,
     changed: Notify,
-    /// What rounds came to that nobody has written down yet.
-    said: Mutex<Vec<String>>,
+    /// Messages that are not in the trace yet.
+    log: Mutex<Vec<String>>,
 }
 
 fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Heard {
-    /// These are the caches at first.
+impl Watches {
+    /// Creates the watches with their initial caches.
     pub fn new(caches: Caches) -> Self {
-        Self { caches: Mutex::new(caches), changed: Notify::new(), said: Mutex::default() }
+        Self { caches: Mutex::new(caches), changed: Notify::new(), log: Mutex::default() }
     }
 
-    /// The watches have seen something.
-    pub fn show(&self, caches: Caches, is_news: bool) {
+    /// Replaces the caches, and wakes the operators if `has_changed` is set.
+    pub fn publish(&self, caches: Caches, has_changed: bool) {
         *lock(&self.caches) = caches;
-        if is_news {
+        if has_changed {
             self.changed.notify_waiters();
         }
     }
 
-    /// What was said since this was asked last.
-    pub fn take_said(&self) -> Vec<String> {
-        std::mem::take(&mut lock(&self.said))
+    /// Returns and clears the pending log messages.
+    pub fn take_log(&self) -> Vec<String> {
+        std::mem::take(&mut lock(&self.log))
     }
 }
 
-/// A process that may stand still.
+/// Pauses a task while closed.
 #[derive(Default)]
-struct Gate(Mutex<(bool, Option<Waker>)>);
+struct PauseGate(Mutex<(bool, Option<Waker>)>);
 
-impl Gate {
+impl PauseGate {
     fn set_closed(&self, closed: bool) {
         let mut gate = lock(&self.0);
         gate.0 = closed;
@@ -77,29 +77,29 @@ impl Gate {
     }
 }
 
-/// An operator's process.
+/// A running operator.
 pub struct Process {
-    /// Its way to the API server.
+    /// The connection to the API server.
     pub session: Session,
     /// The generation of its lease.
     pub fence: u64,
-    gate: Arc<Gate>,
+    gate: Arc<PauseGate>,
     task: JoinHandle<()>,
 }
 
 impl Process {
-    /// Starts one.
-    pub fn start(cluster: &Cluster, line: &Arc<Line>, heard: &Arc<Heard>, fence: u64) -> Self {
+    /// Starts an operator with this lease generation.
+    pub fn start(cluster: &Cluster, queue: &Arc<RequestQueue>, watches: &Arc<Watches>, fence: u64) -> Self {
         let session = cluster.session();
-        let gate = Arc::new(Gate::default());
+        let gate = Arc::new(PauseGate::default());
         let client = session.client();
         let clock = cluster.clone();
         let now = move || Timestamp::from_second(clock.now_seconds()).expect("a time");
         let context = Context {
             recorder: Recorder::new(client.clone(), Reporter { controller: "annulus-operator".into(), instance: None }),
             client,
-            caches: lock(&heard.caches).clone(),
-            stores: Arc::clone(line) as Arc<dyn Stores>,
+            caches: lock(&watches.caches).clone(),
+            stores: Arc::clone(queue) as Arc<dyn Stores>,
             security: Arc::default(),
             defaults: Defaults {
                 node_image: "annulus/node:1".to_owned(),
@@ -110,41 +110,41 @@ impl Process {
             fence,
             metrics: Arc::default(),
         };
-        let (heard, stops) = (Arc::clone(heard), Arc::clone(&gate));
+        let (watches, stops) = (Arc::clone(watches), Arc::clone(&gate));
         let task = tokio::spawn(async move {
-            let mut work = pin!(operate(context, &heard));
+            let mut work = pin!(operate(context, &watches));
             poll_fn(|polled| if stops.stops(polled) { Poll::Pending } else { work.as_mut().poll(polled) }).await;
         });
         Self { session, fence, gate, task }
     }
 
-    /// It dies.
+    /// Kills the process immediately.
     pub fn kill(&self) {
         self.session.cut();
         self.task.abort();
     }
 
-    /// It stands still, or goes on.
+    /// Pauses or resumes the process.
     pub fn pause(&self, is_paused: bool) {
         self.gate.set_closed(is_paused);
     }
 
-    /// Whether it has ended by itself.
+    /// Whether the process has exited.
     pub fn has_ended(&self) -> bool {
         self.task.is_finished()
     }
 
-    /// Whether it ended since something in it panicked. Only for one that has ended.
+    /// Whether the process panicked. Call this only after it has exited.
     pub async fn has_panicked(self) -> bool {
         self.task.await.is_err_and(|error| error.is_panic())
     }
 }
 
-/// Round after round, until a newer operator has spoken.
-async fn operate(mut context: Context, heard: &Heard) {
+/// Reconciles until the store rejects this operator's fence.
+async fn operate(mut context: Context, watches: &Watches) {
     let mut failures = 0;
     loop {
-        context.caches = lock(&heard.caches).clone();
+        context.caches = lock(&watches.caches).clone();
         let Some(resource) = context.caches.clusters.state().first().cloned() else {
             sleep(FIRST_RETRY).await;
             continue;
@@ -152,19 +152,19 @@ async fn operate(mut context: Context, heard: &Heard) {
         match timeout(ROUND_LIMIT, reconcile(&context, &resource)).await {
             Ok(Ok(round)) => {
                 failures = 0;
-                // What is heard of meanwhile makes the next round, a little later.
-                if timeout(round.again, heard.changed.notified()).await.is_ok() {
+                // A watch event triggers the next round after a short delay.
+                if timeout(round.again, watches.changed.notified()).await.is_ok() {
                     sleep(Duration::from_millis(50)).await;
                 }
                 continue;
             }
             Ok(Err(error)) => {
-                lock(&heard.said).push(format!("the round under fence {} failed: {}", context.fence, chain(&error)));
+                lock(&watches.log).push(format!("the round under fence {} failed: {}", context.fence, chain(&error)));
                 if error.is_fenced() {
                     return;
                 }
             }
-            Err(_) => lock(&heard.said).push("the round took too long".to_owned()),
+            Err(_) => lock(&watches.log).push("the round timed out".to_owned()),
         }
         failures = (failures + 1).min(8);
         sleep(FIRST_RETRY.saturating_mul(1 << (failures - 1)).min(LAST_RETRY)).await;

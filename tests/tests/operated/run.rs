@@ -1,9 +1,9 @@
-//! One run: the operator's clock and the simulator's are one. Whenever the operator has nothing to do but wait, a millisecond
-//! passes for everything else.
+//! One simulated run. The operator and the store share a virtual clock, which advances by a millisecond whenever the
+//! operator is idle.
 //!
 //! ```text
-//!  made, changed, broken ──▶ calm: nothing goes wrong any more, all settles ──▶ quiet: nothing is written
-//!                                ──▶ clients end, all they were told is judged ──▶ deleted
+//!  create, change, inject faults ──▶ end all faults and converge ──▶ check that the operator stops writing
+//!                                ──▶ stop the clients and check the history ──▶ delete the cluster
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,82 +13,78 @@ use std::time::Duration;
 use annulus_crds::StorageCluster;
 use annulus_operator::caches::Caches;
 use annulus_operator::simulated::Cluster;
-use annulus_tests::simulator::admin::AdminAnswer;
-use annulus_tests::simulator::dice::Dice;
+use annulus_tests::simulator::admin::AdminResponse;
 use annulus_tests::simulator::faults::Counters;
 use annulus_tests::simulator::operated::Operated;
+use annulus_tests::simulator::rng::Rng;
 use annulus_tests::simulator::trace::Trace;
-use annulus_tests::simulator::world::Broken;
+use annulus_tests::simulator::world::RunError;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
+use super::actions::{Action, NODES};
 use super::machines::{Machines, SLOTS};
-use super::operators::{Heard, Process};
-use super::person::{Act, NODES};
-use super::stores::{Line, What};
+use super::operators::{Process, Watches};
+use super::stores::{RequestKind, RequestQueue};
 use super::{NAME, NAMESPACE};
 
-/// How long everything may take to settle when nothing goes wrong any more.
+/// Time limit for convergence after the last fault.
 const SETTLED_WITHIN_S: u64 = 400;
-/// A cluster is settled when nothing was changed for so long.
+/// A cluster is settled after this time without changes.
 const QUIET_S: u64 = 25;
-const JUDGED_WITHIN_S: u64 = 60;
+const FINISHED_WITHIN_S: u64 = 60;
 const DELETED_WITHIN_S: u64 = 120;
 
-/// Why a run has failed.
+/// The reason for a failed run.
 #[derive(Debug, thiserror::Error)]
 pub enum Failed {
-    /// Something of the store is broken.
     #[error(transparent)]
-    Store(#[from] Broken),
-    /// The operator's process did what it must not.
+    Store(#[from] RunError),
     #[error("{0}")]
     Operator(String),
 }
 
-/// What a run has given.
+/// The result of a run.
 pub struct Outcome {
-    /// Everything that happened.
     pub trace: Trace,
-    /// What went wrong with the store on purpose.
+    /// Faults injected into the store.
     pub counters: Counters,
-    /// What was done to the cluster, and how often.
+    /// Number of actions of each kind.
     pub counts: BTreeMap<String, u64>,
-    /// How many of the clients' operations were answered.
+    /// Number of completed client operations.
     pub answered: usize,
-    /// How long it took on the simulator's clock, in seconds.
+    /// Elapsed virtual time.
     pub seconds: u64,
-    /// What was broken, if anything was.
-    pub broken: Option<String>,
+    /// The failure message, if the run failed.
+    pub failure: Option<String>,
 }
 
-/// One run.
+/// The state of a run: Kubernetes, the store and the operators.
 pub struct Run {
-    pub dice: Dice,
+    pub rng: Rng,
     pub cluster: Cluster,
     pub store: Operated,
     pub machines: Machines,
     pub images: u64,
-    /// How many seconds old is what operators hear.
+    /// Lag of the operator's caches, in seconds.
     pub lag: usize,
     pub counts: BTreeMap<String, u64>,
     began: Instant,
-    line: Arc<Line>,
-    heard: Arc<Heard>,
-    waiting: BTreeMap<u64, oneshot::Sender<AdminAnswer>>,
+    queue: Arc<RequestQueue>,
+    watches: Arc<Watches>,
+    waiting: BTreeMap<u64, oneshot::Sender<AdminResponse>>,
     operator: Option<Process>,
-    /// Operators that stand still or were taken over from, and when they go on and end.
+    /// Paused or replaced operators, each with the time at which it resumes.
     old: Vec<(u64, Process)>,
-    /// When there is another operator.
     next_operator: u64,
     fences: u64,
     past: VecDeque<(u64, Caches)>,
     shown: u64,
     seconds: u64,
-    next_act: u64,
-    planned: Vec<(u64, Act)>,
+    next_action: u64,
+    planned: Vec<(u64, Action)>,
     changes: u64,
     /// Cluster version, and the result of `members_reported` at that version.
     reported: (u64, Result<usize, String>),
@@ -99,42 +95,42 @@ pub fn run(seed: u64) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime without threads").block_on(async {
         let mut run = Run::new(seed);
-        let failed = run.go().await.err();
+        let failed = run.execute().await.err();
         run.end(failed)
     })
 }
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng::new(seed);
         let cluster = Cluster::with_nodes(seed, NODES);
-        let partitions = *dice.pick(&[4, 8]);
-        let retention = |dice: &mut Dice| if dice.chance(500) { "Retain" } else { "Delete" };
+        let partitions = *rng.pick(&[4, 8]);
+        let retention = |rng: &mut Rng| if rng.chance(500) { "Retain" } else { "Delete" };
         let resource = json!({
             "apiVersion": "annulus.dev/v1alpha1", "kind": "StorageCluster",
             "metadata": {"name": NAME, "namespace": NAMESPACE},
             "spec": {
-                "replicas": dice.pick(&[3, 3, 5]), "partitions": partitions, "storage": {"size": "1Gi"},
+                "replicas": rng.pick(&[3, 3, 5]), "partitions": partitions, "storage": {"size": "1Gi"},
                 "replacement": {"afterSeconds": 15},
-                "volumeRetention": {"whenScaled": retention(&mut dice), "whenDeleted": retention(&mut dice)},
+                "volumeRetention": {"whenScaled": retention(&mut rng), "whenDeleted": retention(&mut rng)},
             },
         });
         let resource: StorageCluster = serde_json::from_value(resource).expect("a resource");
-        cluster.create(&resource).expect("it is the first of its name");
-        let store = Operated::new(seed, dice.fork(), partitions, SLOTS).expect("nothing runs yet");
-        let heard = Arc::new(Heard::new(cluster.caches(NAMESPACE)));
-        let line = Arc::new(Line::default());
-        let operator = Process::start(&cluster, &line, &heard, 1);
+        cluster.create(&resource).expect("the resource does not exist yet");
+        let store = Operated::new(seed, rng.fork(), partitions, SLOTS).expect("nothing runs yet");
+        let watches = Arc::new(Watches::new(cluster.caches(NAMESPACE)));
+        let queue = Arc::new(RequestQueue::default());
+        let operator = Process::start(&cluster, &queue, &watches, 1);
         Self {
             machines: Machines::new(&cluster),
-            dice,
+            rng,
             store,
             images: 1,
             lag: 0,
             counts: BTreeMap::new(),
             began: Instant::now(),
-            line,
-            heard,
+            queue,
+            watches,
             waiting: BTreeMap::new(),
             operator: Some(operator),
             old: Vec::new(),
@@ -143,7 +139,7 @@ impl Run {
             past: VecDeque::new(),
             shown: 0,
             seconds: 0,
-            next_act: 0,
+            next_action: 0,
             planned: Vec::new(),
             changes: 0,
             reported: (0, Err("the status was not read yet".to_owned())),
@@ -151,46 +147,46 @@ impl Run {
         }
     }
 
-    async fn go(&mut self) -> Result<(), Failed> {
-        let until = self.dice.within(60..=150);
-        self.next_act = self.after_seconds(0, 25);
+    async fn execute(&mut self) -> Result<(), Failed> {
+        let until = self.rng.within(60..=150);
+        self.next_action = self.after_seconds(0, 25);
         while self.seconds < until {
-            self.pass().await?;
-            self.live();
+            self.tick().await?;
+            self.run_due_actions();
         }
-        self.calm()?;
+        self.end_faults()?;
         self.settle().await?;
         self.store.finish();
-        let late = self.seconds + JUDGED_WITHIN_S;
+        let late = self.seconds + FINISHED_WITHIN_S;
         while !self.store.is_over() {
             if self.seconds > late {
-                return Err(Failed::Operator("the clients do not end".to_owned()));
+                return Err(Failed::Operator("the clients did not finish".to_owned()));
             }
-            self.pass().await?;
+            self.tick().await?;
         }
         self.delete().await
     }
 
-    /// Waits until all is as it is wanted, and then nothing is changed for a while.
+    /// Waits until the cluster has matched its spec for `QUIET_S` without any change.
     async fn settle(&mut self) -> Result<(), Failed> {
         let late = self.seconds + SETTLED_WITHIN_S;
         let (mut since, mut changes) = (self.seconds, self.changes);
         while self.seconds < since + QUIET_S {
-            self.pass().await?;
+            self.tick().await?;
             let unsettled = self.unsettled();
             if unsettled.is_some() || self.changes != changes {
                 (since, changes) = (self.seconds, self.changes);
             }
             if self.seconds > late {
-                let why = unsettled.unwrap_or_else(|| "the operator still changes something".to_owned());
-                return Err(Failed::Operator(format!("{SETTLED_WITHIN_S} s after all was well: {why}")));
+                let why = unsettled.unwrap_or_else(|| "the operator is still making changes".to_owned());
+                return Err(Failed::Operator(format!("not settled {SETTLED_WITHIN_S} s after the last fault: {why}")));
             }
         }
         self.store.record(format_args!("settled"));
         Ok(())
     }
 
-    /// The cluster is deleted, and all goes that is to go.
+    /// Deletes the cluster, and checks that only retained claims remain.
     async fn delete(&mut self) -> Result<(), Failed> {
         let claims = self.cluster.list::<PersistentVolumeClaim>(Some(NAMESPACE)).len();
         let keeps = self
@@ -200,9 +196,11 @@ impl Run {
         let late = self.seconds + DELETED_WITHIN_S;
         while self.resource().is_some() {
             if self.seconds > late {
-                return Err(Failed::Operator(format!("{DELETED_WITHIN_S} s after its deletion it is still there")));
+                return Err(Failed::Operator(format!(
+                    "the cluster still exists {DELETED_WITHIN_S} s after its deletion"
+                )));
             }
-            self.pass().await?;
+            self.tick().await?;
         }
         self.cluster.settle();
         let pods = self.cluster.list::<Pod>(Some(NAMESPACE)).len();
@@ -216,25 +214,25 @@ impl Run {
     fn end(self, failed: Option<Failed>) -> Outcome {
         let (seconds, counts) = (self.seconds, self.counts);
         let mut store = self.store;
-        let (broken, of_operator) = match failed {
-            Some(Failed::Store(broken)) => (Some(broken), None),
+        let (failure, of_operator) = match failed {
+            Some(Failed::Store(failure)) => (Some(failure), None),
             Some(Failed::Operator(what)) => (None, Some(what)),
             None => (None, None),
         };
         if let Some(what) = &of_operator {
             store.record(format_args!("BROKEN: {what}"));
         }
-        let report = store.judge(broken);
-        let broken = of_operator.or_else(|| report.broken.as_ref().map(ToString::to_string));
-        Outcome { trace: report.trace, counters: report.counters, counts, answered: report.answered, seconds, broken }
+        let report = store.check_history(failure);
+        let failure = of_operator.or_else(|| report.failure.as_ref().map(ToString::to_string));
+        Outcome { trace: report.trace, counters: report.counters, counts, answered: report.answered, seconds, failure }
     }
 
-    /// The resource, while it is there.
+    /// Returns the StorageCluster, unless it was deleted.
     pub fn resource(&self) -> Option<StorageCluster> {
         self.cluster.get(NAMESPACE, NAME)
     }
 
-    /// The operator that runs, if one does.
+    /// Returns the active operator, if any.
     pub fn operator_mut(&mut self) -> Option<&mut Process> {
         self.operator.as_mut()
     }
@@ -243,81 +241,81 @@ impl Run {
         self.store.now()
     }
 
-    /// Some time from now.
+    /// Returns a random time between `least` and `most` seconds from now.
     pub fn after_seconds(&mut self, least: u64, most: u64) -> u64 {
-        self.now() + self.dice.within(least * 1_000_000..=most * 1_000_000)
+        self.now() + self.rng.within(least * 1_000_000..=most * 1_000_000)
     }
 
-    /// Something is to be done then.
-    pub fn later(&mut self, time: u64, act: Act) {
-        self.planned.push((time, act));
+    /// Schedules an action.
+    pub fn schedule(&mut self, time: u64, action: Action) {
+        self.planned.push((time, action));
     }
 
-    /// The operator stands still; by the time it goes on, another has taken over.
+    /// Pauses the operator. Another operator takes over before it resumes.
     pub fn pause_operator(&mut self, lasts: Duration) -> bool {
         let Some(operator) = self.operator.take() else { return false };
         operator.pause(true);
-        let lasts = u64::try_from(lasts.as_micros()).expect("short");
+        let lasts = u64::try_from(lasts.as_micros()).expect("in range");
         self.old.push((self.now() + lasts, operator));
-        self.next_operator = self.now() + self.dice.within(lasts / 4..=lasts);
+        self.next_operator = self.now() + self.rng.within(lasts / 4..=lasts);
         true
     }
 
-    /// Lets people and faults do what is due.
-    fn live(&mut self) {
+    /// Performs all actions that are due.
+    fn run_due_actions(&mut self) {
         let now = self.now();
         while let Some(place) = self.planned.iter().position(|(at, _)| *at <= now) {
-            let (_, act) = self.planned.remove(place);
-            self.act(&act);
+            let (_, action) = self.planned.remove(place);
+            self.perform(&action);
         }
-        if now >= self.next_act {
-            self.next_act = self.after_seconds(1, 14);
-            let act = Act::draw(&mut self.dice);
-            self.act(&act);
+        if now >= self.next_action {
+            self.next_action = self.after_seconds(1, 14);
+            let action = Action::draw(&mut self.rng);
+            self.perform(&action);
         }
     }
 
-    /// Nothing goes wrong any more.
-    fn calm(&mut self) -> Result<(), Failed> {
-        self.store.record(format_args!("calm"));
-        for (_, act) in std::mem::take(&mut self.planned) {
-            if matches!(act, Act::RestoreNode(_) | Act::Scale(_)) {
-                self.act(&act);
+    /// Ends all faults.
+    fn end_faults(&mut self) -> Result<(), Failed> {
+        self.store.record(format_args!("all faults end"));
+        for (_, action) in std::mem::take(&mut self.planned) {
+            if matches!(action, Action::RestoreNode(_) | Action::Scale(_)) {
+                self.perform(&action);
             }
         }
-        for act in [Act::ApiCalm, Act::Undrain, Act::Lag(0)] {
-            self.act(&act);
+        for action in [Action::RestoreApi, Action::Undrain, Action::Lag(0)] {
+            self.perform(&action);
         }
         for (_, old) in self.old.drain(..) {
             old.kill();
         }
-        // A crash that is still to come does not come.
+        // Restart the operator to cancel a scheduled crash.
         if let Some(operator) = self.operator.take() {
             operator.kill();
         }
         self.next_operator = self.now();
-        Ok(self.store.calm()?)
+        Ok(self.store.end_faults()?)
     }
 
-    /// A millisecond passes, and all does what is due that is not the operator.
-    async fn pass(&mut self) -> Result<(), Failed> {
+    /// Advances everything except the operator by one millisecond.
+    async fn tick(&mut self) -> Result<(), Failed> {
         sleep(Duration::from_millis(1)).await;
-        let now = u64::try_from(self.began.elapsed().as_micros()).expect("short");
+        let now = u64::try_from(self.began.elapsed().as_micros()).expect("in range");
         self.store.run_until(now)?;
-        for (number, answer) in self.store.take_answers() {
+        for (number, answer) in self.store.take_responses() {
             if let Some(waiting) = self.waiting.remove(&number) {
-                // Whoever has asked may be dead.
+                // The operator may have been killed.
                 let _ = waiting.send(answer);
             }
         }
-        while let Some(asked) = self.line.take() {
-            let Some(slot) = self.machines.reached_at(&asked.address) else { continue };
-            self.store.record(format_args!("member {slot} is asked {}", asked.what.name()));
-            let number = match asked.what {
-                What::Member(asks) => self.store.ask(slot, asks),
-                What::Map(operation) => self.store.ask_map(slot, operation),
+        while let Some(request) = self.queue.take() {
+            let Some(slot) = self.machines.reached_at(&request.address) else { continue };
+            self.store.record(format_args!("member {slot} receives {}", request.what.name()));
+            let number = match request.what {
+                RequestKind::Member(command) => self.store.request(slot, command),
+                RequestKind::Map(operation) => self.store.request_map(slot, operation),
             };
-            self.waiting.insert(number, asked.answer);
+            self.waiting.insert(number, request.answer);
         }
         self.watch_operators(now).await?;
         if now / 1_000_000 > self.seconds {
@@ -326,17 +324,17 @@ impl Run {
             self.past.push_back((self.cluster.version(), self.cluster.caches(NAMESPACE)));
             self.waiting.retain(|_, waiting| !waiting.is_closed());
         }
-        self.show();
+        self.publish();
         Ok(())
     }
 
-    /// What watches see, as late as they are now; what was written is written down.
-    fn show(&mut self) {
-        for said in self.heard.take_said() {
-            self.store.record(format_args!("{said}"));
+    /// Traces the operator's writes, and updates its caches with the current lag.
+    fn publish(&mut self) {
+        for message in self.watches.take_log() {
+            self.store.record(format_args!("{message}"));
         }
         for write in self.cluster.take_writes() {
-            // What events are called is not of the seed, and they are for people.
+            // Events are only informational, and their names are not deterministic.
             if write.resource.starts_with("events") {
                 continue;
             }
@@ -348,10 +346,10 @@ impl Run {
         let newest = (self.lag == 0 && self.cluster.version() != self.shown)
             .then(|| (self.cluster.version(), self.cluster.caches(NAMESPACE)));
         let Some((version, caches)) = newest.or_else(|| self.past.front().cloned()) else { return };
-        // Watches never show less than they have.
+        // Watches never go back to an older version.
         if version > self.shown {
             self.shown = version;
-            self.heard.show(caches, true);
+            self.watches.publish(caches, true);
         }
     }
 
@@ -370,24 +368,24 @@ impl Run {
             operator.kill();
             let (ended, fence) = (operator.has_ended(), operator.fence);
             let operator = self.operator.take();
-            self.store.record(format_args!("the operator under fence {fence} is dead"));
+            self.store.record(format_args!("the operator with fence {fence} has exited"));
             if ended
                 && let Some(operator) = operator
                 && operator.has_panicked().await
             {
                 return Err(Failed::Operator("the operator has panicked".to_owned()));
             }
-            self.next_operator = now + self.dice.within(500_000..=15_000_000);
+            self.next_operator = now + self.rng.within(500_000..=15_000_000);
         }
         if self.operator.is_none() && now >= self.next_operator {
             self.fences += 1;
-            self.store.record(format_args!("an operator under fence {}", self.fences));
-            self.operator = Some(Process::start(&self.cluster, &self.line, &self.heard, self.fences));
+            self.store.record(format_args!("an operator starts with fence {}", self.fences));
+            self.operator = Some(Process::start(&self.cluster, &self.queue, &self.watches, self.fences));
         }
         Ok(())
     }
 
-    /// What is not yet as the spec wants it, if anything is.
+    /// Describes a remaining difference between the cluster and its spec, if any.
     fn unsettled(&mut self) -> Option<String> {
         // This runs every millisecond, and reading the resource is slow.
         let version = self.cluster.version();
@@ -413,7 +411,7 @@ impl Run {
             && status.phase == "Running"
             && status.ready_replicas == resource.spec.replicas
             && status.plan.is_none();
-        let wanted = usize::try_from(resource.spec.replicas).expect("small");
-        if is_done { Ok(wanted) } else { Err(format!("the status says {status:?}")) }
+        let wanted = usize::try_from(resource.spec.replicas).expect("in range");
+        if is_done { Ok(wanted) } else { Err(format!("the status is {status:?}")) }
     }
 }

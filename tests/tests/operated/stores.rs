@@ -1,5 +1,5 @@
-//! The operator's way to the simulated store: what it asks is put on a line, and waits there until a member has answered or the
-//! deadline has passed, both on the simulator's clock. How often what is asked again is as the client library has it.
+//! Connects the operator to the simulated store. Requests are queued until a member responds or their deadline passes
+//! in virtual time. Retries follow the rules of the client library.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use annulus_core::map::{Command, Desired, Intent, Map, Member, MemberState, Refu
 use annulus_core::partition::Consistency;
 use annulus_operator::model::StoreView;
 use annulus_operator::stores::{Credentials, Error, NodeAddress, Stores};
-use annulus_tests::simulator::admin::{AdminAnswer, AdminAsks};
+use annulus_tests::simulator::admin::{AdminCommand, AdminResponse};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -26,86 +26,85 @@ const ROUND_WAIT: Duration = Duration::from_millis(50);
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
 const CHANGED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Something that is asked of a member.
-pub struct Asked {
-    /// `host:port` of its admin port.
+/// A queued request to a member.
+pub struct QueuedRequest {
+    /// `host:port` of the member's admin port.
     pub address: String,
-    /// What.
-    pub what: What,
-    /// Who waits for the answer. Dropped: there is no way to the member.
-    pub answer: oneshot::Sender<AdminAnswer>,
+    pub what: RequestKind,
+    /// Dropped if the member is unreachable.
+    pub answer: oneshot::Sender<AdminResponse>,
 }
 
-/// What can be asked.
-pub enum What {
-    /// Of the member itself.
-    Member(AdminAsks),
-    /// Of the map group, through the member.
+/// The content of an admin request.
+pub enum RequestKind {
+    /// Handled by the member itself.
+    Member(AdminCommand),
+    /// Forwarded to the map group.
     Map(Operation),
 }
 
-/// What the operator has asked and nobody has taken up yet.
+/// The operator's requests that have not been delivered yet.
 #[derive(Default)]
-pub struct Line(Mutex<VecDeque<Asked>>);
+pub struct RequestQueue(Mutex<VecDeque<QueuedRequest>>);
 
-impl Line {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Asked>> {
+impl RequestQueue {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<QueuedRequest>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The next thing that was asked.
-    pub fn take(&self) -> Option<Asked> {
+    /// Removes and returns the oldest request.
+    pub fn take(&self) -> Option<QueuedRequest> {
         self.lock().pop_front()
     }
 
-    async fn ask(&self, address: &str, what: What, within: Duration) -> Result<AdminAnswer, Error> {
+    async fn request(&self, address: &str, what: RequestKind, within: Duration) -> Result<AdminResponse, Error> {
         let (answer, answered) = oneshot::channel();
-        self.lock().push_back(Asked { address: address.to_owned(), what, answer });
+        self.lock().push_back(QueuedRequest { address: address.to_owned(), what, answer });
         match timeout(within, answered).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(Error::Unreachable(format!("{address}: there is no way there"))),
-            Err(_) => Err(Error::Unreachable(format!("{address}: no answer in time"))),
+            Ok(Err(_)) => Err(Error::Unreachable(format!("{address}: unreachable"))),
+            Err(_) => Err(Error::Unreachable(format!("{address}: timed out"))),
         }
     }
 
     async fn status_of(&self, address: &str) -> Result<Status, Error> {
-        match self.ask(address, What::Member(AdminAsks::Status), STATUS_WITHIN).await? {
-            AdminAnswer::Status(status) => Ok(*status),
-            other => unreachable!("asked how it is, it answers {other:?}"),
+        match self.request(address, RequestKind::Member(AdminCommand::Status), STATUS_WITHIN).await? {
+            AdminResponse::Status(status) => Ok(*status),
+            other => unreachable!("unexpected response to a status request: {other:?}"),
         }
     }
 
-    /// The map that a member goes by, and who leads as far as it knows.
+    /// Returns a member's map and the leaders that it knows.
     async fn ring_of(&self, address: &str) -> Result<(Arc<Map>, Vec<Option<annulus_client::MemberId>>), Error> {
-        match self.ask(address, What::Member(AdminAsks::Ring), STATUS_WITHIN).await? {
-            AdminAnswer::Ring(Some(map), leaders) => Ok((map, leaders)),
-            AdminAnswer::Ring(None, _) => Err(refused("not-bootstrapped", "it belongs to no store")),
-            other => unreachable!("asked for the ring, it answers {other:?}"),
+        match self.request(address, RequestKind::Member(AdminCommand::Ring), STATUS_WITHIN).await? {
+            AdminResponse::Ring(Some(map), leaders) => Ok((map, leaders)),
+            AdminResponse::Ring(None, _) => Err(refused("not-bootstrapped", "the member belongs to no store")),
+            other => unreachable!("unexpected response to a ring request: {other:?}"),
         }
     }
 
-    /// Asks the map group through one after the other until it is answered. Returns who has passed the answer on, too.
-    async fn insist(&self, at: &[NodeAddress], operation: &Operation) -> Result<(Reply, String), Error> {
+    /// Tries each member in turn until the map group replies. Returns the reply and that member's address.
+    async fn request_with_retry(&self, at: &[NodeAddress], operation: &Operation) -> Result<(Reply, String), Error> {
         let began = Instant::now();
-        let mut last = Error::Unreachable("there is nobody to ask".to_owned());
+        let mut last = Error::Unreachable("no member address is known".to_owned());
         loop {
             for node in at {
                 let left = DEADLINE.saturating_sub(began.elapsed());
                 if left.is_zero() {
                     return Err(last);
                 }
-                match self.ask(&node.admin, What::Map(operation.clone()), ATTEMPT.min(left)).await {
-                    Ok(AdminAnswer::Reply(Reply::Refused(refusal))) => {
+                match self.request(&node.admin, RequestKind::Map(operation.clone()), ATTEMPT.min(left)).await {
+                    Ok(AdminResponse::Reply(Reply::Refused(refusal))) => {
                         last = Error::Unreachable(format!("{}: {refusal:?}", node.admin));
                     }
-                    Ok(AdminAnswer::Reply(Reply::OutcomeUnknown(_))) => {
+                    Ok(AdminResponse::Reply(Reply::OutcomeUnknown(_))) => {
                         last = Error::Unreachable(format!("{}: the leader of the map was lost", node.admin));
                     }
-                    Ok(AdminAnswer::Reply(Reply::Changed(Err(refusal @ Refusal::ChangeInProgress)))) => {
+                    Ok(AdminResponse::Reply(Reply::Changed(Err(refusal @ Refusal::ChangeInProgress)))) => {
                         last = refused("change-in-progress", &refusal.to_string());
                     }
-                    Ok(AdminAnswer::Reply(reply)) => return Ok((reply, node.admin.clone())),
-                    Ok(other) => unreachable!("the map group answers {other:?}"),
+                    Ok(AdminResponse::Reply(reply)) => return Ok((reply, node.admin.clone())),
+                    Ok(other) => unreachable!("unexpected response from the map group: {other:?}"),
                     Err(error) => last = error,
                 }
             }
@@ -117,7 +116,7 @@ impl Line {
     }
 
     async fn change(&self, at: &[NodeAddress], intent: Intent) -> Result<Changed, Error> {
-        match self.insist(at, &Operation::ChangeMap(intent)).await?.0 {
+        match self.request_with_retry(at, &Operation::ChangeMap(intent)).await?.0 {
             Reply::Changed(Ok(changed)) => Ok(Changed {
                 epoch: changed.epoch,
                 joined: changed.joined,
@@ -128,13 +127,13 @@ impl Line {
                 let is_stale = matches!(refusal, Refusal::StaleFence { .. });
                 Err(refused(if is_stale { "stale-fence" } else { "refused" }, &refusal.to_string()))
             }
-            other => unreachable!("a change is answered with {other:?}"),
+            other => unreachable!("unexpected response to a map change: {other:?}"),
         }
     }
 
-    /// The map of the first member that tells one.
+    /// Returns the map of the first member that has one.
     async fn some_map(&self, at: &[NodeAddress]) -> Result<Arc<Map>, Error> {
-        let mut last = Error::Unreachable("there is nobody to ask".to_owned());
+        let mut last = Error::Unreachable("no member address is known".to_owned());
         for node in at {
             match self.ring_of(&node.admin).await {
                 Ok((map, _)) => return Ok(map),
@@ -144,23 +143,23 @@ impl Line {
         Err(last)
     }
 
-    /// The members that are new must be who they are said to be, as the node makes sure of.
+    /// Verifies the identity of new members, as the server does.
     async fn identify(&self, map: &Map, desired: &[Desired]) -> Result<(), Error> {
         for desired in desired.iter().filter(|desired| map.member(desired.id).is_none()) {
             let mismatch = |reason: &str| refused("member-mismatch", &format!("{}: {reason}", desired.name));
-            let said = self.status_of(&desired.admin_address).await.map_err(|error| mismatch(&error.to_string()))?;
-            if said.cluster.is_some_and(|theirs| theirs != map.cluster) {
-                return Err(mismatch("it belongs to another cluster"));
+            let status = self.status_of(&desired.admin_address).await.map_err(|error| mismatch(&error.to_string()))?;
+            if status.cluster.is_some_and(|theirs| theirs != map.cluster) {
+                return Err(mismatch("the member belongs to another cluster"));
             }
-            if said.id != desired.id || said.name != desired.name {
-                return Err(mismatch(&format!("it says that it is {} ({})", said.name, said.id)));
+            if status.id != desired.id || status.name != desired.name {
+                return Err(mismatch(&format!("the member identifies as {} ({})", status.name, status.id)));
             }
         }
         Ok(())
     }
 }
 
-impl Stores for Line {
+impl Stores for RequestQueue {
     fn with_credentials(self: Arc<Self>, _: Credentials) -> Arc<dyn Stores> {
         self
     }
@@ -179,16 +178,16 @@ impl Stores for Line {
 
     fn store_view(&self, cluster: ClusterId, nodes: Vec<NodeAddress>) -> BoxFuture<'_, Result<StoreView, Error>> {
         Box::pin(async move {
-            let (Reply::Plan(plan), by) = self.insist(&nodes, &Operation::ReadPlan).await? else {
-                unreachable!("the plan was asked for")
+            let (Reply::Plan(plan), by) = self.request_with_retry(&nodes, &Operation::ReadPlan).await? else {
+                unreachable!("expected a plan")
             };
             let mut map = self.ring_of(&by).await?.0;
             if map.epoch < plan.epoch {
                 let read = Operation::ReadMap { consistency: Consistency::Linearizable };
-                let (Reply::Map(read), _) = self.insist(&nodes, &read).await? else {
-                    unreachable!("the map was asked for")
+                let (Reply::Map(read), _) = self.request_with_retry(&nodes, &read).await? else {
+                    unreachable!("expected a map")
                 };
-                map = Arc::new(Map::decode(read).expect("maps are sent whole"));
+                map = Arc::new(Map::decode(read).expect("the map is valid"));
             }
             let body = annulus_node::http::plan_body(&plan, &map);
             let plan: annulus_client::admin::Plan = serde_json::from_slice(&body).expect("a client can read a plan");
@@ -205,7 +204,7 @@ impl Stores for Line {
                     break;
                 }
             }
-            let ring = newest.ok_or_else(|| Error::Unreachable("no node tells who holds what".to_owned()))?;
+            let ring = newest.ok_or_else(|| Error::Unreachable("no member returned the ring".to_owned()))?;
             Ok(StoreView { plan, ring })
         })
     }
@@ -218,14 +217,14 @@ impl Stores for Line {
                 Member { id, name, zone, weight, state, client_address, peer_address, admin_address }
             });
             let cluster = bootstrap.cluster.parse().expect("the UID is a UUID");
-            let factor = usize::try_from(bootstrap.replication_factor).expect("it is small");
+            let factor = usize::try_from(bootstrap.replication_factor).expect("fits in usize");
             let map = Map::bootstrap(cluster, bootstrap.partitions, factor, members.collect())
                 .map_err(|error| refused("invalid-bootstrap", &error.to_string()))?;
-            let asks = AdminAsks::Bootstrap(Arc::new(map));
-            match self.ask(&address, What::Member(asks), CHANGED_WITHIN).await? {
-                AdminAnswer::Bootstrapped(Ok(())) => Ok(()),
-                AdminAnswer::Bootstrapped(Err(reason)) => Err(refused("bootstrap-conflict", &reason)),
-                other => unreachable!("a bootstrap is answered with {other:?}"),
+            let command = AdminCommand::Bootstrap(Arc::new(map));
+            match self.request(&address, RequestKind::Member(command), CHANGED_WITHIN).await? {
+                AdminResponse::Bootstrapped(Ok(())) => Ok(()),
+                AdminResponse::Bootstrapped(Err(reason)) => Err(refused("bootstrap-conflict", &reason)),
+                other => unreachable!("unexpected response to a bootstrap: {other:?}"),
             }
         })
     }
@@ -246,7 +245,7 @@ impl Stores for Line {
         factor: u32,
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let command = Command::ReplicationFactor(usize::try_from(factor).expect("it is small"));
+            let command = Command::ReplicationFactor(usize::try_from(factor).expect("fits in usize"));
             self.change(&at, Intent { fence, epoch: Some(epoch), command }).await.map(drop)
         })
     }
@@ -274,9 +273,9 @@ impl Stores for Line {
 
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move {
-            match self.ask(&address, What::Member(AdminAsks::Evict), CHANGED_WITHIN).await? {
-                AdminAnswer::Evicted(left) => Ok(left),
-                other => unreachable!("an eviction is answered with {other:?}"),
+            match self.request(&address, RequestKind::Member(AdminCommand::Evict), CHANGED_WITHIN).await? {
+                AdminResponse::Evicted(left) => Ok(left),
+                other => unreachable!("unexpected response to an eviction: {other:?}"),
             }
         })
     }
@@ -298,15 +297,15 @@ fn desired(spec: &MemberSpec) -> Desired {
     }
 }
 
-impl What {
-    /// In few words.
+impl RequestKind {
+    /// Returns a short description for the trace.
     pub fn name(&self) -> String {
         match self {
-            Self::Member(AdminAsks::Bootstrap(_)) => "bootstrap".to_owned(),
-            Self::Member(asks) => format!("{asks:?}"),
+            Self::Member(AdminCommand::Bootstrap(_)) => "bootstrap".to_owned(),
+            Self::Member(command) => format!("{command:?}"),
             Self::Map(Operation::ChangeMap(Intent { fence, epoch, command: Command::Members(desired) })) => {
                 let names: Vec<&str> = desired.iter().map(|desired| desired.name.as_str()).collect();
-                format!("under fence {fence} at {epoch:?} for the members {names:?}")
+                format!("the member list {names:?} with fence {fence} at {epoch:?}")
             }
             Self::Map(operation) => format!("{operation:?} of {}", GroupId::MAP),
         }

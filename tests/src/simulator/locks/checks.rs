@@ -1,7 +1,8 @@
-//! The judges of locks: what must hold of everything that clients asked of them, were told, and wrote under them.
+//! Checks the history of lock operations and fenced writes.
 //!
-//! What is told can be late: that a token holds its lock is certain from when its client was told until the end of what
-//! the client counts on, and that it does so no more is certain when somebody was told what can't be otherwise.
+//! Responses can be delayed, so the checks use only certain facts. A token definitely holds its lock from the response
+//! that granted it until the client's own lease deadline. It has definitely lost the lock once any client has received
+//! a response that implies this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,201 +12,111 @@ use annulus_core::partition;
 use annulus_core::partition::lock::{Holder, Mode, Outcome};
 use bytes::Bytes;
 
-use super::record::{Action, Answer, Call, Claim, Record, WishId, owner_of};
-use super::sightings::Sightings;
+use super::observations::Observations;
+use super::record::{AcquisitionId, Action, Answer, Call, LockCondition, Record, owner_of};
 use crate::simulator::client::key_name;
 use crate::simulator::history::{History, Write, WriteId};
 
-/// How much of a wait passes at least in real time, in 1000: the fastest clock of a member runs at 1.1.
+/// The shortest fraction of a wait that passes in real time. The fastest clock runs at 1.1 times real time.
 const SHORTEST_WAIT_PER_MILLE: u64 = 900;
-/// How much faster than real time a partition's clock runs at most, in 1000.
+/// The highest rate of a partition's clock, relative to real time.
 const FASTEST_PER_MILLE: u64 = 1100;
 
-/// What a run has broken.
+/// A violated guarantee for locks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// There is a lock that nobody has asked for.
-    #[error("there is a lock {name:?}, which nobody has asked for")]
-    Unknown {
-        /// Its name.
-        name: Bytes,
-    },
-    /// A token is that of two wishes.
-    #[error("token {token} of lock {lock} was given to two")]
-    TwoOwners {
-        /// The lock.
-        lock: usize,
-        /// The token.
-        token: u64,
-    },
-    /// A replica shows a lock that is held by some who don't bear each other, or by nobody.
+    #[error("lock {name:?} exists, but no client requested it")]
+    Unknown { name: Bytes },
+    #[error("token {token} of lock {lock} was issued twice")]
+    TwoOwners { lock: usize, token: u64 },
+    /// A replica has a lock with incompatible holders, or with none.
     #[error("lock {lock} is held by {holders:?} at once")]
-    NotAlone {
-        /// The lock.
-        lock: usize,
-        /// Their tokens.
-        holders: BTreeSet<u64>,
-    },
-    /// Two clients counted on a lock at once that do not bear each other, or one under two tokens.
-    #[error("at {at} the clients with tokens {first} and {second} both counted on lock {lock}")]
-    Overlap {
-        /// The lock.
-        lock: usize,
-        /// One token.
-        first: u64,
-        /// The other.
-        second: u64,
-        /// When.
-        at: u64,
-    },
-    /// Whoever came later was given the lock before.
+    InvalidHolders { lock: usize, holders: BTreeSet<u64> },
+    /// Two clients relied on a lock in incompatible modes, or one client relied on two tokens.
+    #[error("at {at} the clients with tokens {first} and {second} both relied on lock {lock}")]
+    Overlap { lock: usize, first: u64, second: u64, at: u64 },
+    /// The lock was granted out of queue order.
     #[error("token {token} of lock {lock} was overtaken by {by}")]
-    Overtaken {
-        /// The lock.
-        lock: usize,
-        /// The older token.
-        token: u64,
-        /// The newer one.
-        by: u64,
-    },
-    /// A token that held its lock no more was said to do so.
-    #[error("token {token} holds lock {lock} again: its end was known at {ended}, and it was asked for at {invoked}")]
-    Revived {
-        /// The lock.
-        lock: usize,
-        /// The token.
-        token: u64,
-        /// When somebody was told of its end.
-        ended: u64,
-        /// When it was asked for.
-        invoked: u64,
-    },
-    /// A client that could still count on its lease was told that it holds the lock no more.
-    #[error("token {token} lost lock {lock} at {told}, and counted on it until {until}")]
-    LostEarly {
-        /// The lock.
-        lock: usize,
-        /// The token.
-        token: u64,
-        /// When it was told.
-        told: u64,
-        /// Until when it counted on it.
-        until: u64,
-    },
-    /// A client was told that its wait is over before it was.
-    #[error("a wait of {wait_ms} ms for lock {lock} was over {after_us} µs after it was asked for")]
-    WaitCutShort {
-        /// The lock.
-        lock: usize,
-        /// How long it was to wait, in milliseconds.
-        wait_ms: u64,
-        /// When it was over, in microseconds.
-        after_us: u64,
-    },
-    /// An older token has changed something after a newer one.
+    Overtaken { lock: usize, token: u64, by: u64 },
+    #[error("token {token} had lost lock {lock} at {ended}, but held it in a call invoked at {invoked}")]
+    Revived { lock: usize, token: u64, ended: u64, invoked: u64 },
+    #[error("token {token} lost lock {lock} at {returned}, but its lease was valid until {until}")]
+    LostEarly { lock: usize, token: u64, returned: u64, until: u64 },
+    #[error("a wait of {wait_ms} ms for lock {lock} ended after {after_us} µs")]
+    WaitCutShort { lock: usize, wait_ms: u64, after_us: u64 },
     #[error("{group}: a write with token {older} of lock {lock} came after one with {newer}")]
-    OldTokenWrote {
-        /// The group that they wrote to.
-        group: GroupId,
-        /// The lock.
-        lock: usize,
-        /// The older token.
-        older: u64,
-        /// The newer one.
-        newer: u64,
-    },
-    /// A write was refused for a token that nobody had written with.
+    OldTokenWrote { group: GroupId, lock: usize, older: u64, newer: u64 },
+    /// A write was rejected as stale, but no write had used the newer token.
     #[error("a write with token {token} of lock {lock} was refused, as older than {newest:?}")]
-    RefusedForNothing {
-        /// The lock.
-        lock: usize,
-        /// Its token.
-        token: u64,
-        /// The token that was said to be the newest.
-        newest: Option<u64>,
-    },
-    /// A lock is said to be held by a token that is another's.
-    #[error("lock {lock} is said to be held by {owner:?} with token {token}, which is another's")]
-    WrongHolder {
-        /// The lock.
-        lock: usize,
-        /// The token.
-        token: u64,
-        /// Who was said to hold it.
-        owner: Bytes,
-    },
-    /// A lock was not free when everybody had long let go of it.
-    #[error("lock {lock} was not free when everybody had long let go of it: {by:?} holds it")]
-    NotFreed {
-        /// The lock.
-        lock: usize,
-        /// Who was said to hold it.
-        by: Holder,
-    },
+    WronglyRejected { lock: usize, token: u64, newest: Option<u64> },
+    #[error("lock {lock} reports holder {owner:?}, but token {token} belongs to another client")]
+    WrongHolder { lock: usize, token: u64, owner: Bytes },
+    #[error("lock {lock} is still held by {by:?} long after all clients finished")]
+    NotFreed { lock: usize, by: Holder },
 }
 
-/// A client counts on a lock for so long.
+/// An interval in which a client relies on holding a lock.
 #[derive(Debug, Clone, Copy)]
-struct Belief {
+struct Lease {
     token: u64,
-    wish: WishId,
+    acquisition: AcquisitionId,
     from: u64,
     until: u64,
 }
 
-/// Judges a whole run. `versions`: those of the writes that anybody has seen.
+/// Checks all locks of a run. `versions` contains the observed version of each write.
 pub fn check(
     record: &Record,
-    sightings: &Sightings,
+    observations: &Observations,
     history: &History,
     versions: &BTreeMap<WriteId, u64>,
     map: &Map,
 ) -> Result<(), Violation> {
-    let locks: BTreeSet<usize> = record.wishes.iter().map(|wish| wish.lock).collect();
+    let locks: BTreeSet<usize> = record.acquisitions.iter().map(|acquisition| acquisition.lock).collect();
     for lock in locks {
-        let judge = Judge::new(lock, record);
-        judge.check_owners(sightings)?;
-        judge.check_order()?;
-        judge.check_overlaps()?;
-        judge.check_ends()?;
-        judge.check_losses()?;
-        judge.check_claims()?;
-        judge.check_waits()?;
+        let checker = Checker::new(lock, record);
+        checker.check_owners(observations)?;
+        checker.check_order()?;
+        checker.check_overlaps()?;
+        checker.check_ends()?;
+        checker.check_losses()?;
+        checker.check_conditions()?;
+        checker.check_waits()?;
         check_fences(lock, history, versions, map)?;
-        judge.check_refusals(history, map)?;
+        checker.check_refusals(history, map)?;
     }
     Ok(())
 }
 
-/// How many calls found the place that an earlier attempt had got.
-pub fn places_found_again(record: &Record, sightings: &Sightings) -> u64 {
+/// Counts the acquires that kept the queue position of an earlier attempt.
+pub fn places_found_again(record: &Record, observations: &Observations) -> u64 {
     let found = |call: &&Call| match &call.answer {
         Some(Answer { sent, outcome: Outcome::Granted { token, .. }, .. }) => {
-            sightings.was_known(record.wishes[call.wish].lock, *token, *sent)
+            observations.was_known(record.acquisitions[call.acquisition].lock, *token, *sent)
         }
         _ => false,
     };
     record.calls.iter().filter(found).count() as u64
 }
 
-/// Everything about one lock.
-struct Judge<'a> {
+/// The history of one lock.
+struct Checker<'a> {
     lock: usize,
     record: &'a Record,
-    /// Every call that was answered.
+    /// All calls that got a response.
     calls: Vec<(&'a Call, &'a Answer)>,
-    /// By token, whose it is, as far as anybody was told.
-    wishes: BTreeMap<u64, WishId>,
-    beliefs: Vec<Belief>,
-    /// By token, until when its client could count on its lease, if it did not give it back.
-    counted: BTreeMap<u64, u64>,
-    /// By token, when it was first told that it holds the lock no more.
+    /// The acquisition to which each token was granted.
+    acquisitions: BTreeMap<u64, AcquisitionId>,
+    leases: Vec<Lease>,
+    /// The client's lease deadline for each token, ignoring releases.
+    deadlines: BTreeMap<u64, u64>,
+    /// The earliest time at which each token was known to have lost the lock.
     ended: BTreeMap<u64, u64>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Checker<'a> {
     fn new(lock: usize, record: &'a Record) -> Self {
-        let of_lock = record.calls.iter().filter(|call| record.wishes[call.wish].lock == lock);
+        let of_lock = record.calls.iter().filter(|call| record.acquisitions[call.acquisition].lock == lock);
         let calls: Vec<_> = of_lock.clone().filter_map(|call| Some((call, call.answer.as_ref()?))).collect();
         let mut released: BTreeMap<u64, u64> = BTreeMap::new();
         for call in of_lock {
@@ -213,42 +124,43 @@ impl<'a> Judge<'a> {
                 released.entry(token).or_insert(call.invoked);
             }
         }
-        let (mut wishes, mut beliefs) = (BTreeMap::new(), Vec::new());
-        let (mut counted, mut ended) = (BTreeMap::new(), BTreeMap::new());
+        let (mut acquisitions, mut leases) = (BTreeMap::new(), Vec::new());
+        let (mut deadlines, mut ended) = (BTreeMap::new(), BTreeMap::new());
         for (call, answer) in &calls {
             match (call.action, &answer.outcome) {
                 (Action::Acquire, &Outcome::Granted { token, .. })
                 | (Action::Renew { token }, Outcome::Renewed { .. }) => {
-                    wishes.entry(token).or_insert(call.wish);
+                    acquisitions.entry(token).or_insert(call.acquisition);
                     let until = released.get(&token).map_or(answer.until, |released| answer.until.min(*released));
-                    let longest = counted.entry(token).or_insert(answer.until);
+                    let longest = deadlines.entry(token).or_insert(answer.until);
                     *longest = answer.until.max(*longest);
-                    beliefs.push(Belief { token, wish: call.wish, from: answer.told, until });
+                    leases.push(Lease { token, acquisition: call.acquisition, from: answer.returned, until });
                 }
                 (Action::Renew { token } | Action::Release { token }, Outcome::NotHeld { .. } | Outcome::Released) => {
-                    let known = ended.entry(token).or_insert(answer.told);
-                    *known = answer.told.min(*known);
+                    let known = ended.entry(token).or_insert(answer.returned);
+                    *known = answer.returned.min(*known);
                 }
                 _ => {}
             }
         }
-        beliefs.sort_by_key(|belief| belief.from);
-        let mut judge = Self { lock, record, calls, wishes, beliefs, counted, ended };
-        judge.end_by_successors();
-        judge
+        leases.sort_by_key(|lease| lease.from);
+        let mut checker = Self { lock, record, calls, acquisitions, leases, deadlines, ended };
+        checker.end_by_successors();
+        checker
     }
 
-    fn is_exclusive(&self, wish: WishId) -> bool {
-        self.record.wishes[wish].mode == Mode::Exclusive
+    fn is_exclusive(&self, acquisition: AcquisitionId) -> bool {
+        self.record.acquisitions[acquisition].mode == Mode::Exclusive
     }
 
-    /// Whoever does not bear the other holds the lock no more when that one is told that it does.
+    /// A grant implies that all older, incompatible tokens have lost the lock.
     fn end_by_successors(&mut self) {
-        for newer in self.beliefs.clone() {
-            let ends = |token: u64, wish: WishId| {
-                token < newer.token && (self.is_exclusive(wish) || self.is_exclusive(newer.wish))
+        for newer in self.leases.clone() {
+            let ends = |token: u64, acquisition: AcquisitionId| {
+                token < newer.token && (self.is_exclusive(acquisition) || self.is_exclusive(newer.acquisition))
             };
-            let over: Vec<u64> = self.wishes.iter().filter(|(t, w)| ends(**t, **w)).map(|(token, _)| *token).collect();
+            let over: Vec<u64> =
+                self.acquisitions.iter().filter(|(t, w)| ends(**t, **w)).map(|(token, _)| *token).collect();
             for token in over {
                 let known = self.ended.entry(token).or_insert(newer.from);
                 *known = newer.from.min(*known);
@@ -256,20 +168,23 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A token is that of one wish, whoever tells of it.
-    fn check_owners(&self, sightings: &Sightings) -> Result<(), Violation> {
+    /// Checks that all responses and replicas agree on the owner of each token.
+    fn check_owners(&self, observations: &Observations) -> Result<(), Violation> {
         let lock = self.lock;
         let wrong = |by: &Holder| {
-            let known = self.wishes.get(&by.token).map(|wish| owner_of(self.record.wishes[*wish].client));
-            let known = known.or_else(|| sightings.owner(lock, by.token).cloned());
+            let known = self
+                .acquisitions
+                .get(&by.token)
+                .map(|acquisition| owner_of(self.record.acquisitions[*acquisition].client));
+            let known = known.or_else(|| observations.owner(lock, by.token).cloned());
             known.is_some_and(|owner| owner != by.owner)
         };
         for (call, answer) in &self.calls {
             match &answer.outcome {
                 Outcome::Granted { token, .. } => {
-                    let shown = sightings.owner(lock, *token);
-                    let owner = owner_of(self.record.wishes[call.wish].client);
-                    if self.wishes[token] != call.wish || shown.is_some_and(|shown| *shown != owner) {
+                    let shown = observations.owner(lock, *token);
+                    let owner = owner_of(self.record.acquisitions[call.acquisition].client);
+                    if self.acquisitions[token] != call.acquisition || shown.is_some_and(|shown| *shown != owner) {
                         return Err(Violation::TwoOwners { lock, token: *token });
                     }
                 }
@@ -282,28 +197,28 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// Tokens rise in the order in which the lock is given. Who waited tells by its lease for how long: it was given the
-    /// lock by then, and not before.
+    /// Checks that tokens increase in grant order. A waiter's `valid_ms` includes its wait, which gives a lower bound
+    /// on the time of the grant.
     fn check_order(&self) -> Result<(), Violation> {
-        let mut given: Vec<(u64, u64)> = Vec::new();
-        let mut asked: Vec<(u64, u64)> = Vec::new();
+        let mut granted_by: Vec<(u64, u64)> = Vec::new();
+        let mut granted_after: Vec<(u64, u64)> = Vec::new();
         for (call, answer) in &self.calls {
             if let Outcome::Granted { token, valid_ms } = answer.outcome {
-                let waited_ms = valid_ms.saturating_sub(self.record.wishes[call.wish].ttl_ms);
+                let waited_ms = valid_ms.saturating_sub(self.record.acquisitions[call.acquisition].ttl_ms);
                 let not_before = match waited_ms {
                     0 => call.invoked,
                     // Both ends were rounded to whole milliseconds.
                     waited_ms => answer.sent + (waited_ms - 1) * 1_000_000 / FASTEST_PER_MILLE,
                 };
-                given.push((answer.told, token));
-                asked.push((not_before, token));
+                granted_by.push((answer.returned, token));
+                granted_after.push((not_before, token));
             }
         }
-        given.sort_unstable();
-        asked.sort_unstable();
-        let (mut highest, mut given) = (0, given.into_iter().peekable());
-        for (not_before, token) in asked {
-            while let Some((_, before)) = given.next_if(|(told, _)| *told < not_before) {
+        granted_by.sort_unstable();
+        granted_after.sort_unstable();
+        let (mut highest, mut granted_by) = (0, granted_by.into_iter().peekable());
+        for (not_before, token) in granted_after {
+            while let Some((_, before)) = granted_by.next_if(|(returned, _)| *returned < not_before) {
                 highest = highest.max(before);
             }
             if token < highest {
@@ -314,25 +229,25 @@ impl<'a> Judge<'a> {
     }
 
     fn check_overlaps(&self) -> Result<(), Violation> {
-        let mut open: Vec<Belief> = Vec::new();
-        for belief in self.beliefs.iter().filter(|belief| belief.from < belief.until) {
-            open.retain(|earlier| earlier.until > belief.from);
-            let collides = |earlier: &&Belief| {
-                earlier.token != belief.token
-                    && (self.is_exclusive(earlier.wish)
-                        || self.is_exclusive(belief.wish)
-                        || earlier.wish == belief.wish)
+        let mut open: Vec<Lease> = Vec::new();
+        for lease in self.leases.iter().filter(|lease| lease.from < lease.until) {
+            open.retain(|earlier| earlier.until > lease.from);
+            let collides = |earlier: &&Lease| {
+                earlier.token != lease.token
+                    && (self.is_exclusive(earlier.acquisition)
+                        || self.is_exclusive(lease.acquisition)
+                        || earlier.acquisition == lease.acquisition)
             };
             if let Some(earlier) = open.iter().find(collides) {
-                let (first, second) = (earlier.token, belief.token);
-                return Err(Violation::Overlap { lock: self.lock, first, second, at: belief.from });
+                let (first, second) = (earlier.token, lease.token);
+                return Err(Violation::Overlap { lock: self.lock, first, second, at: lease.from });
             }
-            open.push(*belief);
+            open.push(*lease);
         }
         Ok(())
     }
 
-    /// What is over is never revived, and nobody is said to hold what it does not.
+    /// Checks that a token is never reported as a holder after it has lost the lock.
     fn check_ends(&self) -> Result<(), Violation> {
         for (call, answer) in &self.calls {
             let token = match (&answer.outcome, call.action) {
@@ -349,36 +264,47 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// Nobody loses what it could still count on.
+    /// Checks that no client loses a lock before its lease deadline.
     fn check_losses(&self) -> Result<(), Violation> {
-        let told = self.calls.iter().filter_map(|(call, answer)| match (call.action, &answer.outcome) {
-            (Action::Renew { token }, Outcome::NotHeld { .. }) => Some((token, answer.told)),
-            // An earlier attempt may have given it back.
-            (Action::Release { token }, Outcome::NotHeld { .. }) if call.attempts == 1 => Some((token, answer.told)),
+        let not_held = self.calls.iter().filter_map(|(call, answer)| match (call.action, &answer.outcome) {
+            (Action::Renew { token }, Outcome::NotHeld { .. }) => Some((token, answer.returned)),
+            // An earlier attempt may have released the lock.
+            (Action::Release { token }, Outcome::NotHeld { .. }) if call.attempts == 1 => {
+                Some((token, answer.returned))
+            }
             _ => None,
         });
-        let refused = self.record.refused.iter().filter(|refused| self.record.wishes[refused.wish].lock == self.lock);
-        for (token, told) in told.chain(refused.map(|refused| (refused.token, refused.told))) {
-            let until = self.counted.get(&token).copied().unwrap_or(0);
-            if told < until {
-                return Err(Violation::LostEarly { lock: self.lock, token, told, until });
+        let refused = self
+            .record
+            .refused
+            .iter()
+            .filter(|refused| self.record.acquisitions[refused.acquisition].lock == self.lock);
+        for (token, returned) in not_held.chain(refused.map(|refused| (refused.token, refused.returned))) {
+            let until = self.deadlines.get(&token).copied().unwrap_or(0);
+            if returned < until {
+                return Err(Violation::LostEarly { lock: self.lock, token, returned, until });
             }
         }
         Ok(())
     }
 
-    /// A lock that is a transaction's condition was held when it was done, and was not when that was said to be why it is not.
-    fn check_claims(&self) -> Result<(), Violation> {
+    /// Checks that transactions evaluated their lock conditions correctly.
+    fn check_conditions(&self) -> Result<(), Violation> {
         let lock = self.lock;
-        for claim in self.record.claims.iter().filter(|claim| self.record.wishes[claim.wish].lock == lock) {
-            let Claim { token, invoked, told, is_held, .. } = *claim;
+        for condition_result in self
+            .record
+            .conditions
+            .iter()
+            .filter(|condition_result| self.record.acquisitions[condition_result.acquisition].lock == lock)
+        {
+            let LockCondition { token, invoked, returned, is_held, .. } = *condition_result;
             let ended = self.ended.get(&token).copied().unwrap_or(u64::MAX);
-            let until = self.counted.get(&token).copied().unwrap_or(0);
+            let until = self.deadlines.get(&token).copied().unwrap_or(0);
             if is_held && ended < invoked {
                 return Err(Violation::Revived { lock, token, ended, invoked });
             }
-            if !is_held && told < until {
-                return Err(Violation::LostEarly { lock, token, told, until });
+            if !is_held && returned < until {
+                return Err(Violation::LostEarly { lock, token, returned, until });
             }
         }
         Ok(())
@@ -386,8 +312,8 @@ impl<'a> Judge<'a> {
 
     fn check_waits(&self) -> Result<(), Violation> {
         for (call, answer) in &self.calls {
-            let wait_ms = self.record.wishes[call.wish].wait_ms;
-            let after_us = answer.told - answer.sent;
+            let wait_ms = self.record.acquisitions[call.acquisition].wait_ms;
+            let after_us = answer.returned - answer.sent;
             if matches!(answer.outcome, Outcome::Held { .. }) && after_us < wait_ms * SHORTEST_WAIT_PER_MILLE {
                 return Err(Violation::WaitCutShort { lock: self.lock, wait_ms, after_us });
             }
@@ -395,19 +321,21 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// A write is refused only when another has come with a newer token, to the same partition.
+    /// Checks that a write is rejected as stale only if a newer token was sent to the same partition.
     fn check_refusals(&self, history: &History, map: &Map) -> Result<(), Violation> {
         let lock = self.lock;
-        for refused in self.record.refused.iter().filter(|refused| self.record.wishes[refused.wish].lock == lock) {
+        for refused in
+            self.record.refused.iter().filter(|refused| self.record.acquisitions[refused.acquisition].lock == lock)
+        {
             let group = group_of(map, refused.key);
             let is_newer = |write: &Write| {
                 let fence = write.fence.filter(|fence| fence.lock == lock && Some(fence.token) == refused.newest);
-                fence.is_some() && write.invoked < refused.told && group_of(map, write.key) == group
+                fence.is_some() && write.invoked < refused.returned && group_of(map, write.key) == group
             };
             let newer = refused.newest.is_some_and(|newest| newest > refused.token);
             if !newer || !history.writes.iter().any(is_newer) {
                 let (token, newest) = (refused.token, refused.newest);
-                return Err(Violation::RefusedForNothing { lock, token, newest });
+                return Err(Violation::WronglyRejected { lock, token, newest });
             }
         }
         Ok(())
@@ -418,8 +346,8 @@ fn group_of(map: &Map, key: usize) -> GroupId {
     map.partition_of(key_name(key).bytes()).group()
 }
 
-/// In each partition no write with an older token comes after one with a newer: not by version, and not when it was asked
-/// for after the other was answered.
+/// Checks that in each partition, no write with an older token follows one with a newer token, either by version or in
+/// real time.
 fn check_fences(lock: usize, history: &History, versions: &BTreeMap<WriteId, u64>, map: &Map) -> Result<(), Violation> {
     let mut groups: BTreeMap<GroupId, Vec<(WriteId, &Write, u64)>> = BTreeMap::new();
     for (id, write) in history.writes.iter().enumerate().filter(|(_, write)| !write.refused) {
@@ -435,15 +363,15 @@ fn check_fences(lock: usize, history: &History, versions: &BTreeMap<WriteId, u64
         if let Some(pair) = by_version.windows(2).find(|pair| pair[0].1 > pair[1].1) {
             return Err(Violation::OldTokenWrote { group, lock, older: pair[1].1, newer: pair[0].1 });
         }
-        let told = |write: &Write| match write.answer {
+        let returned = |write: &Write| match write.answer {
             Some((_, partition::Outcome::IdempotencyConflict)) => None,
-            Some((told, _)) => Some(told),
-            None => write.committed.map(|(told, _)| told),
+            Some((returned, _)) => Some(returned),
+            None => write.committed.map(|(returned, _)| returned),
         };
-        let passed = writes.iter().filter_map(|(_, write, token)| Some((told(write)?, write.invoked, *token)));
+        let passed = writes.iter().filter_map(|(_, write, token)| Some((returned(write)?, write.invoked, *token)));
         let passed: Vec<(u64, u64, u64)> = passed.collect();
         for (_, invoked, older) in &passed {
-            if let Some((.., newer)) = passed.iter().find(|(told, _, token)| told < invoked && token > older) {
+            if let Some((.., newer)) = passed.iter().find(|(returned, _, token)| returned < invoked && token > older) {
                 return Err(Violation::OldTokenWrote { group, lock, older: *older, newer: *newer });
             }
         }
@@ -461,147 +389,157 @@ mod tests {
     use crate::simulator::scenario::Scenario;
     use crate::simulator::world::first_map;
 
-    /// Two clients that wish for one lock, and what they were told.
-    struct Learned {
+    /// A scripted history of two clients and one lock.
+    struct Fixture {
         record: Record,
         history: History,
         versions: BTreeMap<WriteId, u64>,
     }
 
-    impl Learned {
+    impl Fixture {
         fn new(mode: Mode) -> Self {
             let intent = Intent { mode, ttl_ms: 1000, wait_ms: 2000, ..Plan::order(0) };
             let mut record = Record::default();
             for client in 0..2 {
-                record.wish(client, &intent);
+                record.begin(client, &intent);
             }
             Self { record, history: History::default(), versions: BTreeMap::new() }
         }
 
-        /// Asked and answered at these times, in milliseconds; a lease is counted on for 800 ms.
-        fn call(&mut self, wish: WishId, action: Action, (invoked, told): (u64, u64), outcome: Outcome) {
-            let call = self.record.call(invoked * 1000, wish, action);
-            let (sent, told) = (invoked * 1000, told * 1000);
+        /// Records a call with times in milliseconds. The client relies on a lease for 800 ms.
+        fn call(
+            &mut self,
+            acquisition: AcquisitionId,
+            action: Action,
+            (invoked, returned): (u64, u64),
+            outcome: Outcome,
+        ) {
+            let call = self.record.call(invoked * 1000, acquisition, action);
+            let (sent, returned) = (invoked * 1000, returned * 1000);
             self.record.calls[call].attempts = 1;
-            self.record.calls[call].answer = Some(Answer { sent, told, outcome, until: sent + 800_000 });
+            self.record.calls[call].answer = Some(Answer { sent, returned, outcome, until: sent + 800_000 });
         }
 
-        fn granted(&mut self, wish: WishId, token: u64, times: (u64, u64), waited_ms: u64) {
-            self.call(wish, Action::Acquire, times, Outcome::Granted { token, valid_ms: 1000 + waited_ms });
+        fn granted(&mut self, acquisition: AcquisitionId, token: u64, times: (u64, u64), waited_ms: u64) {
+            self.call(acquisition, Action::Acquire, times, Outcome::Granted { token, valid_ms: 1000 + waited_ms });
         }
 
-        /// A write under the lock; the answer was that it has this version.
-        fn wrote(&mut self, token: u64, (invoked, told): (u64, u64), version: u64) {
+        /// Records a successful fenced write.
+        fn wrote(&mut self, token: u64, (invoked, returned): (u64, u64), version: u64) {
             let fence = Some(Fence { lock: 0, token });
             let change = Change::Put { ttl_ms: None };
             let id = self.history.invoke(invoked * 1000, 0, partition::Condition::Always, change, fence);
-            self.history.answer(id, told * 1000, partition::Outcome::Written { version, created: false, ttl_ms: None });
+            self.history.answer(
+                id,
+                returned * 1000,
+                partition::Outcome::Written { version, created: false, ttl_ms: None },
+            );
             self.versions.insert(id, version);
         }
 
         fn check(&self) -> Result<(), Violation> {
             let scenario = Scenario::quiet(1);
             let map = first_map(&scenario, &[Member::new(0, &scenario)]);
-            check(&self.record, &Sightings::default(), &self.history, &self.versions, &map)
+            check(&self.record, &Observations::default(), &self.history, &self.versions, &map)
         }
     }
 
     #[test]
-    fn one_after_the_other_is_as_it_should_be() {
-        let mut told = Learned::new(Mode::Exclusive);
-        told.granted(0, 5, (0, 10), 0);
-        told.wrote(5, (20, 30), 6);
-        told.call(0, Action::Release { token: 5 }, (300, 310), Outcome::Released);
-        told.granted(1, 7, (100, 320), 200);
-        told.wrote(7, (330, 340), 8);
-        assert_eq!(told.check(), Ok(()));
+    fn accepts_sequential_holders() {
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.granted(0, 5, (0, 10), 0);
+        fixture.wrote(5, (20, 30), 6);
+        fixture.call(0, Action::Release { token: 5 }, (300, 310), Outcome::Released);
+        fixture.granted(1, 7, (100, 320), 200);
+        fixture.wrote(7, (330, 340), 8);
+        assert_eq!(fixture.check(), Ok(()));
     }
 
     #[test]
-    fn two_who_count_on_a_lock_at_once_are_noticed_unless_they_share_it() {
+    fn detects_overlapping_exclusive_holders() {
         for (mode, is_right) in [(Mode::Exclusive, false), (Mode::Shared, true)] {
-            let mut told = Learned::new(mode);
-            told.granted(0, 5, (0, 10), 0);
-            told.granted(1, 7, (600, 610), 0);
+            let mut fixture = Fixture::new(mode);
+            fixture.granted(0, 5, (0, 10), 0);
+            fixture.granted(1, 7, (600, 610), 0);
             let overlap = Violation::Overlap { lock: 0, first: 5, second: 7, at: 610_000 };
-            assert_eq!(told.check(), if is_right { Ok(()) } else { Err(overlap) });
+            assert_eq!(fixture.check(), if is_right { Ok(()) } else { Err(overlap) });
         }
     }
 
     #[test]
-    fn a_token_of_two_is_noticed() {
-        let mut told = Learned::new(Mode::Exclusive);
-        told.granted(0, 5, (0, 10), 0);
-        told.granted(1, 5, (2000, 2010), 0);
-        assert_eq!(told.check(), Err(Violation::TwoOwners { lock: 0, token: 5 }));
+    fn detects_a_token_issued_twice() {
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.granted(0, 5, (0, 10), 0);
+        fixture.granted(1, 5, (2000, 2010), 0);
+        assert_eq!(fixture.check(), Err(Violation::TwoOwners { lock: 0, token: 5 }));
     }
 
     #[test]
-    fn whoever_was_overtaken_is_noticed_also_by_how_long_it_waited() {
-        let mut told = Learned::new(Mode::Exclusive);
-        told.granted(0, 7, (0, 10), 0);
-        told.granted(1, 5, (1500, 1510), 0);
-        assert_eq!(told.check(), Err(Violation::Overtaken { lock: 0, token: 5, by: 7 }));
-        let mut told = Learned::new(Mode::Exclusive);
-        told.granted(0, 7, (10, 20), 0);
-        told.granted(1, 5, (0, 1510), 1500);
-        assert_eq!(told.check(), Err(Violation::Overtaken { lock: 0, token: 5, by: 7 }));
+    fn detects_an_overtaken_waiter() {
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.granted(0, 7, (0, 10), 0);
+        fixture.granted(1, 5, (1500, 1510), 0);
+        assert_eq!(fixture.check(), Err(Violation::Overtaken { lock: 0, token: 5, by: 7 }));
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.granted(0, 7, (10, 20), 0);
+        fixture.granted(1, 5, (0, 1510), 1500);
+        assert_eq!(fixture.check(), Err(Violation::Overtaken { lock: 0, token: 5, by: 7 }));
     }
 
     #[test]
-    fn a_lease_that_comes_back_is_noticed() {
-        let mut told = Learned::new(Mode::Exclusive);
-        told.granted(0, 5, (0, 10), 0);
-        told.granted(1, 7, (1100, 1110), 0);
-        told.call(0, Action::Renew { token: 5 }, (2500, 2510), Outcome::Renewed { valid_ms: 1000 });
+    fn detects_a_revived_lease() {
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.granted(0, 5, (0, 10), 0);
+        fixture.granted(1, 7, (1100, 1110), 0);
+        fixture.call(0, Action::Renew { token: 5 }, (2500, 2510), Outcome::Renewed { valid_ms: 1000 });
         let revived = Violation::Revived { lock: 0, token: 5, ended: 1_110_000, invoked: 2_500_000 };
-        assert_eq!(told.check(), Err(revived));
+        assert_eq!(fixture.check(), Err(revived));
     }
 
     #[test]
-    fn a_lease_that_ends_too_early_is_noticed() {
+    fn detects_a_lease_that_ends_early() {
         for action in [Action::Renew { token: 5 }, Action::Release { token: 5 }] {
-            let mut told = Learned::new(Mode::Exclusive);
-            told.granted(0, 5, (0, 10), 0);
-            told.call(0, action, (300, 310), Outcome::NotHeld { by: None });
-            let early = Violation::LostEarly { lock: 0, token: 5, told: 310_000, until: 800_000 };
-            assert_eq!(told.check(), Err(early));
+            let mut fixture = Fixture::new(Mode::Exclusive);
+            fixture.granted(0, 5, (0, 10), 0);
+            fixture.call(0, action, (300, 310), Outcome::NotHeld { by: None });
+            let early = Violation::LostEarly { lock: 0, token: 5, returned: 310_000, until: 800_000 };
+            assert_eq!(fixture.check(), Err(early));
         }
     }
 
     #[test]
-    fn a_wait_that_ends_too_early_is_noticed() {
+    fn detects_a_wait_that_ends_early() {
         let held = || {
             let by = Holder { token: 5, owner: owner_of(0), description: Bytes::new() };
             Outcome::Held { by, waiting: 0 }
         };
-        let mut told = Learned::new(Mode::Exclusive);
-        told.call(1, Action::Acquire, (0, 1900), held());
-        assert_eq!(told.check(), Ok(()));
-        told.call(1, Action::Acquire, (2000, 3500), held());
-        assert_eq!(told.check(), Err(Violation::WaitCutShort { lock: 0, wait_ms: 2000, after_us: 1_500_000 }));
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.call(1, Action::Acquire, (0, 1900), held());
+        assert_eq!(fixture.check(), Ok(()));
+        fixture.call(1, Action::Acquire, (2000, 3500), held());
+        assert_eq!(fixture.check(), Err(Violation::WaitCutShort { lock: 0, wait_ms: 2000, after_us: 1_500_000 }));
     }
 
     #[test]
-    fn whoever_is_said_to_hold_what_is_anothers_is_noticed() {
-        let mut told = Learned::new(Mode::Exclusive);
-        told.granted(0, 5, (0, 10), 0);
+    fn detects_a_wrong_holder() {
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.granted(0, 5, (0, 10), 0);
         let by = Holder { token: 5, owner: owner_of(1), description: Bytes::new() };
-        told.call(1, Action::Acquire, (0, 2000), Outcome::Held { by, waiting: 0 });
-        assert_eq!(told.check(), Err(Violation::WrongHolder { lock: 0, token: 5, owner: owner_of(1) }));
+        fixture.call(1, Action::Acquire, (0, 2000), Outcome::Held { by, waiting: 0 });
+        assert_eq!(fixture.check(), Err(Violation::WrongHolder { lock: 0, token: 5, owner: owner_of(1) }));
     }
 
     #[test]
-    fn a_write_with_an_older_token_after_one_with_a_newer_is_noticed() {
-        let old = |told: &Learned| {
-            let violation = told.check().expect_err("the older token came later");
+    fn detects_a_write_with_a_stale_token() {
+        let old = |fixture: &Fixture| {
+            let violation = fixture.check().expect_err("the older token came later");
             assert!(matches!(violation, Violation::OldTokenWrote { lock: 0, older: 5, newer: 7, .. }), "{violation}");
         };
-        let mut by_version = Learned::new(Mode::Exclusive);
+        let mut by_version = Fixture::new(Mode::Exclusive);
         by_version.wrote(7, (0, 100), 10);
         by_version.wrote(5, (0, 100), 11);
         old(&by_version);
-        let mut by_time = Learned::new(Mode::Exclusive);
+        let mut by_time = Fixture::new(Mode::Exclusive);
         by_time.wrote(7, (0, 10), 10);
         by_time.wrote(5, (20, 30), 11);
         by_time.versions.clear();
@@ -609,13 +547,13 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_was_refused_for_nothing_is_noticed() {
-        let refused = Refused { wish: 0, token: 5, key: 0, told: 50_000, newest: Some(7) };
-        let mut told = Learned::new(Mode::Exclusive);
-        told.record.refused.push(refused);
-        let violation = Violation::RefusedForNothing { lock: 0, token: 5, newest: Some(7) };
-        assert_eq!(told.check(), Err(violation));
-        told.wrote(7, (0, 100), 10);
-        assert_eq!(told.check(), Ok(()));
+    fn detects_a_wrongly_rejected_write() {
+        let refused = Refused { acquisition: 0, token: 5, key: 0, returned: 50_000, newest: Some(7) };
+        let mut fixture = Fixture::new(Mode::Exclusive);
+        fixture.record.refused.push(refused);
+        let violation = Violation::WronglyRejected { lock: 0, token: 5, newest: Some(7) };
+        assert_eq!(fixture.check(), Err(violation));
+        fixture.wrote(7, (0, 100), 10);
+        assert_eq!(fixture.check(), Ok(()));
     }
 }

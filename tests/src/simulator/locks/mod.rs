@@ -1,23 +1,23 @@
-//! Locks: clients that hold them, write under them, stand still with them, and lose them; and the judges of all that.
+//! The lock workload and its checks. Clients hold locks, write with their tokens, pause, and lose their leases.
 //!
 //! ```text
-//!   plan ─ what is drawn          locker ──acquire, renew, release──▶ members
+//!   plan ─ random parameters      client ──acquire, renew, release──▶ members
 //!                                  │  │ └──writes that carry the token──▶ members ─▶ the history of keys
 //!                                  ▼  │
-//!                     record: who was told what, and counts on what until when
-//!                                  │         sightings: what each replica shows of each lock
+//!                     record: responses and lease deadlines
+//!                                  │         observations: the locks on each replica
 //!                                  ▼            │
 //!                               checks ◀────────┘
 //! ```
 //!
-//! A lease is measured by its client, from when it sent what was answered, on a clock of its own.
+//! A client measures its lease on its own clock, from the time at which it sent the successful request.
 
 pub mod checks;
-pub mod locker;
+pub mod lock_client;
+mod locked_txn;
+pub mod observations;
 pub mod plan;
 pub mod record;
-pub mod sightings;
-mod under;
 
 use annulus_core::partition::Scan;
 use annulus_core::partition::lock::Name;
@@ -25,23 +25,22 @@ use bytes::Bytes;
 
 pub use plan::Plan;
 
-/// What the names of all locks begin with.
 const LOCK_PREFIX: &str = "lock-";
 
-/// How much of a lease its client counts on, in 1000: members' clocks may run 10 % fast, and its own 10 % slow.
-pub const COUNTED_PER_MILLE: u64 = 800;
+/// The fraction of a lease that a client relies on. Members' clocks may run 10 % fast, and the client's 10 % slow.
+pub const TRUSTED_PER_MILLE: u64 = 800;
 
-/// The name of a lock.
+/// Returns the name of the lock with this number.
 pub fn lock_name(number: usize) -> Name {
     Name::new(Bytes::from(format!("{LOCK_PREFIX}{number:02}"))).expect("a short name")
 }
 
-/// The number of a lock with this name.
+/// The inverse of [`lock_name`].
 pub fn lock_number(name: &[u8]) -> Option<usize> {
     std::str::from_utf8(name).ok()?.strip_prefix(LOCK_PREFIX)?.parse().ok()
 }
 
-/// A page of all locks of one partition.
+/// Returns a scan of all locks of one partition.
 pub fn all_locks() -> Scan {
     Scan { prefix: Bytes::from_static(LOCK_PREFIX.as_bytes()), after: None, limit: 1000, values: true, txns: None }
 }

@@ -1,142 +1,114 @@
-//! What clients asked of locks and what they were told, in virtual time.
+//! The history of lock operations in virtual time.
 
 use annulus_core::partition::lock::{Mode, Outcome};
 use bytes::Bytes;
 
 use super::plan::Intent;
 
-/// Names a wish: its index in [`Record::wishes`].
-pub type WishId = usize;
+/// Index into [`Record::acquisitions`].
+pub type AcquisitionId = usize;
 
-/// A client's wish to hold a lock. However often it is asked for, it has one name.
+/// One acquisition of a lock. All its attempts use the same request id.
 #[derive(Debug, Clone)]
-pub struct Wish {
-    /// The client.
+pub struct Acquisition {
     pub client: usize,
-    /// The lock.
     pub lock: usize,
-    /// Whether others may share it.
     pub mode: Mode,
-    /// The lease, in milliseconds.
     pub ttl_ms: u64,
-    /// How long each attempt waits, in milliseconds.
+    /// Maximum wait of each attempt.
     pub wait_ms: u64,
 }
 
-/// What a client asked of a lock, with all its attempts.
+/// A lock operation, across all its attempts.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// For which of its wishes.
-    pub wish: WishId,
-    /// What it asked.
+    pub acquisition: AcquisitionId,
     pub action: Action,
-    /// When it asked first.
+    /// Time of the first attempt.
     pub invoked: u64,
-    /// How often it asked.
     pub attempts: u32,
-    /// What it was told, if it was told anything.
     pub answer: Option<Answer>,
 }
 
-/// What is asked of a lock.
+/// The kind of a lock operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// To hold it.
     Acquire,
-    /// To hold it for longer.
-    Renew {
-        /// The client's token.
-        token: u64,
-    },
-    /// To hold it no more.
-    Release {
-        /// The client's token.
-        token: u64,
-    },
+    Renew { token: u64 },
+    Release { token: u64 },
 }
 
-/// What a client was told of a lock.
+/// The response to a lock operation.
 #[derive(Debug, Clone)]
 pub struct Answer {
-    /// When the attempt was sent that this is the answer to.
+    /// Send time of the attempt that got this response.
     pub sent: u64,
-    /// When the client took note of it.
-    pub told: u64,
-    /// What it was told.
+    /// Time at which the client processed the response.
+    pub returned: u64,
     pub outcome: Outcome,
-    /// Until when it counts on its lease, if it has one; may be over when it is told.
+    /// The client's lease deadline, if it has a lease. It may already have passed.
     pub until: u64,
 }
 
 /// A write that was refused because of its token.
 #[derive(Debug, Clone, Copy)]
 pub struct Refused {
-    /// The client's wish.
-    pub wish: WishId,
-    /// Its token.
+    pub acquisition: AcquisitionId,
     pub token: u64,
-    /// The key that it was to change.
     pub key: usize,
-    /// When the client took note of it.
-    pub told: u64,
-    /// The token that was said to be the newest.
+    pub returned: u64,
+    /// The newest token, according to the response.
     pub newest: Option<u64>,
 }
 
-/// What a transaction under the condition that a lock is held has said of that.
+/// The result of a transaction's lock condition.
 #[derive(Debug, Clone, Copy)]
-pub struct Claim {
-    /// The client's wish.
-    pub wish: WishId,
-    /// Its token.
+pub struct LockCondition {
+    pub acquisition: AcquisitionId,
     pub token: u64,
-    /// When it was asked for first.
     pub invoked: u64,
-    /// When the client took note of what came of it.
-    pub told: u64,
+    pub returned: u64,
     /// Whether the token held the lock.
     pub is_held: bool,
 }
 
-/// Everything that clients asked of locks and were told.
+/// All lock operations of a run.
 #[derive(Debug, Default)]
 pub struct Record {
-    /// All wishes.
-    pub wishes: Vec<Wish>,
+    pub acquisitions: Vec<Acquisition>,
     /// All calls, in the order in which they began.
     pub calls: Vec<Call>,
-    /// What transactions have said of who holds a lock.
-    pub claims: Vec<Claim>,
+    pub conditions: Vec<LockCondition>,
     /// All writes that were refused.
     pub refused: Vec<Refused>,
 }
 
 impl Record {
-    /// A client begins to wish for a lock.
-    pub fn wish(&mut self, client: usize, intent: &Intent) -> WishId {
+    /// Records the start of an acquisition.
+    pub fn begin(&mut self, client: usize, intent: &Intent) -> AcquisitionId {
         let Intent { lock, mode, ttl_ms, wait_ms, .. } = *intent;
-        self.wishes.push(Wish { client, lock, mode, ttl_ms, wait_ms });
-        self.wishes.len() - 1
+        self.acquisitions.push(Acquisition { client, lock, mode, ttl_ms, wait_ms });
+        self.acquisitions.len() - 1
     }
 
-    /// A client begins to ask for something. Returns the number of the call.
-    pub fn call(&mut self, now: u64, wish: WishId, action: Action) -> usize {
-        self.calls.push(Call { wish, action, invoked: now, attempts: 0, answer: None });
+    /// Records the start of a call and returns its index.
+    pub fn call(&mut self, now: u64, acquisition: AcquisitionId, action: Action) -> usize {
+        self.calls.push(Call { acquisition, action, invoked: now, attempts: 0, answer: None });
         self.calls.len() - 1
     }
 
-    /// How many calls were answered.
+    /// Returns the number of calls that got a response.
     pub fn answered(&self) -> usize {
         self.calls.iter().filter(|call| call.answer.is_some()).count()
     }
 }
 
-/// What a client calls itself.
+/// Returns a client's owner name.
 pub fn owner_of(client: usize) -> Bytes {
     Bytes::from(format!("client-{client}"))
 }
 
-/// What a client calls a wish.
-pub fn request_of(wish: WishId) -> Bytes {
-    Bytes::from(format!("wish-{wish}"))
+/// Returns the request id of an acquisition.
+pub fn request_of(acquisition: AcquisitionId) -> Bytes {
+    Bytes::from(format!("wish-{acquisition}"))
 }

@@ -1,58 +1,58 @@
-//! Transactions: clients that move money, append to lists and pass a baton on, over several partitions; and the judges of that.
+//! The transaction workload and its checks. Clients transfer money, append to lists and move a baton across partitions.
 //!
 //! ```text
-//!   plan ─ what is drawn     trader ──transactions, reads of many keys──▶ shell of a member ──asks──▶ leaders
+//!   plan ─ parameters        client ──transactions, reads of many keys──▶ runner of a member ───────▶ leaders
 //!                             │   ├──plain reads and writes of the same keys──▶ members       (Coordinator, Snapshot, Recovery)
-//!             intent ─ what ──┘   ├──writes of the keys that all clients use──▶ the history of keys
+//!             generate ───────┘   ├──writes of the keys that all clients use──▶ the history of keys
 //!                                 ▼
-//!                    record: who was told what ──▶ checks: nothing is half done; graph: one order explains all
+//!                    record: responses ──▶ checks: atomicity; graph: strict serializability
 //! ```
 //!
-//! An account holds a balance, and the names of all transactions that have written it, one after the other: so what an account
-//! looked like at any moment tells which transactions had happened to it by then, and in which order. Whoever writes an
-//! account does so under the condition that it is as it was seen. The baton is one such account more, which is always under
-//! one of several keys, its places: whoever passes it on deletes it here and puts it there.
+//! An account contains a balance and the ids of all transactions that have written it. Each value therefore shows which
+//! transactions were applied, and in which order. Every write is conditional on the state that the client last saw.
+//!
+//! The baton is an extra account that exists under exactly one of several keys, called its places. A transaction moves
+//! it by deleting one key and writing another.
 
 pub mod checks;
-mod ending;
+mod final_checks;
+pub mod generate;
 pub mod graph;
-pub mod intent;
 pub mod plan;
 pub mod record;
-pub mod shell;
-pub mod trader;
+pub mod runner;
+pub mod txn_client;
 
 use annulus_core::partition::Key;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 pub use plan::Plan;
 
-/// Names a transaction: its index in the record.
+/// The index of a transaction in the record.
 pub type TxnId = u32;
 
 /// An account, by number, or the baton, which has the number after the last account.
-pub type Thing = usize;
+pub type AccountId = usize;
 
-/// What is in an account when nobody has written it yet.
-pub const OPENING: i64 = 100;
+/// The initial balance of an account.
+pub const OPENING_BALANCE: i64 = 100;
 
-/// What an account holds.
+/// The value of an account key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// Its money.
     pub balance: i64,
-    /// Who has written it, the last at the end.
+    /// The transactions that have written the account, oldest first.
     pub marks: Vec<TxnId>,
 }
 
 impl Default for Account {
     fn default() -> Self {
-        Self { balance: OPENING, marks: Vec::new() }
+        Self { balance: OPENING_BALANCE, marks: Vec::new() }
     }
 }
 
 impl Account {
-    /// As a value.
+    /// Encodes the account as a value.
     pub fn encode(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(8 + 4 * self.marks.len());
         bytes.put_i64(self.balance);
@@ -60,7 +60,7 @@ impl Account {
         bytes.freeze()
     }
 
-    /// From a value; `None`: nobody has put that.
+    /// Decodes a value. Returns `None` if it is malformed.
     pub fn decode(mut value: Bytes) -> Option<Self> {
         if value.len() < 8 || !value.len().is_multiple_of(4) {
             return None;
@@ -70,7 +70,7 @@ impl Account {
         Some(Self { balance, marks })
     }
 
-    /// The same with a transaction more.
+    /// Returns a copy with `amount` added to the balance and `mark` appended to the writers.
     pub fn with(&self, amount: i64, mark: TxnId) -> Self {
         let mut account = self.clone();
         account.balance += amount;
@@ -84,7 +84,7 @@ pub fn account_key(number: usize) -> Key {
     Key::new(Bytes::from(format!("account-{number:02}"))).expect("a short key")
 }
 
-/// One of the keys that the baton can be under.
+/// Returns the key of one of the baton's places.
 pub fn baton_key(place: usize) -> Key {
     Key::new(Bytes::from(format!("baton-{place:02}"))).expect("a short key")
 }

@@ -1,43 +1,42 @@
-//! What is done with transactions in a run. Drawn from the seed.
+//! Random parameters of the transaction workload.
 
 use std::ops::RangeInclusive;
 
-use crate::simulator::dice::Dice;
+use crate::simulator::rng::Rng;
 use crate::simulator::scenario::Profile;
 
-/// What is done with transactions in a run.
+/// The transaction workload of a run. Probabilities are per mille.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Clients that use transactions.
-    pub traders: usize,
-    /// Accounts.
+    /// Number of transaction clients.
+    pub txn_clients: usize,
     pub accounts: usize,
-    /// Keys that the baton can be under; 0: there is none.
+    /// Number of keys for the baton. With 0, there is no baton.
     pub places: usize,
-    /// How long a client waits between two things, in microseconds.
+    /// Delay between two operations of a client.
     pub think_us: RangeInclusive<u64>,
-    /// How long a member may take for one transaction, in milliseconds: one of these.
+    /// Each attempt uses one of these timeouts.
     pub timeouts_ms: [u32; 3],
-    /// Transactions that have a name of their client's, in 1000.
+    /// Probability that a transaction has a client-chosen id.
     pub named: u32,
-    /// Of those, the ones that are given to two members at once, in 1000.
+    /// Probability that a named transaction is sent to two members at once.
     pub twice: u32,
-    /// Of those, the ones that are asked for again when they are done, in 1000.
+    /// Probability that a named transaction is repeated after it has committed.
     pub repeated: u32,
-    /// Transactions that read if a condition does not hold, in 1000.
+    /// Probability that a transaction has an `otherwise` branch with reads.
     pub otherwise: u32,
-    /// Transactions that write keys that all clients use, in 1000.
+    /// Probability that a transaction also uses the keys of the key-value clients.
     pub mixed: u32,
-    /// What is written under a lock by a transaction, in 1000.
+    /// Probability that a lock holder writes with a transaction.
     pub locked: u32,
-    /// Steps towards an end that a member takes by themselves, and not with others, in 1000.
-    pub hasty: u32,
+    /// Probability that a finish step is sent without batching.
+    pub unbatched: u32,
 }
 
 impl Plan {
     /// No transactions at all.
     pub const NONE: Self = Self {
-        traders: 0,
+        txn_clients: 0,
         accounts: 0,
         places: 0,
         think_us: 0..=0,
@@ -48,32 +47,32 @@ impl Plan {
         otherwise: 0,
         mixed: 0,
         locked: 0,
-        hasty: 0,
+        unbatched: 0,
     };
 
-    /// What this seed gives. Where something else is to be brought out, transactions must not keep it from happening.
-    pub fn draw(dice: &mut Dice, profile: Profile) -> Self {
-        let (traders, think_ms) = match profile {
-            Profile::Transactions => (*dice.pick(&[4, 6, 9]), *dice.pick(&[20, 60, 150])),
-            Profile::General => (*dice.pick(&[0, 2, 4]), *dice.pick(&[50, 200])),
-            // Few entries: whoever is cut off must not fall behind.
+    /// Draws a workload. Profiles that target other bugs get few transactions, so that these do not hide them.
+    pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
+        let (txn_clients, think_ms) = match profile {
+            Profile::Transactions => (*rng.pick(&[4, 6, 9]), *rng.pick(&[20, 60, 150])),
+            Profile::General => (*rng.pick(&[0, 2, 4]), *rng.pick(&[50, 200])),
+            // Write few entries, so that an isolated replica does not fall behind.
             Profile::Bounces => (1, 5000),
-            _ => (*dice.pick(&[1, 2]), *dice.pick(&[300, 1000])),
+            _ => (*rng.pick(&[1, 2]), *rng.pick(&[300, 1000])),
         };
         let timeouts_ms = if profile == Profile::Transactions { [300, 1500, 5000] } else { [300, 1000, 3000] };
         Self {
-            traders,
-            accounts: *dice.pick(&[2, 4, 6]),
-            places: *dice.pick(&[0, 2, 3]),
+            txn_clients,
+            accounts: *rng.pick(&[2, 4, 6]),
+            places: *rng.pick(&[0, 2, 3]),
             think_us: 1000..=think_ms * 1000,
             timeouts_ms,
-            named: *dice.pick(&[300, 600, 900]),
-            twice: *dice.pick(&[0, 200, 500]),
-            repeated: *dice.pick(&[50, 200]),
-            otherwise: *dice.pick(&[0, 300]),
-            mixed: *dice.pick(&[0, 150, 400]),
-            locked: *dice.pick(&[0, 300, 700]),
-            hasty: *dice.pick(&[0, 300, 1000]),
+            named: *rng.pick(&[300, 600, 900]),
+            twice: *rng.pick(&[0, 200, 500]),
+            repeated: *rng.pick(&[50, 200]),
+            otherwise: *rng.pick(&[0, 300]),
+            mixed: *rng.pick(&[0, 150, 400]),
+            locked: *rng.pick(&[0, 300, 700]),
+            unbatched: *rng.pick(&[0, 300, 1000]),
         }
     }
 }

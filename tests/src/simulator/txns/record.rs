@@ -1,4 +1,4 @@
-//! What clients asked of transactions, and what they were told, in virtual time.
+//! The history of transactions in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,138 +7,142 @@ use annulus_core::partition::Item;
 use annulus_core::partition::txn::Name;
 
 use super::checks::Violation;
-use super::{Account, OPENING, Thing, TxnId};
+use super::{Account, AccountId, OPENING_BALANCE, TxnId};
 use crate::simulator::history::WriteId;
 
-/// What a client was told of a transaction.
+/// The outcome of a transaction, as reported to its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Learned {
-    /// Nothing that is certain.
-    Nothing,
-    /// It is done.
-    Done,
-    /// It has done nothing and never will.
-    NotDone,
-    /// It is committed, and a condition did not hold: it has only read.
+pub enum Reported {
+    Unknown,
+    /// The `then` branch was applied.
+    Committed,
+    /// The transaction had no effect and never will.
+    Aborted,
+    /// A condition was false, so only the reads of the `otherwise` branch ran.
     Otherwise,
 }
 
-/// A transaction. A plain write of an account is one, too.
+/// A recorded transaction, or a plain write of an account.
 #[derive(Debug, Clone)]
 pub struct Txn {
-    /// Its name; a plain write has none.
+    /// `None` for a plain write.
     pub name: Option<Name>,
-    /// When it was asked for first.
+    /// Time of the first attempt.
     pub invoked: u64,
-    /// When that was told.
+    /// Time at which the outcome was reported.
     pub returned: Option<u64>,
-    /// What was told.
-    pub told: Learned,
-    /// When it was told that a condition does not hold, if it was and nothing was kept of that.
+    pub reported: Reported,
+    /// Time at which a false condition was reported, if there is no `otherwise` branch.
     pub failed_by: Option<u64>,
-    /// How the accounts must have been if it is done, by who wrote them last.
-    pub reads: Vec<(Thing, Option<TxnId>)>,
+    /// The last writer of each account that the transaction must have seen if it committed.
+    pub reads: Vec<(AccountId, Option<TxnId>)>,
     /// The accounts that it writes.
-    pub writes: BTreeSet<Thing>,
-    /// Its writes of keys that all clients use.
+    pub writes: BTreeSet<AccountId>,
+    /// Writes to the keys of the key-value clients.
     pub keys: Vec<WriteId>,
     /// The groups that it touches.
     pub groups: BTreeSet<GroupId>,
 }
 
-/// Some accounts as they were at one moment.
+/// An atomic read of some accounts.
 #[derive(Debug, Clone)]
-pub struct Sight {
-    /// When that was asked.
+pub struct AccountRead {
     pub invoked: u64,
-    /// When it was told.
     pub returned: u64,
-    /// Who had written them last.
-    pub seen: Vec<(Thing, Option<TxnId>)>,
+    /// The last writer of each account.
+    pub seen: Vec<(AccountId, Option<TxnId>)>,
 }
 
-/// An account as somebody has seen it, or put it.
+/// An account value that a transaction writes if it commits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Noted {
-    /// Under which key: of the baton its place, 0 of others.
+pub struct WrittenValue {
+    /// The baton's place, or 0 for other accounts.
     pub place: usize,
-    /// What it held.
     pub account: Account,
     /// The version of its value, once that was seen.
     pub version: Option<u64>,
 }
 
-/// Everything that clients asked of transactions and were told.
+/// All transactions and account reads of a run.
 #[derive(Debug, Default)]
 pub struct Record {
-    /// How many accounts there are.
+    /// Number of accounts, excluding the baton.
     pub accounts: usize,
-    /// All transactions, by name.
+    /// Indexed by [`TxnId`].
     pub txns: Vec<Txn>,
-    /// All reads.
-    pub sights: Vec<Sight>,
-    /// Which of these is that of everything in the end.
+    pub account_reads: Vec<AccountRead>,
+    /// Index of the final read of all accounts.
     pub last: Option<usize>,
-    /// Every account as it was when this transaction had written it.
-    pub noted: BTreeMap<(Thing, TxnId), Noted>,
+    /// The value that each transaction writes to each account.
+    pub written_values: BTreeMap<(AccountId, TxnId), WrittenValue>,
 }
 
 impl Record {
-    /// The thing that is passed on.
-    pub fn baton(&self) -> Thing {
+    /// Returns the baton's account number.
+    pub fn baton(&self) -> AccountId {
         self.accounts
     }
 
-    /// How many transactions and reads were answered.
+    /// Returns the number of reads and transactions with a known outcome.
     pub fn answered(&self) -> usize {
-        self.sights.len() + self.txns.iter().filter(|txn| txn.told != Learned::Nothing).count()
+        self.account_reads.len() + self.txns.iter().filter(|txn| txn.reported != Reported::Unknown).count()
     }
 
-    /// A transaction puts this, if it is done.
-    pub fn put(&mut self, thing: Thing, place: usize, account: Account) {
-        let mark = *account.marks.last().expect("whoever writes leaves his mark");
-        self.noted.insert((thing, mark), Noted { place, account, version: None });
+    /// Records the value that a transaction will write if it commits.
+    pub fn put(&mut self, account_id: AccountId, place: usize, account: Account) {
+        let mark = *account.marks.last().expect("a written account lists its writer");
+        self.written_values.insert((account_id, mark), WrittenValue { place, account, version: None });
     }
 
-    /// A transaction was told which version it has written.
-    pub fn written(&mut self, thing: Thing, txn: TxnId, version: u64) -> Result<(), Violation> {
-        let noted = self.noted.get_mut(&(thing, txn)).expect("it was asked for");
-        let known = *noted.version.get_or_insert(version);
-        if known == version { Ok(()) } else { Err(Violation::TwoVersions { thing, txn, version, other: known }) }
+    /// Records the version of a write, and checks that it has no other.
+    pub fn written(&mut self, account_id: AccountId, txn: TxnId, version: u64) -> Result<(), Violation> {
+        let value = self.written_values.get_mut(&(account_id, txn)).expect("the write was recorded");
+        let known = *value.version.get_or_insert(version);
+        if known == version { Ok(()) } else { Err(Violation::TwoVersions { account_id, txn, version, other: known }) }
     }
 
-    /// Somebody has seen this. Returns who had written it last.
-    pub fn see(&mut self, thing: Thing, place: usize, item: Option<&Item>) -> Result<Option<TxnId>, Violation> {
+    /// Checks a value that was read against the recorded writes, and returns its last writer.
+    pub fn observe(
+        &mut self,
+        account_id: AccountId,
+        place: usize,
+        item: Option<&Item>,
+    ) -> Result<Option<TxnId>, Violation> {
         let Some(item) = item else { return Ok(None) };
         let account = Account::decode(item.value.clone());
         let mark = account.as_ref().and_then(|account| account.marks.last().copied());
-        let noted = mark.and_then(|mark| self.noted.get(&(thing, mark)));
-        match noted.zip(mark) {
-            Some((noted, mark)) if Some(&noted.account) == account.as_ref() && noted.place == place => {
-                self.written(thing, mark, item.version)?;
+        let value = mark.and_then(|mark| self.written_values.get(&(account_id, mark)));
+        match value.zip(mark) {
+            Some((value, mark)) if Some(&value.account) == account.as_ref() && value.place == place => {
+                self.written(account_id, mark, item.version)?;
                 Ok(Some(mark))
             }
-            _ => Err(Violation::FromNowhere { thing, place, account }),
+            _ => Err(Violation::NeverWritten { account_id, place, account }),
         }
     }
 
-    /// Somebody has read these at one moment. If these are all accounts, all their money is there.
-    pub fn sight(&mut self, sight: Sight) -> Result<(), Violation> {
-        self.check_total(&sight.seen)?;
-        self.sights.push(sight);
+    /// Records an atomic read. If it covers all accounts, checks the total balance.
+    pub fn add_read(&mut self, read: AccountRead) -> Result<(), Violation> {
+        self.check_total(&read.seen)?;
+        self.account_reads.push(read);
         Ok(())
     }
 
-    fn check_total(&self, seen: &[(Thing, Option<TxnId>)]) -> Result<(), Violation> {
-        let balances: BTreeMap<Thing, i64> = seen
+    fn check_total(&self, seen: &[(AccountId, Option<TxnId>)]) -> Result<(), Violation> {
+        let balances: BTreeMap<AccountId, i64> = seen
             .iter()
-            .filter(|(thing, _)| *thing < self.accounts)
-            .map(|(thing, last)| (*thing, last.map_or(OPENING, |last| self.noted[&(*thing, last)].account.balance)))
+            .filter(|(account_id, _)| *account_id < self.accounts)
+            .map(|(account_id, last)| {
+                (
+                    *account_id,
+                    last.map_or(OPENING_BALANCE, |last| self.written_values[&(*account_id, last)].account.balance),
+                )
+            })
             .collect();
-        let (found, expected) = (balances.values().sum::<i64>(), OPENING * self.accounts as i64);
+        let (found, expected) = (balances.values().sum::<i64>(), OPENING_BALANCE * self.accounts as i64);
         if balances.len() < self.accounts || found == expected {
             return Ok(());
         }
-        Err(Violation::MoneyMadeOrLost { found, expected, seen: seen.to_vec() })
+        Err(Violation::WrongTotal { found, expected, seen: seen.to_vec() })
     }
 }

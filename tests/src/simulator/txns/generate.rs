@@ -1,4 +1,4 @@
-//! What a client wants to happen to accounts, and what it knows of them. Drawn from the seed.
+//! Generates random transactions from a client's last known state of the accounts.
 
 use std::collections::BTreeSet;
 
@@ -7,22 +7,22 @@ use annulus_core::partition::txn::{Action, Check, Condition, Name};
 use annulus_core::partition::{self, Key};
 use annulus_core::txn::Transaction;
 
-use super::record::{Learned, Record, Txn};
-use super::{Account, Thing, TxnId, account_key, baton_key};
+use super::record::{Record, Reported, Txn};
+use super::{Account, AccountId, TxnId, account_key, baton_key};
 use crate::simulator::client::key_name;
-use crate::simulator::dice::Dice;
 use crate::simulator::history::{Change, History, value_of};
+use crate::simulator::rng::Rng;
 use crate::simulator::scenario::Scenario;
 
-/// Longest time after which a key that a transaction puts may expire, in milliseconds.
+/// Maximum TTL of a key that a transaction writes.
 const LONGEST_TTL_MS: u64 = 1500;
 
-/// What is under a key, as far as a client knows: nothing, or an account with this version.
+/// The last known version and value of an account, or `None` if its key is absent.
 pub type Known = Option<(u64, Account)>;
 
-/// What a client knows of everything. At first there is nothing anywhere.
+/// A client's last known state of all keys. Initially, all are absent.
 #[derive(Debug, Clone)]
-pub struct Knowledge {
+pub struct KnownState {
     /// By account.
     pub accounts: Vec<Known>,
     /// By place of the baton.
@@ -31,167 +31,159 @@ pub struct Knowledge {
     pub keys: Vec<Option<u64>>,
 }
 
-/// What an operation of a branch is about.
+/// The target of an operation in a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum About {
-    /// An account.
-    Account(Thing),
+pub enum Target {
+    Account(AccountId),
     /// One of the baton's places.
     Place(usize),
-    /// One of the keys that all clients use; if it writes it, the number of its write.
+    /// A key shared with the key-value clients, and the write id if the operation is a write.
     Key(usize, Option<u32>),
 }
 
-/// A transaction that a client wants, and what it would mean.
+/// A generated transaction, with the information needed to interpret its results.
 #[derive(Debug)]
-pub struct Deed {
-    /// Its name in the record.
+pub struct GeneratedTxn {
     pub id: TxnId,
-    /// All of it.
     pub transaction: Transaction,
-    /// What each operation of its first branch is about.
-    pub then: Vec<About>,
-    /// What each of the other is about.
-    pub otherwise: Vec<About>,
+    /// The target of each operation in the `then` branch.
+    pub then: Vec<Target>,
+    /// The target of each operation in the `otherwise` branch.
+    pub otherwise: Vec<Target>,
 }
 
-/// Where deeds are drawn.
-pub struct Drawing<'a> {
-    /// What the run is made of.
+/// The context for generating and recording one transaction.
+pub struct Generator<'a> {
     pub scenario: &'a Scenario,
     /// The newest map.
     pub map: &'a Map,
-    /// What happens to accounts.
     pub record: &'a mut Record,
-    /// What happens to other keys.
     pub history: &'a mut History,
-    /// The time.
     pub now: u64,
-    /// The client's chance.
-    pub dice: &'a mut Dice,
+    pub rng: &'a mut Rng,
 }
 
-impl Knowledge {
-    /// Of someone who has seen nothing.
+impl KnownState {
+    /// Returns the initial state, in which all keys are absent.
     pub fn new(scenario: &Scenario) -> Self {
         let plan = &scenario.txns;
         Self { accounts: vec![None; plan.accounts], places: vec![None; plan.places], keys: vec![None; scenario.keys] }
     }
 
-    /// Who has written an account last.
+    /// Returns the last writer of an account.
     fn last(known: &Known) -> Option<TxnId> {
         known.as_ref().and_then(|(_, account)| account.marks.last().copied())
     }
 }
 
-/// Several different numbers below this.
-pub fn some(dice: &mut Dice, below: usize, many: usize) -> BTreeSet<usize> {
+/// Draws up to `many` distinct numbers below `below`.
+pub fn sample(rng: &mut Rng, below: usize, many: usize) -> BTreeSet<usize> {
     let mut chosen = BTreeSet::new();
     while chosen.len() < many.min(below) {
-        chosen.insert(dice.index(below));
+        chosen.insert(rng.index(below));
     }
     chosen
 }
 
-/// A deed that is being put together.
+/// A transaction under construction.
 struct Draft {
     id: TxnId,
     conditions: Vec<Condition>,
     then: Vec<Action>,
-    about: Vec<About>,
-    /// What its conditions are about.
-    conditioned: Vec<(Key, About)>,
-    reads: Vec<(Thing, Option<TxnId>)>,
-    writes: BTreeSet<Thing>,
+    targets: Vec<Target>,
+    /// The targets of the conditions.
+    conditioned: Vec<(Key, Target)>,
+    reads: Vec<(AccountId, Option<TxnId>)>,
+    writes: BTreeSet<AccountId>,
     keys: Vec<u32>,
 }
 
 impl Draft {
-    fn expect(&mut self, about: About, key: Key, known: &Known, dice: &mut Dice) {
+    fn expect(&mut self, target: Target, key: Key, known: &Known, rng: &mut Rng) {
         let check = match known {
             None => Check::Exists(false),
-            Some((_, account)) if dice.chance(200) => Check::Value(account.encode()),
+            Some((_, account)) if rng.chance(200) => Check::Value(account.encode()),
             Some((version, _)) => Check::Version(*version),
         };
         self.conditions.push(Condition { key: key.clone(), check });
-        self.conditioned.push((key, about));
+        self.conditioned.push((key, target));
     }
 
-    fn put(&mut self, about: About, key: Key, value: bytes::Bytes) {
+    fn put(&mut self, target: Target, key: Key, value: bytes::Bytes) {
         self.then.push(Action::Put { key, value, ttl_ms: None });
-        self.about.push(about);
+        self.targets.push(target);
     }
 }
 
-impl Drawing<'_> {
-    /// What a client wants that knows this.
-    pub fn deed(&mut self, known: &Knowledge) -> Deed {
+impl Generator<'_> {
+    /// Generates a transaction whose conditions match `known`.
+    pub fn txn(&mut self, known: &KnownState) -> GeneratedTxn {
         let id = TxnId::try_from(self.record.txns.len()).expect("few transactions");
         let mut draft = Draft {
             id,
             conditions: Vec::new(),
             then: Vec::new(),
-            about: Vec::new(),
+            targets: Vec::new(),
             conditioned: Vec::new(),
             reads: Vec::new(),
             writes: BTreeSet::new(),
             keys: Vec::new(),
         };
-        let passes_on = !known.places.is_empty() && self.dice.chance(150);
-        if passes_on {
-            self.pass_on(known, &mut draft);
+        let moves_baton = !known.places.is_empty() && self.rng.chance(150);
+        if moves_baton {
+            self.move_baton(known, &mut draft);
         }
-        if !passes_on || self.dice.chance(200) {
+        if !moves_baton || self.rng.chance(200) {
             self.move_money(known, &mut draft);
         }
-        if self.dice.chance(self.scenario.txns.mixed) {
+        if self.rng.chance(self.scenario.txns.mixed) {
             self.write_keys(known, &mut draft);
         }
         self.finish(draft)
     }
 
-    /// Moves money between some accounts, or leaves a mark in them; others it looks at.
-    fn move_money(&mut self, known: &Knowledge, draft: &mut Draft) {
-        let many = *self.dice.pick(&[1, 2, 2, 2, 3]);
+    /// Adds a transfer between some accounts, and reads of others. With a single account, the amount is 0.
+    fn move_money(&mut self, known: &KnownState, draft: &mut Draft) {
+        let many = *self.rng.pick(&[1, 2, 2, 2, 3]);
         let mut left = 0;
-        let looked_at = self.dice.index(3);
-        let chosen = some(self.dice, known.accounts.len(), many + looked_at);
+        let looked_at = self.rng.index(3);
+        let chosen = sample(self.rng, known.accounts.len(), many + looked_at);
         for (at, number) in chosen.iter().copied().enumerate() {
             let (key, now) = (account_key(number), &known.accounts[number]);
-            let about = About::Account(number);
+            let target = Target::Account(number);
             if at >= many {
-                if self.dice.chance(500) {
-                    draft.expect(about, key, now, self.dice);
-                    draft.reads.push((number, Knowledge::last(now)));
+                if self.rng.chance(500) {
+                    draft.expect(target, key, now, self.rng);
+                    draft.reads.push((number, KnownState::last(now)));
                 } else {
                     draft.then.push(Action::Get { key });
-                    draft.about.push(about);
+                    draft.targets.push(target);
                 }
                 continue;
             }
             let is_last = at + 1 == many.min(chosen.len());
-            let amount = if is_last { -left } else { i64::try_from(self.dice.below(20)).expect("small") - 10 };
+            let amount = if is_last { -left } else { i64::try_from(self.rng.below(20)).expect("in range") - 10 };
             left += amount;
             let after = now.as_ref().map_or_else(Account::default, |(_, a)| a.clone()).with(amount, draft.id);
-            draft.expect(about, key.clone(), now, self.dice);
-            draft.reads.push((number, Knowledge::last(now)));
+            draft.expect(target, key.clone(), now, self.rng);
+            draft.reads.push((number, KnownState::last(now)));
             draft.writes.insert(number);
-            draft.put(about, key, after.encode());
+            draft.put(target, key, after.encode());
             self.record.put(number, 0, after);
         }
     }
 
-    /// Takes the baton from where it is to another place; if there is none yet, makes it.
-    fn pass_on(&mut self, known: &Knowledge, draft: &mut Draft) {
+    /// Moves the baton to another key, or creates it.
+    fn move_baton(&mut self, known: &KnownState, draft: &mut Draft) {
         let baton = self.record.baton();
         let places = known.places.len();
         let from = known.places.iter().position(Option::is_some);
-        let step = 1 + self.dice.index(places - 1);
-        let to = from.map_or_else(|| self.dice.index(places), |from| (from + step) % places);
+        let step = 1 + self.rng.index(places - 1);
+        let to = from.map_or_else(|| self.rng.index(places), |from| (from + step) % places);
         for (place, now) in known.places.iter().enumerate() {
-            // It is enough to know that it is where it was; that it is nowhere must be known of each place.
-            if from.is_none() || from == Some(place) || self.dice.chance(300) {
-                draft.expect(About::Place(place), baton_key(place), now, self.dice);
+            // A move only needs a condition on the source. Creating the baton requires all its keys to be absent.
+            if from.is_none() || from == Some(place) || self.rng.chance(300) {
+                draft.expect(Target::Place(place), baton_key(place), now, self.rng);
             }
         }
         let now = from.and_then(|from| known.places[from].as_ref()).map(|(_, account)| account.clone());
@@ -199,28 +191,28 @@ impl Drawing<'_> {
         let after = now.unwrap_or_default().with(0, draft.id);
         if let Some(from) = from {
             draft.then.push(Action::Delete { key: baton_key(from) });
-            draft.about.push(About::Place(from));
+            draft.targets.push(Target::Place(from));
         }
-        draft.put(About::Place(to), baton_key(to), after.encode());
+        draft.put(Target::Place(to), baton_key(to), after.encode());
         draft.reads.push((baton, last));
         draft.writes.insert(baton);
         self.record.put(baton, to, after);
     }
 
     /// Writes some of the keys that all clients use, or reads them.
-    fn write_keys(&mut self, known: &Knowledge, draft: &mut Draft) {
-        let many = 1 + self.dice.index(2);
-        for number in some(self.dice, self.scenario.keys, many) {
+    fn write_keys(&mut self, known: &KnownState, draft: &mut Draft) {
+        let many = 1 + self.rng.index(2);
+        for number in sample(self.rng, self.scenario.keys, many) {
             let key = key_name(number);
-            if self.dice.chance(250) {
+            if self.rng.chance(250) {
                 draft.then.push(Action::Get { key });
-                draft.about.push(About::Key(number, None));
+                draft.targets.push(Target::Key(number, None));
                 continue;
             }
             let condition = match known.keys[number] {
-                Some(version) if self.dice.chance(300) => partition::Condition::Version(version),
-                _ if self.dice.chance(150) => partition::Condition::Exists,
-                _ if self.dice.chance(100) => partition::Condition::Absent,
+                Some(version) if self.rng.chance(300) => partition::Condition::Version(version),
+                _ if self.rng.chance(150) => partition::Condition::Exists,
+                _ if self.rng.chance(100) => partition::Condition::Absent,
                 _ => partition::Condition::Always,
             };
             let check = match condition {
@@ -230,54 +222,54 @@ impl Drawing<'_> {
                 partition::Condition::Version(version) => Some(Check::Version(version)),
             };
             draft.conditions.extend(check.map(|check| Condition { key: key.clone(), check }));
-            let ttl_ms = self.dice.chance(200).then(|| self.dice.within(50..=LONGEST_TTL_MS));
-            let change = if self.dice.chance(750) { Change::Put { ttl_ms } } else { Change::Delete };
+            let ttl_ms = self.rng.chance(200).then(|| self.rng.within(50..=LONGEST_TTL_MS));
+            let change = if self.rng.chance(750) { Change::Put { ttl_ms } } else { Change::Delete };
             let write = self.history.invoke(self.now, number, condition, change, None);
             draft.then.push(match change {
                 Change::Put { ttl_ms } => {
-                    let bytes = usize::try_from(self.dice.within(self.scenario.value_bytes.clone())).expect("small");
+                    let bytes = usize::try_from(self.rng.within(self.scenario.value_bytes.clone())).expect("in range");
                     Action::Put { key, value: value_of(write, bytes), ttl_ms }
                 }
                 Change::Delete => Action::Delete { key },
             });
-            draft.about.push(About::Key(number, Some(write)));
+            draft.targets.push(Target::Key(number, Some(write)));
             draft.keys.push(write);
         }
     }
 
-    fn finish(&mut self, draft: Draft) -> Deed {
-        let Draft { id, conditions, then, about, conditioned, reads, writes, keys } = draft;
+    fn finish(&mut self, draft: Draft) -> GeneratedTxn {
+        let Draft { id, conditions, then, targets, conditioned, reads, writes, keys } = draft;
         let plan = &self.scenario.txns;
-        let is_named = self.dice.chance(plan.named);
+        let is_named = self.rng.chance(plan.named);
         let name = if is_named {
             Name::new(format!("t-{id}").into()).expect("a short name")
         } else {
             Name::made_up(u128::from(id))
         };
         let name = if id.is_multiple_of(2) { name.in_scope(b"subject").expect("a short scope") } else { name };
-        let (mut otherwise, mut otherwise_about) = (Vec::new(), Vec::new());
-        if self.dice.chance(plan.otherwise) {
-            for (key, about) in conditioned {
+        let (mut otherwise, mut otherwise_targets) = (Vec::new(), Vec::new());
+        if self.rng.chance(plan.otherwise) {
+            for (key, target) in conditioned {
                 otherwise.push(Action::Get { key });
-                otherwise_about.push(about);
+                otherwise_targets.push(target);
             }
         }
         let transaction =
             Transaction { name: name.clone(), conditions, locks: Vec::new(), then, otherwise, fence: None };
-        transaction.check().expect("it is small, and names no key twice");
+        transaction.check().expect("the transaction is small and has no duplicate keys");
         let touched = transaction.conditions.iter().map(|condition| &condition.key);
         let touched = touched.chain(transaction.then.iter().chain(&transaction.otherwise).map(Action::key));
         let groups = touched.map(|key| self.map.partition_of(key.bytes()).group()).collect();
-        let (invoked, returned, told) = (self.now, None, Learned::Nothing);
+        let (invoked, returned, reported) = (self.now, None, Reported::Unknown);
         let name = Some(name);
-        self.record.txns.push(Txn { name, invoked, returned, told, failed_by: None, reads, writes, keys, groups });
-        Deed { id, transaction, then: about, otherwise: otherwise_about }
+        self.record.txns.push(Txn { name, invoked, returned, reported, failed_by: None, reads, writes, keys, groups });
+        GeneratedTxn { id, transaction, then: targets, otherwise: otherwise_targets }
     }
 
-    /// A plain write of one account, which leaves a mark and moves nothing.
-    pub fn plain(&mut self, known: &Knowledge) -> (TxnId, partition::Write, Thing) {
+    /// Generates a non-transactional write that appends to an account's writers and keeps its balance.
+    pub fn plain(&mut self, known: &KnownState) -> (TxnId, partition::Write, AccountId) {
         let id = TxnId::try_from(self.record.txns.len()).expect("few transactions");
-        let number = self.dice.index(known.accounts.len());
+        let number = self.rng.index(known.accounts.len());
         let (key, now) = (account_key(number), &known.accounts[number]);
         let after = now.as_ref().map_or_else(Account::default, |(_, a)| a.clone()).with(0, id);
         let condition = match now {
@@ -291,9 +283,9 @@ impl Drawing<'_> {
             name: None,
             invoked: self.now,
             returned: None,
-            told: Learned::Nothing,
+            reported: Reported::Unknown,
             failed_by: None,
-            reads: vec![(number, Knowledge::last(now))],
+            reads: vec![(number, KnownState::last(now))],
             writes: BTreeSet::from([number]),
             keys: Vec::new(),
             groups: BTreeSet::from([self.map.partition_of(key.bytes()).group()]),

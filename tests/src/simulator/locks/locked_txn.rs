@@ -1,4 +1,4 @@
-//! A write under a lock that is a transaction: it names the lock as a condition, or carries its token, or both.
+//! Transactions of lock holders. They use the lock as a condition, as a fence, or as both.
 
 use annulus_core::partition::txn::{Action, Check, Condition, Done, LockHeld, Name};
 use annulus_core::partition::{self, Change, Fence};
@@ -6,51 +6,42 @@ use annulus_core::txn::{Answer, Failure, Transaction};
 
 use super::lock_name;
 use crate::simulator::client::key_name;
-use crate::simulator::dice::Dice;
 use crate::simulator::history::WriteId;
+use crate::simulator::rng::Rng;
 
 /// A write of one key under a lock.
-pub struct Deed {
-    /// The write.
+pub struct LockedTxn {
     pub id: WriteId,
-    /// The key.
     pub key: usize,
-    /// What must hold of it.
     pub condition: partition::Condition,
-    /// What becomes of it.
     pub change: Change,
-    /// The lock.
     pub lock: usize,
-    /// The client's token.
     pub token: u64,
-    /// Whether that the token holds the lock is a condition.
+    /// Whether holding the lock is a condition of the transaction.
     pub names_lock: bool,
     /// Whether the token is a fence.
     pub is_fenced: bool,
 }
 
-/// What was told of one.
-pub enum Learned {
-    /// Nothing that is certain.
-    Nothing,
-    /// It has done nothing, and may be tried again.
-    NotNow,
-    /// It is done. `None`: what came of it is not known any more.
+/// The outcome of a [`LockedTxn`].
+pub enum TxnOutcome {
+    Unknown,
+    /// Nothing was changed, and the client may retry.
+    Retry,
+    /// Committed. `None` if the result was not kept.
     Done(Option<Done>),
     /// A condition did not hold.
     NotHeld,
-    /// A newer token was there.
+    /// The partition has seen a newer token.
     Stale {
-        /// The newest.
         newest: Option<u64>,
     },
-    /// What can't be.
-    Nonsense,
+    BadResponse,
 }
 
-impl Deed {
-    /// As a transaction, with a name or without.
-    pub fn transaction(self, dice: &mut Dice) -> Transaction {
+impl LockedTxn {
+    /// Builds the transaction, with either a client-chosen or a generated id.
+    pub fn transaction(self, rng: &mut Rng) -> Transaction {
         let Self { id, key, condition, change, lock, token, names_lock, is_fenced } = self;
         let check = match condition {
             partition::Condition::Always => None,
@@ -66,7 +57,7 @@ impl Deed {
             Change::Delete => Action::Delete { key },
             Change::Touch { .. } => unreachable!("transactions can't touch keys"),
         }];
-        let name = if dice.chance(600) {
+        let name = if rng.chance(600) {
             Name::new(format!("under-{id}").into()).expect("a short name")
         } else {
             Name::made_up(u128::from(id) | 1 << 101)
@@ -77,18 +68,20 @@ impl Deed {
     }
 }
 
-/// What an answer means for a client.
-pub fn read(answer: Answer) -> Learned {
+/// Classifies the response to a [`LockedTxn`].
+pub fn read(answer: Answer) -> TxnOutcome {
     match answer {
-        Answer::Unknown(_) => Learned::Nothing,
-        Answer::Committed { then: true, results: None } => Learned::Done(None),
+        Answer::Unknown(_) => TxnOutcome::Unknown,
+        Answer::Committed { then: true, results: None } => TxnOutcome::Done(None),
         Answer::Committed { then: true, results: Some(mut results) } if results.len() == 1 => {
-            Learned::Done(results.pop())
+            TxnOutcome::Done(results.pop())
         }
-        Answer::Committed { then: true, .. } => Learned::Nonsense,
-        Answer::Committed { then: false, .. } => Learned::NotHeld,
-        Answer::Failed(Failure::StaleFence { newest }) => Learned::Stale { newest },
-        Answer::Failed(Failure::NameConflict | Failure::TooManyFences | Failure::ReadsTooMuch) => Learned::Nonsense,
-        Answer::Failed(_) => Learned::NotNow,
+        Answer::Committed { then: true, .. } => TxnOutcome::BadResponse,
+        Answer::Committed { then: false, .. } => TxnOutcome::NotHeld,
+        Answer::Failed(Failure::StaleFence { newest }) => TxnOutcome::Stale { newest },
+        Answer::Failed(Failure::NameConflict | Failure::TooManyFences | Failure::ReadsTooMuch) => {
+            TxnOutcome::BadResponse
+        }
+        Answer::Failed(_) => TxnOutcome::Retry,
     }
 }

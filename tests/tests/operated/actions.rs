@@ -1,10 +1,10 @@
-//! What people want of the cluster, and what goes wrong outside of the store: drawn from the seed, one thing after the other.
+//! Random user actions, and faults in Kubernetes and the operator.
 
 use std::time::Duration;
 
 use annulus_crds::{StorageCluster, annotations};
 use annulus_operator::simulated::{Fault, Rule};
-use annulus_tests::simulator::dice::Dice;
+use annulus_tests::simulator::rng::Rng;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::{Value, json};
@@ -12,49 +12,45 @@ use serde_json::{Value, json};
 use super::run::Run;
 use super::{NAME, NAMESPACE};
 
-/// Nodes of the cluster.
+/// Number of Kubernetes nodes.
 pub const NODES: usize = 7;
-/// How long caches may be behind, in seconds.
-const MOST_LAG: u64 = 6;
+/// Maximum lag of the caches, in seconds.
+const MAX_LAG: u64 = 6;
 
-/// Something that is done.
+/// A user action or a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Act {
-    /// So many members are wanted.
+pub enum Action {
+    /// Sets the number of members.
     Scale(i64),
-    /// This number of replicas of each key is wanted.
+    /// Sets the replication factor.
     Replicas(i32),
-    /// Another number of members is wanted, and soon the old one again.
-    TurnBack,
-    /// Another image is wanted.
+    /// Scales the cluster, and reverts the change soon after.
+    ScaleAndRevert,
+    /// Changes the image.
     Roll,
-    /// Everything is to move away from a member.
     Drain,
-    /// Nothing is to move away any more.
     Undrain,
-    /// A pod is gone.
     LosePod,
-    /// A pod and its claim are gone, with all that was on it.
+    /// Deletes a pod and its claim.
     LoseVolume,
-    /// What was on a volume is gone.
+    /// Erases a volume, but keeps its claim.
     EmptyVolume,
-    /// A machine has no power.
+    /// Powers off a node.
     KillNode,
-    /// A machine is reached by nobody but clients.
+    /// Isolates a node from everything except clients.
     CutNode,
-    /// It is well again.
     RestoreNode(String),
-    /// The operator dies after so many more writes.
+    /// The operator crashes after this number of writes.
     CrashAfter(u64),
-    /// The operator dies.
+    /// The operator crashes now.
     Crash,
-    /// The operator stands still for so many seconds; another takes over before it goes on.
+    /// Pauses the operator for this number of seconds. Another operator takes over before it resumes.
     Pause(u64),
-    /// The API server does something wrong.
+    /// The API server starts to fail or lose requests.
     ApiFault,
-    /// It does everything right again.
-    ApiCalm,
-    /// What the operator's watches have seen is so many seconds old.
+    /// The API server works normally again.
+    RestoreApi,
+    /// Delays the operator's watches by this number of seconds.
     Lag(usize),
 }
 
@@ -62,7 +58,7 @@ pub enum Act {
 pub const KINDS: [&str; 18] = [
     "Scale",
     "Replicas",
-    "TurnBack",
+    "ScaleAndRevert",
     "Roll",
     "Drain",
     "Undrain",
@@ -76,17 +72,17 @@ pub const KINDS: [&str; 18] = [
     "Crash",
     "Pause",
     "ApiFault",
-    "ApiCalm",
+    "RestoreApi",
     "Lag",
 ];
 
-impl Act {
-    /// What happens next.
-    pub fn draw(dice: &mut Dice) -> Self {
+impl Action {
+    /// Draws the next action.
+    pub fn draw(rng: &mut Rng) -> Self {
         let all = [
-            (4, Self::Scale(*dice.pick(&[3, 4, 5, 5]))),
-            (2, Self::Replicas(*dice.pick(&[1, 3, 5]))),
-            (3, Self::TurnBack),
+            (4, Self::Scale(*rng.pick(&[3, 4, 5, 5]))),
+            (2, Self::Replicas(*rng.pick(&[1, 3, 5]))),
+            (3, Self::ScaleAndRevert),
             (3, Self::Roll),
             (1, Self::Drain),
             (2, Self::Undrain),
@@ -95,18 +91,18 @@ impl Act {
             (2, Self::EmptyVolume),
             (4, Self::KillNode),
             (2, Self::CutNode),
-            (4, Self::CrashAfter(dice.within(1..=6))),
+            (4, Self::CrashAfter(rng.within(1..=6))),
             (1, Self::Crash),
-            (3, Self::Pause(dice.within(4..=20))),
+            (3, Self::Pause(rng.within(4..=20))),
             (4, Self::ApiFault),
-            (3, Self::Lag(usize::try_from(dice.within(0..=MOST_LAG)).expect("small"))),
+            (3, Self::Lag(usize::try_from(rng.within(0..=MAX_LAG)).expect("in range"))),
         ];
         let places: Vec<(u32, usize)> = all.iter().enumerate().map(|(place, (weight, _))| (*weight, place)).collect();
-        let place = dice.weighted(&places).expect("some weight is not 0");
+        let place = rng.weighted(&places).expect("some weight is not 0");
         all[place].1.clone()
     }
 
-    /// Its kind, as it is counted.
+    /// Returns the variant name, as listed in [`KINDS`].
     pub fn kind(&self) -> String {
         let text = format!("{self:?}");
         text.split(|letter: char| !letter.is_alphabetic()).next().unwrap_or_default().to_owned()
@@ -114,75 +110,75 @@ impl Act {
 }
 
 impl Run {
-    /// Does it, if it can be done now.
-    pub fn act(&mut self, act: &Act) {
-        let done = self.try_act(act);
-        self.store.record(format_args!("{act:?}{}", if done { "" } else { ": not now" }));
+    /// Performs and counts the action, if it is currently possible.
+    pub fn perform(&mut self, action: &Action) {
+        let done = self.try_perform(action);
+        self.store.record(format_args!("{action:?}{}", if done { "" } else { ": skipped" }));
         if done {
-            *self.counts.entry(act.kind()).or_default() += 1;
+            *self.counts.entry(action.kind()).or_default() += 1;
         }
     }
 
-    fn try_act(&mut self, act: &Act) -> bool {
-        match act {
-            Act::Scale(replicas) => self.scale(*replicas),
-            Act::Replicas(factor) => {
+    fn try_perform(&mut self, action: &Action) -> bool {
+        match action {
+            Action::Scale(replicas) => self.scale(*replicas),
+            Action::Replicas(factor) => {
                 let is_valid = self.resource().is_some_and(|resource| *factor <= resource.spec.replicas);
                 is_valid && self.change(&json!({"spec": {"replicationFactor": factor}}))
             }
-            Act::TurnBack => {
+            Action::ScaleAndRevert => {
                 let now = self.resource().map_or(3, |resource| i64::from(resource.spec.replicas));
                 let soon = self.after_seconds(1, 8);
-                self.later(soon, Act::Scale(now));
+                self.schedule(soon, Action::Scale(now));
                 self.scale(if now == 5 { 3 } else { 5 })
             }
-            Act::Roll => {
+            Action::Roll => {
                 self.images += 1;
                 self.change(&json!({"spec": {"image": format!("annulus/node:{}", self.images)}}))
             }
-            Act::Drain => {
+            Action::Drain => {
                 let Some(pod) = self.some_pod() else { return false };
                 self.change(&json!({"metadata": {"annotations": {annotations::DRAIN: pod.name_any()}}}))
             }
-            Act::Undrain => self.change(&json!({"metadata": {"annotations": {annotations::DRAIN: Value::Null}}})),
-            Act::LosePod => {
+            Action::Undrain => self.change(&json!({"metadata": {"annotations": {annotations::DRAIN: Value::Null}}})),
+            Action::LosePod => {
                 let Some(pod) = self.some_pod() else { return false };
                 self.cluster.remove::<Pod>(NAMESPACE, &pod.name_any()).is_ok()
             }
-            Act::LoseVolume => self.lose_volume(false),
-            Act::EmptyVolume => self.lose_volume(true),
-            Act::KillNode | Act::CutNode => self.break_node(*act == Act::CutNode),
-            Act::RestoreNode(node) => {
+            Action::LoseVolume => self.lose_volume(false),
+            Action::EmptyVolume => self.lose_volume(true),
+            Action::KillNode | Action::CutNode => self.break_node(*action == Action::CutNode),
+            Action::RestoreNode(node) => {
                 self.cluster.restore_node(node);
                 self.machines.dead.remove(node) || self.machines.cut.remove(node)
             }
-            Act::CrashAfter(writes) => self.operator_mut().is_some_and(|operator| {
+            Action::CrashAfter(writes) => self.operator_mut().is_some_and(|operator| {
                 operator.session.cut_after(*writes);
                 true
             }),
-            Act::Crash => self.operator_mut().is_some_and(|operator| {
+            Action::Crash => self.operator_mut().is_some_and(|operator| {
                 operator.kill();
                 true
             }),
-            Act::Pause(seconds) => self.pause_operator(Duration::from_secs(*seconds)),
-            Act::ApiFault => {
+            Action::Pause(seconds) => self.pause_operator(Duration::from_secs(*seconds)),
+            Action::ApiFault => {
                 self.cluster.lift_all();
-                let rule = match self.dice.below(4) {
+                let rule = match self.rng.below(4) {
                     0 => Rule::new(Fault::internal_error()).one_in(3),
                     1 => Rule::new(Fault::conflict()).writes().one_in(2),
                     2 => Rule::new(Fault::LoseRequest).one_in(3),
                     _ => Rule::new(Fault::LoseAnswer).writes().one_in(2),
                 };
                 self.cluster.inject(rule);
-                let calm = self.after_seconds(3, 20);
-                self.later(calm, Act::ApiCalm);
+                let until = self.after_seconds(3, 20);
+                self.schedule(until, Action::RestoreApi);
                 true
             }
-            Act::ApiCalm => {
+            Action::RestoreApi => {
                 self.cluster.lift_all();
                 true
             }
-            Act::Lag(seconds) => {
+            Action::Lag(seconds) => {
                 self.lag = *seconds;
                 true
             }
@@ -201,10 +197,10 @@ impl Run {
 
     fn some_pod(&mut self) -> Option<Pod> {
         let pods = self.cluster.list::<Pod>(Some(NAMESPACE));
-        (!pods.is_empty()).then(|| self.dice.pick(&pods).clone())
+        (!pods.is_empty()).then(|| self.rng.pick(&pods).clone())
     }
 
-    /// Only when everything is there three times and runs: a store is not made for more.
+    /// Loses a volume only if all data has three running replicas. The store is not designed to survive more.
     fn lose_volume(&mut self, keeps_claim: bool) -> bool {
         if !self.store.may_lose_volume() || !self.machines.dead.is_empty() {
             return false;
@@ -218,13 +214,13 @@ impl Run {
         self.cluster.remove::<PersistentVolumeClaim>(NAMESPACE, &name).is_ok() && pod.is_ok()
     }
 
-    /// One at a time.
+    /// Fails at most one node at a time.
     fn break_node(&mut self, is_cut: bool) -> bool {
         if !self.machines.dead.is_empty() || !self.machines.cut.is_empty() {
             return false;
         }
-        let node = format!("node-{}", 1 + self.dice.index(NODES));
-        let seconds = *self.dice.pick(&[3, 8, 40]);
+        let node = format!("node-{}", 1 + self.rng.index(NODES));
+        let seconds = *self.rng.pick(&[3, 8, 40]);
         if is_cut {
             self.cluster.cut_node(&node);
             for slot in self.machines.on(&node) {
@@ -236,7 +232,7 @@ impl Run {
             self.machines.dead.insert(node.clone());
         }
         let then = self.after_seconds(seconds, seconds);
-        self.later(then, Act::RestoreNode(node));
+        self.schedule(then, Action::RestoreNode(node));
         true
     }
 }

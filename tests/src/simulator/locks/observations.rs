@@ -1,4 +1,4 @@
-//! What replicas show of locks while a run goes on: whoever looks in between sees nobody overtake anybody.
+//! Checks the locks on each replica during a run, in particular their queue order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +8,17 @@ use bytes::Bytes;
 use super::checks::Violation;
 use super::lock_number;
 
-/// What replicas have shown.
+/// The lock states observed on replicas so far.
 #[derive(Debug, Default)]
-pub struct Sightings {
+pub struct Observations {
     /// By member, its process and replica, and lock: the tokens that held it.
     held: BTreeMap<(usize, (u64, u64), usize), BTreeSet<u64>>,
-    /// By lock and token: who it is, and when any replica has shown it first.
+    /// By lock and token: the owner, and the time of the first observation.
     known: BTreeMap<(usize, u64), (Bytes, u64)>,
 }
 
-impl Sightings {
-    /// A member's replica shows this of a lock.
+impl Observations {
+    /// Records and checks a replica's view of a lock.
     pub fn observe(&mut self, now: u64, member: usize, life: (u64, u64), view: &View) -> Result<(), Violation> {
         let name = view.name.bytes();
         let lock = lock_number(name).ok_or_else(|| Violation::Unknown { name: name.clone() })?;
@@ -26,7 +26,7 @@ impl Sightings {
         let (holders, waiting) = (tokens(&view.holders), tokens(&view.waiting));
         let is_alone = view.holders.len() == 1 || view.holders.iter().all(|holder| holder.mode == Mode::Shared);
         if holders.is_empty() || !is_alone {
-            return Err(Violation::NotAlone { lock, holders });
+            return Err(Violation::InvalidHolders { lock, holders });
         }
         if let (Some(&by), Some(&token)) = (holders.last(), waiting.first())
             && token < by
@@ -49,12 +49,12 @@ impl Sightings {
         Ok(())
     }
 
-    /// Whether a replica had shown this token before that time.
+    /// Whether the token was observed on any replica before this time.
     pub fn was_known(&self, lock: usize, token: u64, before: u64) -> bool {
         self.known.get(&(lock, token)).is_some_and(|(_, first)| *first < before)
     }
 
-    /// Whose token it is, if a replica has shown it.
+    /// Returns the owner of a token, if it was observed.
     pub fn owner(&self, lock: usize, token: u64) -> Option<&Bytes> {
         self.known.get(&(lock, token)).map(|(owner, _)| owner)
     }
@@ -86,30 +86,30 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_goes_on_is_as_it_should_be() {
-        let mut sightings = Sightings::default();
+    fn accepts_a_queue_that_advances_in_order() {
+        let mut observations = Observations::default();
         for (holders, waiting) in [(&[5][..], &[7, 9][..]), (&[7], &[9, 12]), (&[12], &[])] {
-            assert_eq!(sightings.observe(1, 0, (1, 0), &view(holders, waiting, Mode::Exclusive)), Ok(()));
+            assert_eq!(observations.observe(1, 0, (1, 0), &view(holders, waiting, Mode::Exclusive)), Ok(()));
         }
-        assert!(sightings.was_known(0, 9, 2));
+        assert!(observations.was_known(0, 9, 2));
         // Another replica, or one of another process, may be behind.
-        assert_eq!(sightings.observe(2, 0, (2, 0), &view(&[5], &[7, 9], Mode::Exclusive)), Ok(()));
+        assert_eq!(observations.observe(2, 0, (2, 0), &view(&[5], &[7, 9], Mode::Exclusive)), Ok(()));
     }
 
     #[test]
-    fn whoever_overtakes_another_is_noticed() {
+    fn detects_an_overtaken_waiter() {
         let overtaken = Err(Violation::Overtaken { lock: 0, token: 7, by: 9 });
-        assert_eq!(Sightings::default().observe(1, 0, (1, 0), &view(&[9], &[7], Mode::Exclusive)), overtaken);
-        let mut sightings = Sightings::default();
-        assert_eq!(sightings.observe(1, 0, (1, 0), &view(&[9], &[], Mode::Exclusive)), Ok(()));
-        assert_eq!(sightings.observe(2, 0, (1, 0), &view(&[7], &[], Mode::Exclusive)), overtaken);
+        assert_eq!(Observations::default().observe(1, 0, (1, 0), &view(&[9], &[7], Mode::Exclusive)), overtaken);
+        let mut observations = Observations::default();
+        assert_eq!(observations.observe(1, 0, (1, 0), &view(&[9], &[], Mode::Exclusive)), Ok(()));
+        assert_eq!(observations.observe(2, 0, (1, 0), &view(&[7], &[], Mode::Exclusive)), overtaken);
     }
 
     #[test]
-    fn some_who_do_not_bear_each_other_are_noticed() {
-        let mut sightings = Sightings::default();
-        assert_eq!(sightings.observe(1, 0, (1, 0), &view(&[5, 7], &[], Mode::Shared)), Ok(()));
+    fn detects_incompatible_holders() {
+        let mut observations = Observations::default();
+        assert_eq!(observations.observe(1, 0, (1, 0), &view(&[5, 7], &[], Mode::Shared)), Ok(()));
         let both = view(&[5, 7], &[], Mode::Exclusive);
-        assert!(matches!(sightings.observe(1, 0, (1, 0), &both), Err(Violation::NotAlone { lock: 0, .. })));
+        assert!(matches!(observations.observe(1, 0, (1, 0), &both), Err(Violation::InvalidHolders { lock: 0, .. })));
     }
 }
