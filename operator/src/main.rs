@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use annulus_operator::inject::Injection;
-use annulus_operator::inject::keeper::Places;
+use annulus_operator::inject::keeper::WebhookObjects;
 use annulus_operator::inject::request::{Missing, Rules};
 use annulus_operator::inject::sidecars::VERSION;
 use annulus_operator::operate::{self, Settings};
@@ -119,7 +119,7 @@ impl Inject {
     fn settings(self, namespaces: &BTreeSet<String>, node_image: &str, own_namespace: &str) -> Option<Injection> {
         self.inject.then(|| Injection {
             listen: self.webhook_listen,
-            places: Places {
+            places: WebhookObjects {
                 namespace: own_namespace.to_owned(),
                 secret: self.webhook_secret,
                 configuration: self.webhook_configuration,

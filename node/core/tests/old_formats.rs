@@ -36,7 +36,7 @@ fn a_version_1_map_has_no_moves() {
     let map = Map::decode(Bytes::from_static(bytes)).expect("a map of version 1");
     assert_eq!(map, expected);
     assert_eq!(map.map_target, map.map_voters);
-    assert_eq!(map.groups_astray().collect::<Vec<GroupId>>(), []);
+    assert_eq!(map.groups_off_target().collect::<Vec<GroupId>>(), []);
     assert_eq!(Map::decode(map.encode()), Ok(map), "it is written as the newest version");
 }
 

@@ -11,7 +11,7 @@ use annulus_core::lane::{Operation, Reply, UnknownCause};
 use annulus_core::partition::txn::{Action, Check, Condition, Decision, Known, Name};
 use annulus_core::partition::{self, Applied, Entry, Key, Partition, Rules};
 use annulus_core::state::{MemoryState, TableId};
-use annulus_core::txn::{Answer, Ask, Coordinator, Machine, Recovery, Seen, Snapshot, Transaction, Turn};
+use annulus_core::txn::{Answer, Coordinator, GroupRequest, Machine, Recovery, Seen, Snapshot, Transaction, Turn};
 use bytes::Bytes;
 
 const PARTITIONS: u32 = 3;
@@ -118,7 +118,7 @@ enum Agent {
 }
 
 enum Packet {
-    Ask(u64, Ask),
+    Request(u64, GroupRequest),
     Reply(u64, u32, Reply),
     Wake(u64),
 }
@@ -190,12 +190,12 @@ impl World {
         self.send(name, turn.asks, turn.wake_in.is_some());
     }
 
-    fn send(&mut self, name: u64, asks: Vec<Ask>, wakes: bool) {
+    fn send(&mut self, name: u64, asks: Vec<GroupRequest>, wakes: bool) {
         for ask in asks {
             if self.has_faults && self.rng.one_in(30) {
-                self.in_flight.push(Packet::Ask(name, ask.clone()));
+                self.in_flight.push(Packet::Request(name, ask.clone()));
             }
-            self.in_flight.push(Packet::Ask(name, ask));
+            self.in_flight.push(Packet::Request(name, ask));
         }
         if wakes {
             self.in_flight.push(Packet::Wake(name));
@@ -240,7 +240,7 @@ impl World {
 
     fn deliver(&mut self, packet: Packet) {
         match packet {
-            Packet::Ask(name, ask) => {
+            Packet::Request(name, ask) => {
                 let partition = GroupId::partition(ask.group).expect("a partition");
                 let clock_ms = self.clock_ms;
                 let group = self.groups.get_mut(&partition).expect("the partition exists");
@@ -254,7 +254,7 @@ impl World {
                         ));
                     }
                     Some(reply) => self.in_flight.push(Packet::Reply(name, ask.number, reply)),
-                    None => self.in_flight.push(Packet::Ask(name, ask)),
+                    None => self.in_flight.push(Packet::Request(name, ask)),
                 }
             }
             Packet::Reply(name, number, reply) => self.step(name, Some((number, reply))),

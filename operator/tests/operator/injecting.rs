@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_operator::inject::Injection;
-use annulus_operator::inject::keeper::Places;
+use annulus_operator::inject::keeper::WebhookObjects;
 use annulus_operator::inject::request::{Missing, Rules};
 use annulus_operator::operate::{self, Settings};
 use annulus_operator::simulated::{Cluster, WatchEnd};
@@ -36,7 +36,7 @@ fn settings(keeps_certificates: bool) -> Settings {
         isolates_members: true,
         injection: Some(Injection {
             listen: local(),
-            places: Places {
+            places: WebhookObjects {
                 namespace: NAMESPACE.to_owned(),
                 secret: NAME.to_owned(),
                 configuration: NAME.to_owned(),

@@ -41,7 +41,7 @@ async fn a_sidecar_has_lost_its_locks_when_it_resumes() {
     let headers = [("annulus-lock", "mine")];
     let refused = http.send(Method::PUT, &sidecar.address(), "/v1/kv/k", &headers, "x").await.expect("a response");
     assert_eq!((refused.status, problem(&refused).as_str()), (409, "lock-lost"), "{}", refused.text());
-    assert!(refused.text().contains("its lease expired"), "{}", refused.text());
+    assert!(refused.text().contains("its lease ran out"), "{}", refused.text());
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use crate::markdown::{code_spans, page, table_rows};
 use crate::repository::{files, text};
 use crate::rust::{is_test_only, parsed};
 
-/// Number of matches that remain in the repository. It may only decrease.
+/// Number of matches that remain in the repository. It may only decrease. All of them are in released names.
 const ALLOWED_MATCHES: usize = 0;
 
 #[test]

@@ -182,10 +182,10 @@ fn row(operation: Option<&Operation>, outcome: &Outcome) -> Vec<String> {
     let key = operation.map(|operation| output::name(&operation.key));
     let (verb, version, value) = match outcome {
         Outcome::Put(version) => (Verb::Put, version.to_string(), String::new()),
-        Outcome::Deleted(true) => (Verb::Delete, String::new(), "(deleted)".to_owned()),
-        Outcome::Deleted(false) => (Verb::Delete, String::new(), "(not found)".to_owned()),
+        Outcome::Deleted(true) => (Verb::Delete, String::new(), "(was there)".to_owned()),
+        Outcome::Deleted(false) => (Verb::Delete, String::new(), "(was not there)".to_owned()),
         Outcome::Got(Some(item)) => (Verb::Get, item.version.to_string(), shortened(escape_line(&item.value))),
-        Outcome::Got(None) => (Verb::Get, String::new(), "(not found)".to_owned()),
+        Outcome::Got(None) => (Verb::Get, String::new(), "(not there)".to_owned()),
     };
     let is_increment = verb == Verb::Get && operation.is_some_and(|operation| operation.verb == Verb::Put);
     let verb = match verb {

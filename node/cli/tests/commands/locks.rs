@@ -207,7 +207,7 @@ async fn the_command_is_terminated_when_the_lease_expires() {
     let fake = Fake::start([granted(7, 600)].into_iter().chain(vec![Turn::Hang; 100])).await;
     let arguments = ["lock", "l", "--ttl", "600ms", "--timeout", "1s", "--", "sleep", "1000"];
     let (exit, _, stderr) = timeout(TIMEOUT, run(&fake.address, &arguments)).await.unwrap();
-    assert!(exit == 1 && stderr.contains("its lease expired"), "{stderr}");
+    assert!(exit == 1 && stderr.contains("its lease ran out"), "{stderr}");
 }
 
 #[tokio::test]

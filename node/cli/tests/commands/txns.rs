@@ -19,7 +19,7 @@ async fn txn_reads_flags_a_file_or_stdin_and_prints_a_table() {
     let arguments = ["txn", "--put", "a=1=2", "--delete", "b", "--get", "c", "--if-version", "a=5", "--if-absent", "b"];
     let more = ["--if-held", "l=7", "--if-value", "c=x", "--if-exists", "c", "--id", "t", "--fence", "l=7"];
     let (exit, stdout, stderr) = run(at, &[&arguments[..], &more].concat()).await;
-    let table = "operation  key  version  value\nput        a          9\ndelete     b             (not found)\n\
+    let table = "operation  key  version  value\nput        a          9\ndelete     b             (was not there)\n\
                  get        c          4  x%0A\n";
     assert_eq!((exit, stdout.as_str(), stderr.as_str()), (0, table, ""));
     let sent = json!({
@@ -58,7 +58,7 @@ async fn the_exit_code_reflects_the_transaction_outcome() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(br#"{"if":[{"key":"b","exists":true}],"else":[{"get":{"key":"b"}}]}"#).unwrap();
     let (exit, stdout, stderr) = run(&fake.address, &["txn", "-f", file.path().to_str().unwrap()]).await;
-    assert!(exit == 1 && stdout.ends_with("get        b             (not found)\n"), "{stdout}");
+    assert!(exit == 1 && stdout.ends_with("get        b             (not there)\n"), "{stdout}");
     assert!(stderr.contains("`else` was applied"), "{stderr}");
 
     let conflicts = || std::iter::repeat_n(problem(409, "txn-conflict", &json!({})), 1000).collect();

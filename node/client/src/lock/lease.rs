@@ -24,7 +24,7 @@ const MARGIN: u32 = 100;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Loss {
     /// The lease expired, because no renewal succeeded in time or this process was paused.
-    #[error("its lease expired{}", renewal_error_suffix(.0.as_deref()))]
+    #[error("its lease ran out{}", renewal_error_suffix(.0.as_deref()))]
     RanOut(Option<String>),
     /// The store rejected a renewal.
     #[error("the store reports that it is no longer held: {0}")]
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(lease.left(now + SECOND), SECOND);
         lease.record_error("no answer in time".into());
         let loss = lease.loss(now + 2 * SECOND).unwrap();
-        assert_eq!(loss.to_string(), "its lease expired: the last renewal failed: no answer in time");
+        assert_eq!(loss.to_string(), "its lease ran out: the last renewal failed: no answer in time");
         lease.extend(now + 2 * SECOND, now + 9 * SECOND);
         assert_eq!((lease.left(now), lease.loss(now)), (Duration::ZERO, Some(loss)));
     }

@@ -12,7 +12,7 @@ use annulus_core::map::MAX_REPLICATION_FACTOR;
 use annulus_core::map::change::{Change as MapChange, Entry as MapEntry};
 use annulus_core::map::history::Event;
 use annulus_core::map::level::SUPPORTED;
-use annulus_core::map::plan::{Gate, GateKind, Heard, Plan, Planned, Step as PlanStep};
+use annulus_core::map::plan::{Gate, GateKind, MemberStatus, Plan, Planned, Step as PlanStep};
 use annulus_core::map::policy;
 use annulus_core::map::{
     self, Assignment, Command as MapCommand, Desired, GroupReport, Intent, Map, Member, MemberState, Move, Reason,
@@ -630,12 +630,8 @@ fn plan() -> impl Strategy<Value = Plan> {
     let planned = (numbers, one(), one(), step, gate).prop_map(|((group, bytes, sent), from, to, step, gate)| {
         Planned { group: GroupId(group), from, to, step, gate, bytes, sent }
     });
-    let heard = (member(), any::<(Option<u64>, u64, u32)>()).prop_map(|(member, (ago_ms, epoch, leads))| Heard {
-        member,
-        ago_ms,
-        epoch,
-        leads,
-    });
+    let heard = (member(), any::<(Option<u64>, u64, u32)>())
+        .prop_map(|(member, (ago_ms, epoch, leads))| MemberStatus { member, ago_ms, epoch, leads });
     let numbers = any::<(u64, bool, u32, u32, u64, u64)>();
     (numbers, vec(planned, 0..4), vec(heard, 0..4)).prop_map(|(numbers, moves, members)| {
         let (epoch, settled, moves_left, moves_under_way, bytes_left, bytes_per_second) = numbers;

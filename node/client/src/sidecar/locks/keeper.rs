@@ -414,7 +414,7 @@ impl Kept {
         let last_error = self.last_error.as_ref().map(|last_error| format!(": the last renewal failed: {last_error}"));
         match (self.is_releasing, last_error) {
             (true, _) => "it was being released, and the store did not confirm the release".to_owned(),
-            (false, last_error) => format!("its lease expired{}", last_error.unwrap_or_default()),
+            (false, last_error) => format!("its lease ran out{}", last_error.unwrap_or_default()),
         }
     }
 }

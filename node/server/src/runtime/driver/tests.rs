@@ -178,9 +178,9 @@ fn no_input_from_concurrent_threads_is_missed() {
                 if settles {
                     return store.settle(&io).await;
                 }
-                for number in 0..BURSTS {
-                    let burst = timeout(LONG, burst(number as u16, number, &io));
-                    burst.await.unwrap_or_else(|_| panic!("burst {number} has stayed in the inbox"));
+                for index in 0..BURSTS {
+                    let burst = timeout(LONG, burst(number, index, &io));
+                    burst.await.unwrap_or_else(|_| panic!("burst {index} has stayed in the inbox"));
                 }
             });
         };

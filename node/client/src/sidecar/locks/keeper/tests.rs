@@ -54,7 +54,7 @@ fn expired_or_rejected_lock_is_lost_with_a_reason() {
     assert_eq!(keeper.state(now + (TTL - Duration::from_nanos(1)), &name("a")), LockState::Held(7));
     let LockState::Lost(loss) = keeper.state(now + TTL, &name("a")) else { panic!("the lease has expired") };
     assert_eq!((loss.token, loss.since), (7, now + TTL));
-    assert_eq!(loss.why, "its lease expired: the last renewal failed: no leader");
+    assert_eq!(loss.why, "its lease ran out: the last renewal failed: no leader");
     let LockState::Lost(loss) = keeper.state(now + TTL, &name("b")) else { panic!("it was refused") };
     assert_eq!(loss.since, now + 5 * SECOND);
     assert!(loss.why.contains("another client holds it"));
