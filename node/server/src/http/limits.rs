@@ -94,14 +94,17 @@ impl From<&crate::config::Config> for Limits {
             max_bytes_in_flight: budgets.bodies,
             max_reply_bytes: budgets.replies,
             max_value_bytes: config.max_value_bytes.as_usize(),
-            max_connections: config.max_connections.as_usize(),
-            max_lock_waits: config.max_connections.as_usize().div_ceil(2),
-            ..Self::default()
+            ..Self::default().with_max_connections(config.max_connections.as_usize())
         }
     }
 }
 
 impl Limits {
+    /// Sets the number of client connections. At most half of them can wait for locks, so that holders can still connect.
+    pub(crate) fn with_max_connections(self, max_connections: usize) -> Self {
+        Self { max_connections, max_lock_waits: max_connections.div_ceil(2), ..self }
+    }
+
     pub(super) fn timeouts(&self) -> Timeouts {
         Timeouts {
             header: self.header_timeout,

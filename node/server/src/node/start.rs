@@ -392,8 +392,7 @@ fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Arc<Resour
     let collector = NodeCollector { shared: Arc::clone(&parts.shared), links: parts.links.clone(), info };
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
     metrics.register(|registry| registry.register_collector(Box::new(Arc::clone(&parts.security))));
-    let mut limits = Limits::from(config);
-    limits.max_connections = connections_that_fit(limits.max_connections);
+    let limits = Limits::from(config).with_max_connections(connections_that_fit(config.max_connections.as_usize()));
     Resources::new(limits, metrics, Arc::clone(&parts.security))
 }
 

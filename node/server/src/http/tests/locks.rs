@@ -508,7 +508,7 @@ fn connection_timeouts_do_not_end_a_wait() {
 
 #[test]
 fn waits_are_limited_and_reserve_no_memory() {
-    let limits = Limits { max_connections: 4, max_lock_waits: 2, ..Limits::default() };
+    let limits = Limits::default().with_max_connections(4);
     with_limits(Port::Client, limits, async |server| {
         server.acquire("a", json!({"owner": "holds", "ttl_ms": 1000})).await;
         let others = async {
