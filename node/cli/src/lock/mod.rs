@@ -111,7 +111,7 @@ pub(crate) async fn elect(arguments: args::Elect) -> Result<(), Failure> {
             Ended::Exited { signalled: true, code } | Ended::Exited { code, .. } if !arguments.again => Some(code),
             Ended::Exited { signalled: true, code } => Some(code),
             Ended::Lost { signalled: true, loss } => {
-                return Err(Failure::Refused(format!(
+                return Err(Failure::LockLost(format!(
                     "the lock {} was lost while its command was exiting: {loss}",
                     runner.name
                 )));

@@ -252,6 +252,17 @@ async fn elect_rejoins_after_losing_the_lock_and_resigns_on_exit() {
 }
 
 #[tokio::test]
+async fn elect_exits_with_the_code_for_a_lost_lock() {
+    let fake = Fake::start([granted(7, 3000), problem(409, "lock-not-held", &json!({}))]).await;
+    // The command asks `elect` to stop, and keeps running until the lock is lost.
+    let script = "trap '' TERM; kill $PPID; exec sleep 1000";
+    let arguments =
+        ["elect", "l", "--ttl", "3s", "--grace", "500ms", "--lost-exit-code", "76", "--", "sh", "-c", script];
+    let (exit, _, stderr) = timeout(TIMEOUT, run(&fake.address, &arguments)).await.unwrap();
+    assert_eq!(exit, 76, "{stderr}");
+}
+
+#[tokio::test]
 async fn elect_again_repeats_until_a_signal() {
     let fake = Fake::start([granted(7, 60_000), answer(204), granted(9, 60_000), answer(204)]).await;
     let script = r#"trap 'exit 0' TERM; echo "$ANNULUS_TOKEN"; while [ "$ANNULUS_TOKEN" = 9 ]; do sleep 0.05; done"#;
