@@ -81,6 +81,10 @@ pub(crate) async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>
         if parsed.keys.len() != keys.len() {
             return Err(unexpected_write(&reply));
         }
+        let mut problems = parsed.keys.iter().filter_map(|result| result.problem.as_ref());
+        if let Some(problem) = problems.find(|problem| matches!(problem.kind(), "outcome-unknown" | "internal")) {
+            return Err(crate::Error::OutcomeUnknown { reason: problem.to_string() });
+        }
         for result in parsed.keys {
             touched.push(match (result.version, result.problem) {
                 (Some(version), None) => {

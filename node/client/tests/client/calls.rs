@@ -515,3 +515,13 @@ async fn invalid_requests_are_not_sent() {
     }
     assert_eq!(fake.ring_requests(), 0);
 }
+
+#[tokio::test]
+async fn touch_reports_the_unknown_outcome_of_any_key() {
+    let failed = |kind: &str| serde_json::json!({"problem": {"type": format!("https://annulus.dev/problems/{kind}")}});
+    let response = |second| Turn::Json(200, serde_json::json!({"keys": [failed("no-leader"), failed(second)]}));
+    let fake = Fake::start([response("outcome-unknown"), response("no-leader")]).await;
+    let client = client(&[&fake]);
+    assert!(matches!(client.touch(["a", "b"], None).await, Err(Error::OutcomeUnknown { .. })));
+    assert!(matches!(client.touch(["a", "b"], None).await, Err(Error::Unavailable { .. })));
+}

@@ -58,8 +58,14 @@ const DENIALS = ['unauthenticated', 'forbidden', 'tls-disabled', 'tls-required']
  * @property {AbortSignal} [signal] Ends the call. The outcome of a write is then unknown.
  */
 
-/** Thrown by the reader of a response if the request must be retried. Nothing was changed. */
-export class Again extends Error {}
+/** Thrown by the reader of a response if the request must be retried. Nothing was changed, unless `isUnknown` is true. */
+export class Again extends Error {
+  /** @param {string} reason */
+  constructor(reason, { isUnknown = false } = {}) {
+    super(reason);
+    this.isUnknown = isUnknown;
+  }
+}
 
 /** An attempt without a result. */
 class FailedAttempt extends Error {
@@ -280,7 +286,7 @@ function readResponse(response, read) {
     return read(response);
   } catch (error) {
     if (error instanceof AnnulusError) throw error;
-    if (error instanceof Again) throw new FailedAttempt(error.message, { pauseMs: 0 });
+    if (error instanceof Again) throw new FailedAttempt(error.message, { isUnknown: error.isUnknown, pauseMs: 0 });
     throw new FailedAttempt(`the response is not from an Annulus member (HTTP status ${status})`, { isUnknown: true });
   }
 }

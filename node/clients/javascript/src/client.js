@@ -264,5 +264,6 @@ function readTouched({ body }) {
   const { status } = touched.problem;
   const error = problemError(status, touched.problem);
   if (error.problem === 'key-not-found') return false;
-  throw status === 408 || status === 429 || status >= 500 ? new Again(error.message) : error;
+  const isUnknown = error.problem === 'outcome-unknown' || error.problem === 'internal';
+  throw status === 408 || status === 429 || status >= 500 ? new Again(error.message, { isUnknown }) : error;
 }

@@ -231,6 +231,8 @@ test('touch repeats only what can succeed later', async (t) => {
   assert.equal(await store.touch('a', { ttlMs: null }), false);
   await assert.rejects(store.touch('a', { ttlMs: 0 }), InvalidRequest);
   assert.deepEqual(fake.received.map(({ json }) => json.keys[0].ttl_ms), [30_000, 30_000, null, 0]);
+  const failing = await Fake.start(t, failed(504, 'outcome-unknown'), NO_LEADER);
+  await assert.rejects(new Client(failing.endpoint, { timeoutMs: 300 }).touch('a', { ttlMs: 1000 }), OutcomeUnknown);
 });
 
 test('a follower gets only changes', async (t) => {

@@ -60,8 +60,13 @@ export type CallOptions = {
  * @property {number} [timeoutMs] The time for the call with all its retries. The default is that of the client.
  * @property {AbortSignal} [signal] Ends the call. The outcome of a write is then unknown.
  */
-/** Thrown by the reader of a response if the request must be retried. Nothing was changed. */
+/** Thrown by the reader of a response if the request must be retried. Nothing was changed, unless `isUnknown` is true. */
 export declare class Again extends Error {
+    isUnknown: boolean;
+    /** @param {string} reason */
+    constructor(reason: string, { isUnknown }?: {
+        isUnknown?: boolean | undefined;
+    });
 }
 /** Returns a name that no other request has, for an `Idempotency-Key` or an `id`. */
 export declare function randomName(): string;

@@ -79,7 +79,11 @@ def random_name() -> str:
 
 
 class Again(Exception):
-    """Raised by the reader of a response if the request must be retried. Nothing was changed."""
+    """Raised by the reader of a response if the request must be retried. Nothing was changed, unless `unknown` is true."""
+
+    def __init__(self, reason: str, *, unknown: bool = False) -> None:
+        super().__init__(reason)
+        self.unknown = unknown
 
 
 class _FailedAttempt(Exception):
@@ -235,7 +239,7 @@ def _read(response: Response, read: Callable[[Response], T]) -> T:
     try:
         return read(response)
     except Again as again:
-        raise _FailedAttempt(str(again), pause=0) from again
+        raise _FailedAttempt(str(again), unknown=again.unknown, pause=0) from again
     except (ValueError, KeyError, TypeError, AttributeError) as invalid:
         reason = f"the response is not from an Annulus member (HTTP status {status})"
         raise _FailedAttempt(reason, unknown=True) from invalid

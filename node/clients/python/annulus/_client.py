@@ -224,5 +224,5 @@ def _read_touched(response: Response) -> bool:
     if error.problem == "key-not-found":
         return False
     if int(problem["status"]) in (408, 429) or int(problem["status"]) >= 500:
-        raise Again(str(error))
+        raise Again(str(error), unknown=error.problem in ("outcome-unknown", "internal"))
     raise error

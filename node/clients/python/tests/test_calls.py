@@ -258,6 +258,8 @@ class Operations(unittest.TestCase):
             self.assertRaises(InvalidRequest, store.touch, "a", ttl=0)
             times = [fake.next().json["keys"][0]["ttl_ms"] for _ in range(4)]
             self.assertEqual(times, [30000, 30000, None, 0])
+        with Fake(failed(504, "outcome-unknown"), NO_LEADER) as fake, Client(fake.endpoint, timeout=0.3) as store:
+            self.assertRaises(OutcomeUnknown, store.touch, "a", ttl=30)
 
     def test_a_follower_gets_only_changes(self) -> None:
         def page(tag: str, version: int) -> Reply:
