@@ -15,7 +15,7 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Wanted number of members
+    - description: Desired number of members
       jsonPath: .spec.replicas
       name: Members
       type: integer
@@ -31,7 +31,7 @@ spec:
       jsonPath: .status.mapEpoch
       name: Epoch
       type: integer
-    - description: What the operator is doing
+    - description: Current activity of the operator
       jsonPath: .status.phase
       name: Status
       type: string
@@ -43,7 +43,7 @@ spec:
       name: Waits for
       priority: 1
       type: string
-    - description: The reason in words, and what to do
+    - description: Explanation of the current step or wait, and what to do
       jsonPath: .status.plan.message
       name: Message
       priority: 1
@@ -54,7 +54,7 @@ spec:
         description: A distributed key-value store. Each of its members is a pod with a volume.
         properties:
           spec:
-            description: The wanted state of a store.
+            description: Desired state of the store.
             properties:
               access:
                 description: Other namespaces that share the store.
@@ -65,9 +65,14 @@ spec:
                         description: Rights on keys, on locks, or on the store.
                         properties:
                           can:
-                            description: 'With keys: read, write. With locks: hold, inspect. With neither: admin, metrics.'
+                            description: |-
+                              Allowed operations.
+
+                              - With 'keys': read (get and list keys, use them in conditions) and write (put and delete keys).
+                              - With 'locks': hold (acquire, renew and release locks, use them as fences) and inspect (see holders and queues).
+                              - With neither: admin (use the admin port) and metrics (read metrics).
                             items:
-                              description: A right.
+                              description: An operation that a grant allows.
                               enum:
                               - read
                               - write
@@ -80,12 +85,12 @@ spec:
                             minItems: 1
                             type: array
                           keys:
-                            description: 'Prefix of keys. "" means all keys. There are no wildcards. Example: orders/.'
+                            description: 'Key prefix that the rights apply to. "" matches all keys. Wildcards are not supported. Example: orders/.'
                             maxLength: 1024
                             nullable: true
                             type: string
                           locks:
-                            description: 'Prefix of names of locks. "" means all locks. Example: orders-.'
+                            description: 'Lock name prefix that the rights apply to. "" matches all locks. Example: orders-.'
                             maxLength: 1024
                             nullable: true
                             type: string
@@ -93,25 +98,21 @@ spec:
                         - can
                         type: object
                         x-kubernetes-validations:
-                        - message: 'an entry has either keys or locks: write two entries'
+                        - message: 'an entry can have either keys or locks: use two entries to grant both'
                           rule: '!has(self.keys) || !has(self.locks)'
-                        - message: the rights on keys are read and write
+                        - message: the only rights on keys are read and write
                           rule: '!has(self.keys) || self.can.all(it, it in [''read'', ''write''])'
-                        - message: the rights on locks are hold and inspect
+                        - message: the only rights on locks are hold and inspect
                           rule: '!has(self.locks) || self.can.all(it, it in [''hold'', ''inspect''])'
-                        - message: read and write need keys, hold and inspect need locks; the empty prefix means all
+                        - message: read and write require a prefix in keys, and hold and inspect require a prefix in locks; an empty prefix matches everything
                           rule: has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])
                       maxItems: 64
                       type: array
-                    description: |-
-                      Rights that the StorageAccess resources of each listed namespace may grant. They never grant admin. Default for a namespace:
-                      all rights on the keys and locks that begin with its name and a slash. Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.
+                    description: 'Maximum rights that the StorageAccess resources in each listed namespace can grant. They can never grant admin. A namespace without an entry can grant all rights on keys and locks that start with its name and a slash. Example: {"team-a": [{"keys": "a/", "can": ["read"]}]}.'
                     maxProperties: 128
                     type: object
                   namespaces:
-                    description: |-
-                      Namespaces whose pods and StorageAccess resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the
-                      CA bundle. Example: ["team-a"].
+                    description: 'Namespaces whose pods and StorageAccess resources may refer to this store, as NAME.NAMESPACE. Each gets a ConfigMap with the CA bundle. Example: ["team-a"].'
                     items:
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -121,20 +122,16 @@ spec:
                 type: object
               deletionProtection:
                 default: false
-                description: |-
-                  Protects this resource from deletion. With the admission policy of the operator's chart, the API server rejects a deletion.
-                  Without it, the store keeps running until this is false, and is deleted then. Default: false.
+                description: 'Protects this resource from deletion. The admission policy of the operator''s chart makes the API server reject the deletion. If that policy is not installed, the deletion stays pending, and the store keeps running until you set this field to false. Default: false.'
                 type: boolean
               image:
-                description: |-
-                  Image of the members. Another image restarts them one after the other. Default: nodeImage of the operator's chart at the
-                  time when the store is created; a newer operator does not change it. Example: registry.example/annulus/node:1.2.0.
+                description: 'Container image of the members. Changing it restarts the members one at a time. Upgrading the operator does not change the image of an existing store. Default: the chart value nodeImage when the store is created. Example: registry.example/annulus/node:1.2.0.'
                 maxLength: 512
                 minLength: 1
                 nullable: true
                 type: string
               imagePullPolicy:
-                description: When an image is pulled.
+                description: Image pull policy, as in a container.
                 enum:
                 - Always
                 - IfNotPresent
@@ -144,39 +141,32 @@ spec:
               networkPolicy:
                 default:
                   enabled: false
-                description: |-
-                  The NetworkPolicy of the members. With the defaults of the operator's chart, only members and the operator reach the peer and
-                  admin ports, and every client reaches the client port.
+                description: NetworkPolicy of the members. With the default chart values, only members and the operator can reach the peer and admin ports, and any client can reach the client port.
                 properties:
                   enabled:
                     default: false
-                    description: 'Whether only pods of this namespace and of access.namespaces reach the client port. Default: false.'
+                    description: 'If true, only pods in this namespace and in access.namespaces can reach the client port. Default: false.'
                     type: boolean
                 type: object
               partitions:
                 default: 128
-                description: |-
-                  Number of partitions of the keys: a power of two, and several times the largest number of members that the store will ever
-                  have. It can't be changed. Default: 128. Range: 1 to 4096.
+                description: 'Number of partitions that the keys are divided into. It must be a power of two, and it can''t be changed later. Choose several times the largest number of members that you expect. Default: 128. Range: 1 to 4096.'
                 format: int32
                 maximum: 4096.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
-                - message: partitions can't be changed
+                - message: partitions can't be changed after the StorageCluster is created
                   rule: self == oldSelf
-                - message: partitions has to be a power of two from 1 to 4096
+                - message: partitions must be a power of two from 1 to 4096
                   rule: self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]
               paused:
                 default: false
-                description: |-
-                  Stops all changes by the operator, until it is false again. The status stays current, and moves that are in progress
-                  continue. A deletion waits, too, unless the whole namespace is deleted. Certificates, tokens and access rules are still
-                  updated. Default: false.
+                description: 'If true, the operator makes no changes to the store. It still updates the status, certificates, tokens and access rules. Moves that are in progress continue. Deleting this resource waits until the field is false, unless the whole namespace is deleted. Default: false.'
                 type: boolean
               podTemplate:
                 default: {}
-                description: Additions to the pods of the members.
+                description: Extra metadata and scheduling settings for the member pods. Changing them restarts the members one at a time.
                 properties:
                   affinity:
                     description: Affinity, as in a pod. The operator adds a rule that keeps members on different nodes.
@@ -188,7 +178,7 @@ spec:
                     description: 'Additional annotations. Example: {"prometheus.io/scrape": "true"}.'
                     type: object
                   env:
-                    description: 'Environment variables. Names that begin with ANNULUS_ are ignored: use settings instead.'
+                    description: Additional environment variables. Names that start with ANNULUS_ are ignored. Use spec.settings for those.
                     items:
                       description: EnvVar represents an environment variable present in a Container.
                       properties:
@@ -284,11 +274,11 @@ spec:
                     description: 'Labels that a node needs to run a member. Example: {"disk": "ssd"}.'
                     type: object
                   priorityClassName:
-                    description: 'Priority class of the pods. Default: that of the Kubernetes cluster.'
+                    description: PriorityClass of the pods. If not set, the default of the Kubernetes cluster is used.
                     nullable: true
                     type: string
                   tolerations:
-                    description: Taints of nodes that members tolerate, as in a pod.
+                    description: Tolerations, as in a pod.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -316,18 +306,18 @@ spec:
                 default:
                   afterSeconds: 600
                   maxConcurrent: 1
-                description: When the operator replaces a member that is lost.
+                description: Automatic replacement of lost members.
                 properties:
                   afterSeconds:
                     default: 600
-                    description: 'Seconds without any contact to a member before another one replaces it. Default: 600. Range: 10 to 604800.'
+                    description: 'Number of seconds that a member must be unreachable before the operator replaces it. Default: 600. Range: 10 to 604800.'
                     format: int32
                     maximum: 604800.0
                     minimum: 10.0
                     type: integer
                   maxConcurrent:
                     default: 1
-                    description: 'Number of members that are replaced at the same time. 0: the operator replaces none. Default: 1. Range: 0 to 100.'
+                    description: 'Maximum number of members that are replaced at the same time. 0 disables replacement. Default: 1. Range: 0 to 100.'
                     format: int32
                     maximum: 100.0
                     minimum: 0.0
@@ -335,30 +325,23 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: |-
-                  Number of members. The store keeps serving while it changes. Default: 3. Range: 1 to 1000, and at least replicationFactor.
-                  Example: 5.
+                description: 'Number of members (pods). It must be at least replicationFactor. The store stays available while it scales. Default: 3. Range: 1 to 1000. Example: 5.'
                 format: int32
                 maximum: 1000.0
                 minimum: 1.0
                 type: integer
               replicationFactor:
                 default: 3
-                description: |-
-                  Number of replicas of each key, each on another member. A majority has to acknowledge each write: with 3 replicas, the store
-                  survives the loss of any one member, with 5 of any two. The store keeps serving while the number changes. Default: 3.
-                  Values: 1, 3, 5, 7.
+                description: 'Number of replicas of each key, each on a different member. A majority of the replicas must acknowledge every write. With 3 replicas, the store survives the loss of any one member. With 5, it survives the loss of any two. The store stays available while the number changes. Default: 3. Range: 1, 3, 5 or 7.'
                 format: int32
                 maximum: 7.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
-                - message: 'replicationFactor has to be odd: an even one costs a member and tolerates no more'
+                - message: 'replicationFactor must be odd (1, 3, 5 or 7): an even number uses an extra replica without tolerating an extra failure'
                   rule: self % 2 == 1
               resources:
-                description: |-
-                  Requests and limits of each member's container, as in a pod. Default: none, so that a member can use all of its node.
-                  Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}.
+                description: 'CPU and memory requests and limits of each member, as in a container. To limit memory, set limits.memory. The default of settings.cacheBytes follows that limit. Without limits, a member can use all resources of its node. A change restarts the members one at a time. Example: {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}}.'
                 nullable: true
                 properties:
                   claims:
@@ -383,13 +366,87 @@ spec:
                     type: array
                   limits:
                     additionalProperties:
-                      description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n''' <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> '''\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                      description: |-
+                        Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                        The serialization format is:
+
+                        ''' <quantity>        ::= <signedNumber><suffix>
+
+                        (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                        <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                        (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                        <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                        (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                        <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                        No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                        When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                        Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                        - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                        The sign will be omitted unless the number is negative.
+
+                        Examples:
+
+                        - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                        Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                        Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                        This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
                       x-kubernetes-int-or-string: true
                     description: 'Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                     type: object
                   requests:
                     additionalProperties:
-                      description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n''' <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> '''\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                      description: |-
+                        Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                        The serialization format is:
+
+                        ''' <quantity>        ::= <signedNumber><suffix>
+
+                        (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                        <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                        (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                        <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                        (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                        <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                        No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                        When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                        Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                        - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                        The sign will be omitted unless the number is negative.
+
+                        Examples:
+
+                        - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                        Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                        Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                        This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
                       x-kubernetes-int-or-string: true
                     description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                     type: object
@@ -399,15 +456,17 @@ spec:
                 properties:
                   audit:
                     default: false
-                    description: |-
-                      Whether members log rejected requests and admin actions to standard output, as JSON lines. A change restarts the members one
-                      after the other. Default: false.
+                    description: 'If true, members log rejected requests and admin actions to standard output as JSON lines. Changing it restarts the members one at a time. Default: false.'
                     type: boolean
                   clients:
                     default: Open
                     description: |-
-                      Open: every client that reaches the store can read and change all keys and locks. Authenticated: a client needs an identity,
-                      and a StorageAccess that allows its request. A change restarts no member. Default: Open.
+                      Whether clients must authenticate. Changing it does not restart members.
+
+                      - Open: any client that can reach the store can read and change all keys and locks.
+                      - Authenticated: a client needs an identity, and a StorageAccess that allows its request.
+
+                      Default: Open.
                     enum:
                     - Open
                     - Authenticated
@@ -418,9 +477,7 @@ spec:
                       description: The token of a user.
                       properties:
                         secretName:
-                          description: |-
-                            Secret in this namespace. Its key 'token' has at least 16 random characters. During a rotation, its key 'previous' has the
-                            old token. Changes of the Secret take effect within about a minute.
+                          description: Name of a Secret in this namespace. Its key 'token' must contain at least 16 random characters. To rotate the token, keep the old one in the key 'previous'. Changes to the Secret take effect within about a minute.
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                           type: string
@@ -438,12 +495,10 @@ spec:
                 type: object
               settings:
                 default: {}
-                description: Settings of the members, as 'annulus node' has them.
+                description: Configuration of the members. Changing it restarts the members one at a time. For valid ranges, see docs/configuration.md
                 properties:
                   cacheBytes:
-                    description: |-
-                      Size of the cache of each lane. Default: 1/32 of the container's memory limit, at least 4MiB and at most 64MiB. Example:
-                      32MiB.
+                    description: 'Memory for the storage cache, per lane. A lane is a worker that stores some of a member''s replicas. Default: 1/32 of the container''s memory limit, between 4MiB and 64MiB. Example: 32MiB.'
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
@@ -453,25 +508,25 @@ spec:
                     pattern: ^[0-9]+(ms|s|m|h|d)$
                     type: string
                   logLevel:
-                    description: 'Log level: error, warn, info, debug, trace or off, or directives. Default: info. Example: info,annulus_node=debug.'
+                    description: 'Log level (error, warn, info, debug, trace or off), or a comma-separated list of filters. Default: info. Example: info,annulus_node=debug.'
                     maxLength: 256
                     minLength: 1
                     nullable: true
                     type: string
                   maxConnections:
-                    description: 'Largest number of client connections of each member. Default: 4096. Range: 1 to 1000000.'
+                    description: 'Maximum number of client connections per member. Default: 4096. Range: 1 to 1000000.'
                     format: int32
                     maximum: 1000000.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   maxMoveRate:
-                    description: 'Bytes per second that each lane sends when replicas move. Default: 4GiB. Example: 64MiB.'
+                    description: 'Maximum bytes per second that each lane sends when replicas move to other members. Default: 4GiB. Example: 64MiB.'
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
                   maxValueBytes:
-                    description: 'Largest value of a key. Default: 1MiB. Example: 512KiB.'
+                    description: 'Maximum size of a value. Default: 1MiB. Example: 512KiB.'
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
@@ -480,49 +535,45 @@ spec:
                 default:
                   size: 10Gi
                   storageClassName: ''
-                description: Volumes of the members.
+                description: Size and storage class of the members' volumes.
                 properties:
                   size:
                     default: 10Gi
-                    description: |-
-                      Size of each member's volume. Volumes grow if their storage class allows it. They never shrink, so a lower value is accepted
-                      only while no volume is larger. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.
+                    description: 'Size of each member''s volume. You can increase it if the storage class allows volume expansion. Volumes never shrink, so you can''t decrease it below status.volumeSize. Default: 10Gi. Range: 64Mi to 1Pi. Example: 50Gi.'
                     maxLength: 32
                     pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?$
                     type: string
                   storageClassName:
                     default: ''
-                    description: |-
-                      Storage class of the volumes. Empty: the default class of the Kubernetes cluster. "-": no class, for volumes that an
-                      administrator creates. It can't be changed. Default: empty. Example: fast-ssd.
+                    description: 'Storage class of the volumes. It can''t be changed later. If empty, the default class of the Kubernetes cluster is used. Use "-" for manually provisioned volumes without a class. Default: empty. Example: fast-ssd.'
                     maxLength: 253
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: storage.size has to be 64Mi at least
+                - message: storage.size must be at least 64Mi
                   rule: quantity(self.size).compareTo(quantity('64Mi')) >= 0
-                - message: storage.size is more than 1Pi, and no volume is that large
+                - message: storage.size must be at most 1Pi
                   rule: quantity(self.size).compareTo(quantity('1Pi')) <= 0
               tls:
-                description: Encryption and certificates. A change restarts no member.
+                description: Encryption and certificates. Changing them does not restart members.
                 properties:
                   caLifetime:
-                    description: |-
-                      Lifetime of the operator's CA for this store. It is replaced after two thirds of it, with an overlap in which both are trusted.
-                      Default: 3650d. Range: 30m to 3650d.
+                    description: 'Lifetime of the CA that the operator creates for this store. The CA is rotated after two thirds of this time. Both CAs are trusted during the rotation. Default: 3650d. Range: 30m to 3650d.'
                     pattern: ^[0-9]{1,7}(m|h|d)$
                     type: string
                   certificateLifetime:
-                    description: |-
-                      Lifetime of certificates. They are renewed after two thirds of it, without a restart. Default: 90d. Range: 10m to 3650d, and
-                      at least 1h with issuerRef.
+                    description: 'Lifetime of certificates. They are renewed after two thirds of this time, without a restart. With issuerRef, it must be at least 1h. Default: 90d. Range: 10m to 3650d.'
                     pattern: ^[0-9]{1,7}(m|h|d)$
                     type: string
                   clients:
                     description: |-
-                      Connections that the client port accepts. "Off" (YAML needs the quotes): plain HTTP. Optional: HTTP and HTTPS. Required:
-                      HTTPS. With Optional or Required, new sidecars use HTTPS and send a token. Default: both are accepted, and sidecars use HTTPS
-                      only if security.clients is Authenticated.
+                      Protocols that the client port accepts.
+
+                      - "Off": only HTTP. The quotes are required in YAML.
+                      - Optional: HTTP and HTTPS.
+                      - Required: only HTTPS.
+
+                      With Optional or Required, new sidecars use HTTPS and send a token. If the field is not set, the port accepts both protocols, and sidecars use HTTPS only if security.clients is Authenticated.
                     enum:
                     - 'Off'
                     - Optional
@@ -537,9 +588,7 @@ spec:
                     maxItems: 32
                     type: array
                   issuerRef:
-                    description: |-
-                      Issuer of cert-manager that signs the certificates. Its Secrets must contain ca.crt. Every certificate of that CA is an
-                      identity in the store, so use a CA for this store alone. Default: the operator is the CA.
+                    description: cert-manager issuer that signs the certificates. If not set, the operator creates its own CA. The issued Secrets must contain ca.crt. Use a dedicated CA, because the store accepts every certificate of the CA as an identity.
                     nullable: true
                     properties:
                       group:
@@ -565,9 +614,14 @@ spec:
                   members:
                     default: Required
                     description: |-
-                      Mutual TLS on the peer and admin ports. An existing store takes one step after the other, each when all members support it:
-                      "Off", Accept (members accept TLS), Connect (they connect with TLS), Required (they reject plain connections). A store that has
-                      reached Required stays there. Default: Required.
+                      Mutual TLS on the peer and admin ports. An existing store goes through these steps in order. Each step starts when all members support it.
+
+                      - "Off": members do not use TLS. The quotes are required in YAML.
+                      - Accept: members accept TLS connections.
+                      - Connect: members also open their connections with TLS.
+                      - Required: members reject connections without TLS. This step can't be undone.
+
+                      Default: Required.
                     enum:
                     - 'Off'
                     - Accept
@@ -579,27 +633,27 @@ spec:
                 default:
                   spread: Preferred
                   zoneKey: topology.kubernetes.io/zone
-                description: Distribution of the members over nodes and zones.
+                description: Placement of members across nodes and zones. Changing zoneKey or spread restarts the members one at a time.
                 properties:
                   rebalance:
-                    description: |-
-                      Lets the operator move members to zones that have too few, for example after a node was drained. It replaces one member at a time, and
-                      copies its data. Default: false, and the condition ZonesBalanced reports uneven zones.
+                    description: 'If true, the operator moves members to zones that have too few, for example after a node drain. It replaces one member at a time and copies its data. If false, uneven zones are only reported in the condition ZonesBalanced. Default: false.'
                     type: boolean
                   spread:
                     default: Preferred
                     description: |-
-                      Preferred: members share a node or a zone if there is no better place. Required: a member waits until its node has no other
-                      member, and the zones are even. Default: Preferred.
+                      Strictness of spreading members over nodes and zones.
+
+                      - Preferred: members share a node or a zone if no better node is available.
+                      - Required: a member stays pending until it can have its own node and keep the zones balanced.
+
+                      Default: Preferred.
                     enum:
                     - Preferred
                     - Required
                     type: string
                   zoneKey:
                     default: topology.kubernetes.io/zone
-                    description: |-
-                      Label of nodes that names their zone. Replicas of a key are in different zones if there are enough. Default:
-                      topology.kubernetes.io/zone. Example: topology.example/rack.
+                    description: 'Node label that contains the zone. The replicas of a key are placed in different zones, if there are enough zones. Default: topology.kubernetes.io/zone. Example: topology.example/rack.'
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -609,14 +663,17 @@ spec:
                   adopt: Always
                   whenDeleted: Retain
                   whenScaled: Delete
-                description: Which volumes are kept, deleted and used again.
+                description: Rules for keeping, deleting and reusing volumes.
                 properties:
                   adopt:
                     default: Always
                     description: |-
-                      Volumes that an earlier StorageCluster of this name left. Always: its store continues. If the volumes belong to several
-                      stores, or too many are missing, the operator waits, and the status says what to do. Never: the operator creates a new,
-                      empty store, and the old volumes stay unused. Default: Always.
+                      Whether to reuse the volumes of a deleted StorageCluster with the same name.
+
+                      - Always: the store restarts with its old data. If the volumes belong to several stores, or too many are missing, the operator waits and explains what to do in the status.
+                      - Never: the operator creates a new, empty store and does not use the old volumes.
+
+                      Default: Always.
                     enum:
                     - Always
                     - Never
@@ -624,8 +681,12 @@ spec:
                   whenDeleted:
                     default: Retain
                     description: |-
-                      Volumes after this resource is deleted. Retain: they stay, and a StorageCluster that is created again with the same name
-                      continues the store. Delete: the operator deletes them with all data. Default: Retain.
+                      Action for the volumes when this resource is deleted.
+
+                      - Retain: the volumes are kept. A new StorageCluster with the same name reuses them and their data.
+                      - Delete: the operator deletes the volumes and all data.
+
+                      Default: Retain.
                     enum:
                     - Retain
                     - Delete
@@ -633,8 +694,12 @@ spec:
                   whenScaled:
                     default: Delete
                     description: |-
-                      Volume of a member that has left the store. Delete: the operator deletes it; its replicas are on other members. Retain: it
-                      stays, and no member uses it again. Default: Delete.
+                      Action for the volume of a member that has left the store. Its data is already on other members.
+
+                      - Delete: the operator deletes the volume.
+                      - Retain: the volume is kept, but never used again.
+
+                      Default: Delete.
                     enum:
                     - Delete
                     - Retain
@@ -642,32 +707,38 @@ spec:
                 type: object
             type: object
             x-kubernetes-validations:
-            - message: 'replicas is below replicationFactor: every key needs as many members as it has replicas; lower it no further than that'
+            - message: 'replicas is below replicationFactor, but each replica of a key needs its own member: increase replicas or decrease replicationFactor'
               rule: self.replicationFactor <= self.replicas
-            - message: 'storage.storageClassName can''t be changed: volumes stay in the class that they were made in'
+            - message: storage.storageClassName can't be changed, because existing volumes can't move to another storage class
               rule: '!has(oldSelf.storage) || self.storage.storageClassName == oldSelf.storage.storageClassName'
             - message: 'security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off'
               rule: '!has(self.security) || self.security.clients == ''Open'' || !has(self.tls) || (self.tls.members == ''Required'' && (!has(self.tls.clients) || self.tls.clients != ''Off''))'
             - message: 'tls.clients Required needs certificates on all members: tls.members must not be Off'
               rule: '!has(self.tls) || !has(self.tls.clients) || self.tls.clients != ''Required'' || self.tls.members != ''Off'''
           status:
-            description: State of the store, as the operator saw it at lastChecked.
+            description: Observed state of the store, as of lastChecked.
             nullable: true
             properties:
               clusterId:
-                description: Identity of the store. It stays if the resource is deleted and created again.
+                description: Unique id of the store. It stays the same if this resource is recreated and reuses its volumes.
                 nullable: true
                 type: string
               conditions:
                 default: []
                 description: |-
-                  Available: the store serves all keys at its Service. Progressing: the operator is changing something. Degraded: a member is
-                  not ready. RingBalanced: all moves have finished. ZonesBalanced: the members are distributed evenly over the
-                  zones. QuorumAtRisk: partitions have no quorum (QuorumLost), or would lose it if one more member fails (NoneToSpare), as while
-                  one of three members restarts. With a single replica of each key, it is False with the reason SingleReplica. DiskPressure: a
-                  disk is nearly full. ScaleDownBlocked: a member can't leave or be drained, because there is no space (DiskSpace), too few
-                  members would remain (ReplicationFactor, DrainRefused), or the store rejects it (QuorumAtRisk, StoreRefuses).
-                  SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
+                  Conditions of the store. Each is True in the following case:
+
+                  - Available: the store serves all keys through its Service.
+                  - Progressing: the operator is applying a change.
+                  - Degraded: a member is missing or not ready.
+                  - RingBalanced: no replicas remain to be moved between members.
+                  - ZonesBalanced: the members are spread evenly over the zones.
+                  - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the condition is False (SingleReplica).
+                  - DiskPressure: a member's disk is nearly full.
+                  - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk, StoreRefuses).
+                  - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
+
+                  For causes and remedies, see docs/troubleshooting.md
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -700,9 +771,7 @@ spec:
                   type: object
                 type: array
               formatLevel:
-                description: |-
-                  Format level of the store's data. It rises when all members support a higher one. After that, members can no longer run older
-                  releases.
+                description: Version of the store's data format. It increases when all members support a higher level. After that, members can no longer run older releases.
                 format: int32
                 nullable: true
                 type: integer
@@ -711,12 +780,12 @@ spec:
                 nullable: true
                 type: string
               lastChecked:
-                description: Time of the last check. The operator updates it about once per minute. If it is older than 3 minutes, no operator is working.
+                description: Time at which the operator last checked the store. It is updated about once per minute. If it is older than 3 minutes, no operator is active.
                 nullable: true
                 type: string
               lastOrdinal:
                 default: 0
-                description: Highest number that a member was created with.
+                description: Highest ordinal that has been assigned to a member. Ordinals are never reused.
                 format: int64
                 type: integer
               mapEpoch:
@@ -726,36 +795,36 @@ spec:
                 type: integer
               members:
                 default: []
-                description: The members by name.
+                description: Status of each member.
                 items:
                   description: A member of the store.
                   properties:
                     disk:
-                      description: Disk of its volume. Updated with lastChecked.
+                      description: Disk usage of the member's volume, as of lastChecked.
                       nullable: true
                       properties:
                         totalBytes:
                           default: 0
-                          description: Size in bytes.
+                          description: Capacity in bytes.
                           format: int64
                           type: integer
                         usedBytes:
                           default: 0
-                          description: Used bytes, also by others if the volume shares a disk.
+                          description: Used bytes. If the volume shares a disk, this includes other data on that disk.
                           format: int64
                           type: integer
                       type: object
                     id:
                       default: ''
-                      description: 'Identity in the store. Empty: it is not a member yet.'
+                      description: Id of the member in the store. Empty until the member has joined.
                       type: string
                     leaders:
                       default: 0
-                      description: Number of partitions that it leads.
+                      description: Number of partitions that the member leads.
                       format: int64
                       type: integer
                     message:
-                      description: What is wrong with it, and what to do.
+                      description: Description of the member's problem, and what to do. Absent if there is no problem.
                       type: string
                     name:
                       default: ''
@@ -763,34 +832,32 @@ spec:
                       type: string
                     node:
                       default: ''
-                      description: Node of its pod.
+                      description: Node that runs the member's pod.
                       type: string
                     ready:
                       default: false
-                      description: Whether it serves requests with current data.
+                      description: Whether the member is up to date and serves requests.
                       type: boolean
                     replicas:
                       default: 0
-                      description: Number of partitions of which it holds a replica.
+                      description: Number of partition replicas on the member.
                       format: int64
                       type: integer
                     state:
                       default: ''
-                      description: Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.
+                      description: 'State of the member: Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.'
                       type: string
                     unheardSince:
-                      description: |-
-                        Time since when the other members have not heard of it. For a pod that has never been a member: time since when its node
-                        does not start it.
+                      description: Time at which the other members lost contact with this member. For a pod that has never joined, the time since which its node has failed to start it.
                       nullable: true
                       type: string
                     version:
                       default: ''
-                      description: Version of the program that it runs.
+                      description: Version of Annulus that the member runs.
                       type: string
                     zone:
                       default: ''
-                      description: Zone of its node.
+                      description: Zone of the member's node.
                       type: string
                   type: object
                 type: array
@@ -802,43 +869,74 @@ spec:
               phase:
                 default: ''
                 description: |-
-                  What the operator is doing. Creating: there is no store yet. Running: there is nothing to do. Scaling: members join or
-                  leave. Moving: replicas are copied to other members. Rolling: members restart one after the other. Replacing: a new member
-                  takes the place of a lost one. Mending: missing objects are created. Waiting: plan.gate names the reason. Failing: a step
-                  failed, see plan.message. Invalid: a part of the spec has no effect, see the condition Progressing. Unreachable: no member
-                  reports the state of the store. Paused. Deleting.
+                  Current activity of the operator.
+
+                  - Creating: the store does not exist yet.
+                  - Running: there is nothing to do.
+                  - Scaling: members are joining or leaving.
+                  - Moving: replicas are being copied to other members.
+                  - Rolling: members are restarting one at a time.
+                  - Replacing: a new member is replacing a lost member.
+                  - Mending: missing Kubernetes objects are being recreated.
+                  - Waiting: the next step is blocked. See plan.gate.
+                  - Failing: a step failed. See plan.message.
+                  - Invalid: a part of the spec is ignored. See the condition Progressing.
+                  - Unreachable: no member reports the state of the store.
+                  - Paused: spec.paused is true.
+                  - Deleting: the store is being deleted.
                 type: string
               plan:
-                description: 'The next step, and what it waits for. Absent: there is nothing to do.'
+                description: The operator's next step, and the reason if it must wait. Absent if there is nothing to do.
                 nullable: true
                 properties:
                   bytesLeft:
                     default: 0
-                    description: Bytes that still have to be copied, rounded to two digits.
+                    description: Bytes that remain to be copied, rounded to two significant digits.
                     format: int64
                     type: integer
                   gate:
                     default: ''
                     description: |-
-                      Reason for waiting. These end without help: 'PodsStopping' (pods have to stop), 'PodNotReady' (a pod does not exist or can't
-                      start yet), 'MemberSilent' (a member does not respond yet), 'VolumesUnidentified' (the members of an earlier store have to
-                      report its identity), 'MovesUnderWay' (replicas are copied), 'MemberNotReady', 'MemberBehind' (another member is not ready,
-                      or has no contact to its peers). These need you, or something that has to return: 'Paused', 'DeletionProtected',
-                      'VolumeNotBound' (a claim has no volume), 'NodeDown', 'HeldByOthers' (a finalizer keeps a pod), 'ForeignVolume' (a volume
-                      belongs to another store), 'SeveralStores' (earlier StorageClusters of this name left volumes of several stores),
-                      'StoreUnreachable' (no member reports the state of the store), 'StoreLost' (all volumes are empty), 'QuorumAtRisk' (a
-                      partition would lose its quorum), 'MassFailure' (too many members are missing at the same time), 'ReplacementBudget'
-                      (replacement.maxConcurrent members are being replaced), 'DiskSpace' (the remaining members have too little space),
-                      'DrainRefused' (too few members would remain), 'StoreRefuses' (the store rejected the step), 'SecurityUnsupported'
-                      (the image can't enforce spec.security or spec.tls, so no store is created).
+                      Reason why the operator is waiting.
+
+                      These usually clear automatically:
+
+                      - 'PodsStopping': pods are still terminating.
+                      - 'PodNotReady': a pod does not exist or can't start yet.
+                      - 'MemberSilent': a member does not respond yet.
+                      - 'VolumesUnidentified': members have not yet reported which store their volumes belong to.
+                      - 'MovesUnderWay': replicas are being copied.
+                      - 'MemberNotReady': another member is not ready.
+                      - 'MemberBehind': another member has no contact with its peers, or has an outdated member list.
+
+                      These remain until you act, or until a failed node or member recovers:
+
+                      - 'Paused': spec.paused is true.
+                      - 'DeletionProtected': spec.deletionProtection blocks the deletion.
+                      - 'VolumeNotBound': a PersistentVolumeClaim has no volume.
+                      - 'NodeDown': a member's node is down.
+                      - 'HeldByOthers': a finalizer blocks the deletion of a pod.
+                      - 'ForeignVolume': a volume belongs to another store.
+                      - 'SeveralStores': the retained volumes belong to more than one store.
+                      - 'StoreUnreachable': no member reports the state of the store.
+                      - 'StoreLost': all volumes are empty.
+                      - 'QuorumAtRisk': the step would leave a partition without a quorum.
+                      - 'MassFailure': too many members are missing at the same time.
+                      - 'ReplacementBudget': spec.replacement.maxConcurrent is reached.
+                      - 'DiskSpace': the remaining members do not have enough disk space.
+                      - 'DrainRefused': too few members would remain.
+                      - 'StoreRefuses': the store rejected the step.
+                      - 'SecurityUnsupported': the image can't enforce spec.security or spec.tls, so the store is not created.
+
+                      For causes and remedies, see docs/troubleshooting.md
                     type: string
                   member:
                     default: ''
-                    description: The member that it concerns.
+                    description: Name of the affected member.
                     type: string
                   message:
                     default: ''
-                    description: The reason in words, and what to do.
+                    description: Explanation of the current step or wait, and what to do.
                     type: string
                   movesLeft:
                     default: 0
@@ -847,9 +945,7 @@ spec:
                     type: integer
                   step:
                     default: ''
-                    description: |-
-                      The next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember,
-                      StopMembers or Finish. Empty: it waits.
+                    description: 'Next step: Bootstrap, SetMembers, SetReplicationFactor, DrainMember, UndrainMember, RollMember, DiscardMember, StopMembers or Finish. Empty while the operator waits.'
                     type: string
                 type: object
               readyReplicas:
@@ -867,7 +963,7 @@ spec:
                 description: 'Whether all moves have finished: Balanced, Moving or Unknown.'
                 type: string
               security:
-                description: 'Security settings that are in effect. Absent: the operator has not checked them yet.'
+                description: Security settings that are in effect. Absent until the operator has checked them.
                 nullable: true
                 properties:
                   audience:
@@ -879,11 +975,11 @@ spec:
                     nullable: true
                     type: string
                   caRotation:
-                    description: 'Step of a replacement of the CA: DistributingCA or ReplacingCertificates. Absent: there is one CA.'
+                    description: 'Current step of a CA rotation: DistributingCA or ReplacingCertificates. Absent if no rotation is in progress.'
                     nullable: true
                     type: string
                   certificateExpires:
-                    description: Time at which the first certificate that a member uses expires.
+                    description: Earliest expiry time of the certificates that members use.
                     nullable: true
                     type: string
                   clients:
@@ -894,12 +990,12 @@ spec:
                     - Authenticated
                     type: string
                   membersBehind:
-                    description: Members that have not confirmed this version. They use the last one that they have received.
+                    description: Members that have not confirmed policyVersion. They use the last version that they received.
                     items:
                       type: string
                     type: array
                   message:
-                    description: The reason in words, and what to do.
+                    description: Explanation of waitsFor, and what to do.
                     type: string
                   observedGeneration:
                     default: 0
@@ -908,12 +1004,12 @@ spec:
                     type: integer
                   policyVersion:
                     default: 0
-                    description: 'Version of the settings and access rules in the store. 0: the store has none yet.'
+                    description: Version of the security settings and access rules in the store, or 0 if the store has none yet.
                     format: int64
                     type: integer
                   tlsClients:
                     default: Optional
-                    description: 'Connections that the client port accepts: Off, Optional or Required.'
+                    description: 'Protocols that the client port accepts: Off (HTTP), Optional (HTTP and HTTPS) or Required (HTTPS).'
                     enum:
                     - 'Off'
                     - Optional
@@ -929,7 +1025,7 @@ spec:
                     - Required
                     type: string
                   waitsFor:
-                    description: 'Reason why a part of spec.security, spec.tls or spec.access is not in effect, as in the condition SecurityReady. Empty: all is.'
+                    description: Reason why a part of spec.security, spec.tls or spec.access is not in effect. Absent if all are in effect. See docs/troubleshooting.md#securityready
                     type: string
                 type: object
               selector:
@@ -937,13 +1033,11 @@ spec:
                 description: Label selector of the members' pods, for kubectl scale and autoscalers.
                 type: string
               sidecars:
-                description: 'Sidecars of applications that use this store. Absent: there are none.'
+                description: Sidecars of applications that use this store. Absent if there are none.
                 nullable: true
                 properties:
                   missing:
-                    description: |-
-                      Number of running pods that ask for a sidecar and have none, for example because no operator was running when they were created.
-                      'kubectl annulus sidecars' lists them. To add the sidecar, delete the pod.
+                    description: Number of running pods that request a sidecar but have none, for example because no operator was running when they were created. 'kubectl annulus sidecars' lists them. To add the sidecar, delete the pod.
                     format: int32
                     type: integer
                   outdated:
@@ -968,13 +1062,13 @@ spec:
         title: StorageCluster
         type: object
         x-kubernetes-validations:
-        - message: storage.size can't shrink below status.volumeSize, because the volumes have that size already
+        - message: storage.size can't shrink below status.volumeSize, because the volumes already have that size
           rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0
-        - message: 'metadata.name has more than 40 characters: the names of members are made of it'
+        - message: metadata.name must have at most 40 characters, because it is the prefix of member names
           rule: self.metadata.name.size() <= 40
-        - message: 'metadata.name ends in -members: the Service of another cluster''s members may have that name'
+        - message: metadata.name must not end in -members, because it could conflict with a Service of another StorageCluster
           rule: '!self.metadata.name.endsWith(''-members'')'
-        - message: 'metadata.name has to begin with a letter and may hold letters, digits and dashes: it becomes the name of a Service'
+        - message: metadata.name must begin with a letter and contain only lowercase letters, digits and dashes, because it is used as a Service name
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
     served: true
     storage: true

@@ -19,14 +19,14 @@ spec:
       jsonPath: .spec.cluster
       name: Cluster
       type: string
-    - description: InEffect, NotEnforced, Pending or Rejected
+    - description: 'State of the rights: InEffect, NotEnforced, Pending or Rejected'
       jsonPath: .status.phase
       name: Status
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Reason why it is not in effect, and what to do
+    - description: Reason why the rights are not in effect, and what to do
       jsonPath: .status.message
       name: Message
       type: string
@@ -39,14 +39,19 @@ spec:
             description: Rights of ServiceAccounts and users in one store. The rights of all StorageAccess resources add up.
             properties:
               allow:
-                description: 'The rights. Example: [{"keys": "orders/", "can": ["read", "write"]}].'
+                description: 'Rights to grant to the subjects. Example: [{"keys": "orders/", "can": ["read", "write"]}].'
                 items:
                   description: Rights on keys, on locks, or on the store.
                   properties:
                     can:
-                      description: 'With keys: read, write. With locks: hold, inspect. With neither: admin, metrics.'
+                      description: |-
+                        Allowed operations.
+
+                        - With 'keys': read (get and list keys, use them in conditions) and write (put and delete keys).
+                        - With 'locks': hold (acquire, renew and release locks, use them as fences) and inspect (see holders and queues).
+                        - With neither: admin (use the admin port) and metrics (read metrics).
                       items:
-                        description: A right.
+                        description: An operation that a grant allows.
                         enum:
                         - read
                         - write
@@ -59,12 +64,12 @@ spec:
                       minItems: 1
                       type: array
                     keys:
-                      description: 'Prefix of keys. "" means all keys. There are no wildcards. Example: orders/.'
+                      description: 'Key prefix that the rights apply to. "" matches all keys. Wildcards are not supported. Example: orders/.'
                       maxLength: 1024
                       nullable: true
                       type: string
                     locks:
-                      description: 'Prefix of names of locks. "" means all locks. Example: orders-.'
+                      description: 'Lock name prefix that the rights apply to. "" matches all locks. Example: orders-.'
                       maxLength: 1024
                       nullable: true
                       type: string
@@ -72,19 +77,19 @@ spec:
                   - can
                   type: object
                   x-kubernetes-validations:
-                  - message: 'an entry has either keys or locks: write two entries'
+                  - message: 'an entry can have either keys or locks: use two entries to grant both'
                     rule: '!has(self.keys) || !has(self.locks)'
-                  - message: the rights on keys are read and write
+                  - message: the only rights on keys are read and write
                     rule: '!has(self.keys) || self.can.all(it, it in [''read'', ''write''])'
-                  - message: the rights on locks are hold and inspect
+                  - message: the only rights on locks are hold and inspect
                     rule: '!has(self.locks) || self.can.all(it, it in [''hold'', ''inspect''])'
-                  - message: read and write need keys, hold and inspect need locks; the empty prefix means all
+                  - message: read and write require a prefix in keys, and hold and inspect require a prefix in locks; an empty prefix matches everything
                     rule: has(self.keys) || has(self.locks) || self.can.all(it, it in ['admin', 'metrics'])
                 maxItems: 256
                 minItems: 1
                 type: array
               cluster:
-                description: 'The StorageCluster: NAME in this namespace, or NAME.NAMESPACE if its spec.access.namespaces lists this namespace. Example: demo.'
+                description: 'Name of the StorageCluster. For a store in another namespace, write NAME.NAMESPACE. That store must list this namespace in spec.access.namespaces. Example: demo.'
                 maxLength: 104
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)?$
                 type: string
@@ -94,7 +99,7 @@ spec:
                   description: A ServiceAccount or a user.
                   properties:
                     namespace:
-                      description: 'Namespace of the ServiceAccount: that of the store, or one in its spec.access.namespaces. Default: that of this resource.'
+                      description: 'Namespace of the ServiceAccount. It must be the store''s namespace, or be listed in the store''s spec.access.namespaces. Default: the namespace of this resource.'
                       maxLength: 63
                       nullable: true
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -113,9 +118,9 @@ spec:
                       type: string
                   type: object
                   x-kubernetes-validations:
-                  - message: a subject needs either serviceAccount or user
+                  - message: a subject must have either serviceAccount or user, but not both
                     rule: has(self.serviceAccount) != has(self.user)
-                  - message: a user has no namespace
+                  - message: 'a user has no namespace: set namespace only with serviceAccount'
                     rule: '!has(self.user) || !has(self.__namespace__)'
                 maxItems: 64
                 minItems: 1
@@ -131,7 +136,13 @@ spec:
             properties:
               conditions:
                 default: []
-                description: 'Accepted: the rights are valid and within the limits of this namespace. Ready: the store has them.'
+                description: |-
+                  Conditions of this resource. Each is True in the following case:
+
+                  - Accepted: the rights are valid and within the limits of this namespace.
+                  - Ready: the store has received the rights.
+
+                  For causes and remedies, see docs/troubleshooting.md
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -165,7 +176,7 @@ spec:
                 type: array
               message:
                 default: ''
-                description: Reason why it is not in effect, and what to do.
+                description: Reason why the rights are not in effect, and what to do.
                 type: string
               observedGeneration:
                 default: 0
@@ -175,8 +186,12 @@ spec:
               phase:
                 default: ''
                 description: |-
-                  InEffect: the store applies the rights. NotEnforced: the store has them, but it is Open, so all clients have all rights.
-                  Pending: the store does not have them yet. Rejected: this resource grants nothing until it is corrected.
+                  State of the rights.
+
+                  - InEffect: the store enforces them.
+                  - NotEnforced: the store has received them, but its spec.security.clients is Open, so every client has all rights.
+                  - Pending: the store has not received them yet.
+                  - Rejected: this resource grants nothing until you correct it.
                 type: string
             type: object
         required:

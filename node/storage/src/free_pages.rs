@@ -4,7 +4,7 @@
 //!  header ─▶ root of the system tables ─▶ table `allocator_state` ─▶ one bitmap for each region and size of pages
 //! ```
 //!
-//! Each checkpoint writes this table with its commit (`set_quick_repair`). The format is in redb's `docs/design.md`. If
+//! Each checkpoint writes this table with its commit (`set_quick_repair`). The format is in redb's design document. If
 //! the file has another format, or the table is from an earlier commit, no pages are reported. A test compares the
 //! result with redb's own count.
 

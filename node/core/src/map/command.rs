@@ -245,7 +245,7 @@ fn set_members(map: &mut Map, desired: &[Desired]) -> Result<Reason, Refusal> {
     let summary = summary.into_iter().filter(|(names, _)| !names.is_empty());
     let summary: Vec<String> = summary.map(|(names, what)| summarize(&names, what)).collect();
     // This is still a change if the fence is newer.
-    Ok(Reason::Members(if summary.is_empty() { "members unchanged".to_owned() } else { summary.join("; ") }))
+    Ok(Reason::Members(if summary.is_empty() { "unchanged".to_owned() } else { summary.join("; ") }))
 }
 
 /// `node-4 joins`, `node-4, node-5 join`, `node-4, … and 3 more join`.

@@ -1,3 +1,5 @@
+//! Tests of server-side apply in the simulated API server.
+
 use annulus_crds::StorageCluster;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
 use kube::api::{Api, Patch, PatchParams, PostParams};

@@ -1,3 +1,5 @@
+//! Tests of the simulated cluster.
+
 use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams};
 use serde_json::json;

@@ -1,3 +1,5 @@
+//! Tests of fault injection in the simulated API server.
+
 use std::pin::pin;
 
 use annulus_crds::StorageCluster;

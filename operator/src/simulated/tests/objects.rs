@@ -1,3 +1,5 @@
+//! Tests of object storage in the simulated API server.
+
 use std::sync::Arc;
 
 use annulus_crds::StorageCluster;

@@ -1,3 +1,5 @@
+//! Tests of watches in the simulated API server.
+
 use std::pin::pin;
 
 use futures_util::{Stream, StreamExt};

@@ -1,3 +1,5 @@
+//! Tests of the YAML reader.
+
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
