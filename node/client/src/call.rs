@@ -67,7 +67,7 @@ struct RetryState {
     /// The presumed leader for the key at the last attempt.
     leader: Option<Authority>,
     /// Set if an earlier attempt may have been applied.
-    unknown_attempt: Option<UnknownAttempt>,
+    first_unknown: Option<UnknownAttempt>,
     last_error: String,
     retry_cause: RetryCause,
     /// The response to the last attempt, if it was a temporary rejection.
@@ -159,8 +159,7 @@ impl Call<'_> {
                 continue;
             };
             // A wait, or a request for the ring, can take longer than planned.
-            let is_rejected_write =
-                self.safety != Safety::Read && retry.attempts > 0 && retry.unknown_attempt.is_none();
+            let is_rejected_write = self.safety != Safety::Read && retry.attempts > 0 && retry.first_unknown.is_none();
             if is_rejected_write && Instant::now() >= retry.last_round {
                 return Err(retry.give_up());
             }
@@ -170,7 +169,7 @@ impl Call<'_> {
             }
             retry.leader = self.leader(&table);
             let until = self.attempt_deadline(retry.deadline);
-            let age = retry.unknown_attempt.as_ref().map(|_| retry.began.elapsed());
+            let age = retry.first_unknown.as_ref().map(|_| retry.began.elapsed());
             let sent = self.attempt(transport, &table, &address, until, age).await;
             if sent.is_ok() {
                 // The attempt can overrun its deadline only while a body makes progress.
@@ -194,9 +193,8 @@ impl Call<'_> {
                 Verdict::Unknown(UnknownAttempt { reason, cause }) => {
                     directory.reach.mark_down(&address);
                     retry.record_error(&address, &reason, RetryCause::Unavailable);
-                    retry
-                        .unknown_attempt
-                        .get_or_insert_with(|| UnknownAttempt { reason: format!("{address}: {reason}"), cause });
+                    let reason = format!("{address}: {reason}");
+                    retry.first_unknown.get_or_insert(UnknownAttempt { reason, cause });
                     let next = self.after_loss(directory, &table, &mut retry, address).await?;
                     if !self.safety.repeatable() {
                         return Err(retry.give_up());
@@ -369,7 +367,7 @@ impl RetryState {
             tls_failures: 0,
             tls_rounds: 0,
             leader: None,
-            unknown_attempt: None,
+            first_unknown: None,
             last_error: "timed out before the first attempt".to_owned(),
             retry_cause: RetryCause::Unavailable,
             refusal: None,
@@ -416,7 +414,7 @@ impl RetryState {
 
     /// Returns the response if it determines the outcome of all attempts.
     fn settle(mut self, safety: Safety, reply: Reply) -> Result<Reply, Box<GaveUp>> {
-        let after_unknown_attempt = self.unknown_attempt.is_some();
+        let after_unknown_attempt = self.first_unknown.is_some();
         if !after_unknown_attempt || settles(safety, reply.status) {
             Ok(Reply { after_unknown_attempt, ..reply })
         } else {
@@ -426,7 +424,7 @@ impl RetryState {
 
     /// Fails the call with `error`, or with an unknown outcome if an earlier attempt may have been applied.
     fn end(&mut self, error: Error) -> Box<GaveUp> {
-        let call_error = match self.unknown_attempt.take() {
+        let call_error = match self.first_unknown.take() {
             Some(UnknownAttempt { reason, cause }) => {
                 CallError { error: Error::OutcomeUnknown { reason }, cause: Some(cause) }
             }
@@ -438,7 +436,7 @@ impl RetryState {
     fn give_up(&mut self) -> Box<GaveUp> {
         let reason = std::mem::take(&mut self.last_error);
         let attempts = self.attempts;
-        let refusal = self.refusal.take().filter(|_| self.unknown_attempt.is_none());
+        let refusal = self.refusal.take().filter(|_| self.first_unknown.is_none());
         let mut gave_up = self.end(match self.retry_cause {
             RetryCause::Conflict => Error::TxnConflict { reason, attempts },
             retry_cause => Error::Unavailable { reason, overloaded: retry_cause == RetryCause::Overloaded, attempts },
