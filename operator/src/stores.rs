@@ -3,6 +3,11 @@
 //! # Invariants
 //!
 //! No address is cached for a name, because pods keep their names but change their addresses.
+//!
+//! # Why some requests have no operator fence
+//!
+//! A bootstrap needs none, because a store is created only once. Moving leaders needs none, because leadership returns
+//! to the preferred members.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -25,6 +25,7 @@
 //! clock at least every 30 s.
 //!
 //! A key never expires early. It can outlive its TTL by the time without a leader, plus up to 30 s per leader change.
+//! From format level 2 on, heartbeats also carry the clock, so a new leader that received one does not lose these 30 s.
 
 pub mod codec;
 mod command;

@@ -14,6 +14,9 @@
 //! The cost is that a follower that is down makes its leaders keep up to 64 MiB per lane, plus the writes since the
 //! last checkpoint. In return, it needs no snapshot if it is back in time and finds the same leader. A new leader has
 //! only its even share.
+//!
+//! A group cannot move while it writes more than 64 MiB of log during one snapshot. That would require snapshots in
+//! parts, each with its own log position.
 
 /// Memory for the entries that a lane keeps after they are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -24,6 +24,9 @@
 //!
 //! The cost is that a client load that grows during a move looks like congestion. The move then slows to the minimum
 //! rate until the baseline adapts, which takes at least a minute if the latency doubles.
+//!
+//! Checkpoints use steps so that no WAL sync waits behind a whole checkpoint. The steps lower the highest speed of a
+//! move. The first write after 30 idle seconds can still wait for a whole checkpoint.
 
 use std::time::Duration;
 

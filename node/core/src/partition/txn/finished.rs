@@ -8,6 +8,10 @@
 //!
 //! Most transactions have generated names, which are never listed and rarely looked up. Each therefore has a single
 //! record, sorted by deadline. An in-memory index maps names to deadlines.
+//!
+//! # Invariants
+//!
+//! An attempt that was aborted before its prepare arrived is never evicted early, because the prepare may still arrive.
 
 use std::ops::ControlFlow;
 
