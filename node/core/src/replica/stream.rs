@@ -10,8 +10,6 @@
 //!
 //! The follower keeps serving its old state until the last chunk arrives. Chunks are written like log entries, so the
 //! acknowledgement of the last one means that the whole snapshot is durable.
-//!
-//! A snapshot reads the state only when its turn starts, so a waiting snapshot retains neither log nor state.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
