@@ -54,7 +54,7 @@ async fn recreated_cluster_adopts_its_store() {
     assert_ne!(scene.resource().unwrap().uid(), store, "the resource has a new UID");
     assert_eq!(notes(&scene, "StoreUnreachable"), Vec::<String>::new(), "no volume is missing");
     let reused = notes(&scene, "VolumesReused");
-    assert!(reused.len() == 1 && reused[0].contains("with its 3 volumes"), "{reused:?}");
+    assert!(reused.len() == 1 && reused[0].contains("reusing the 3 volumes"), "{reused:?}");
     assert!(scene.claims().iter().all(|claim| !claim.labels().contains_key(labels::RETAINED)));
     // It stays the same store if its status is lost, and after another deletion.
     scene.cluster.patch::<annulus_crds::StorageCluster>(NAMESPACE, NAME, &json!({"status": null})).unwrap();

@@ -223,7 +223,7 @@ async fn foreign_service_is_reported_and_not_changed() {
     scene.cluster.create::<Service>(&serde_json::from_value(service).unwrap()).unwrap();
     rounds(&mut scene, 20).await;
     let (_, message) = gate_and_message(&scene);
-    assert!(message.contains("Service demo in namespace default"), "{message}");
+    assert!(message.contains("Service demo already exists in namespace default"), "{message}");
     let service: Service = scene.cluster.get(NAMESPACE, NAME).unwrap();
     assert!(!is_owned(&scene, &service));
     let budgets = scene.cluster.list::<PodDisruptionBudget>(Some(NAMESPACE));

@@ -22,7 +22,7 @@ const SYNTAX: &[(&str, &str)] = &[
     ("key must be a string", "the name of a field is expected, in double quotes"),
     ("trailing comma", "the last entry must not end with a comma"),
     ("trailing characters", "the text must end here"),
-    ("invalid escape", "unknown escape sequence; write `\\\\` for a backslash"),
+    ("invalid escape", "this escape is not valid; write `\\\\` for a backslash"),
     ("invalid number", "this is not a number"),
     ("number out of range", "the number is too large"),
     ("invalid unicode code point", "this is not UTF-8 text"),
