@@ -14,6 +14,8 @@ use prometheus_client::registry::Unit;
 use crate::metrics::Metrics;
 
 const MIB: usize = 1024 * 1024;
+/// Share of the memory limit that a lane needs. With more lanes, their budgets together could exceed the limit.
+const MEMORY_PER_LANE: usize = 256 * MIB;
 
 /// The memory for each purpose, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,12 @@ impl Budgets {
         }
     }
 
+    /// Returns the default number of lanes: one for every two cores, if the memory limit has room for them.
+    pub fn lanes(&self, cores: usize) -> usize {
+        let limit = self.limit.map_or(usize::MAX, |limit| usize::try_from(limit.bytes).unwrap_or(usize::MAX));
+        (cores / 2).min(limit / MEMORY_PER_LANE).max(1)
+    }
+
     /// Logs the budgets.
     pub fn log(&self) {
         let Self { limit, bodies, replies, .. } = self;
@@ -103,6 +111,23 @@ mod tests {
             (budgets.cache / MIB, budgets.overlay / MIB)
         };
         assert_eq!([64, 256, 1024, 2048, 64 * 1024].map(lane), [(4, 4), (8, 8), (32, 32), (64, 32), (64, 32)]);
+    }
+
+    #[test]
+    fn the_budgets_of_all_lanes_fit_the_limit_on_a_large_machine() {
+        for mib in (128..=16 * 1024).step_by(32) {
+            let budgets = Budgets::of(Some(MemoryLimit { bytes: (mib * MIB) as u64, is_of_group: true }));
+            let Budgets { bodies, replies, cache, overlay, log, .. } = budgets;
+            let lane = cache + overlay + log.everyone_bytes + log.needed_bytes;
+            assert!(bodies + replies + budgets.lanes(128) * lane <= mib * MIB * 3 / 4, "{mib} MiB");
+        }
+    }
+
+    #[test]
+    fn with_enough_memory_two_cores_share_a_lane() {
+        let budgets = Budgets::of(Some(MemoryLimit { bytes: 8 << 30, is_of_group: true }));
+        assert_eq!([1, 2, 8, 64].map(|cores| budgets.lanes(cores)), [1, 1, 4, 32]);
+        assert_eq!(Budgets::of(None).lanes(64), 32);
     }
 
     #[test]

@@ -151,8 +151,8 @@ pub struct Config {
     pub peer_advertise: Address,
     /// Additional peer addresses to try, for members whose address has changed since they joined.
     pub peers: Addresses,
-    /// Number of lanes of a new volume. The default is half the cores, at least one. An existing volume keeps its
-    /// number.
+    /// Number of lanes of a new volume. The default depends on the cores and the memory limit. An existing volume keeps
+    /// its number.
     pub lanes: Option<Lanes>,
     pub max_value_bytes: ValueSize,
     /// Maximum number of open connections on the client port.

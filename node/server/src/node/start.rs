@@ -242,7 +242,7 @@ fn new_identity(config: &Config) -> Identity {
     let mut random = rand::rng();
     let member = std::iter::repeat_with(|| random.next_u64()).find_map(MemberId::new).expect("not all draws are 0");
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let lanes = config.lanes.map_or((cores / 2).max(1), |lanes| lanes.as_usize());
+    let lanes = config.lanes.map_or_else(|| Budgets::of_process().lanes(cores), |lanes| lanes.as_usize());
     let lanes = u32::try_from(lanes).expect("the configuration bounds it");
     Identity::new(member, config.name.clone(), lanes)
 }
