@@ -110,7 +110,7 @@ pub struct TokenSecret {
     #[schemars(length(min = 1, max = 253))]
     pub user: String,
     /// Name of a Secret in this namespace. Its key `token` must contain at least 16 random characters. To rotate the
-    /// token, keep the old one in the key `previous`. Changes to the Secret take effect within about a minute.
+    /// token, keep the old one in the key `previous`. Changes to the Secret take effect within 90 seconds.
     #[schemars(schema_with = "schema::object_name")]
     pub secret_name: String,
 }

@@ -255,7 +255,8 @@ pub struct PodTemplate {
     /// Labels that a node needs to run a member. Example: {"disk": "ssd"}.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, String>,
-    /// Affinity, as in a pod. The operator adds a rule that keeps members on different nodes.
+    /// Affinity, as in a pod. The operator adds an anti-affinity between members. topology.spread makes it preferred or
+    /// required.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::any_object")]
     pub affinity: Option<serde_json::Value>,
@@ -326,7 +327,7 @@ impl Settings {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct VolumeRetention {
-    /// Action for the volume of a member that has left the store. Its data is already on other members.
+    /// Action for the volume of a member that was removed by a scale-down, a replacement or a recovery.
     ///
     /// - Delete: the operator deletes the volume.
     /// - Retain: the volume is kept, but never used again.
@@ -459,7 +460,7 @@ pub struct StorageClusterStatus {
     /// Image of the members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Highest ordinal that has been assigned to a member. Ordinals are never reused.
+    /// Highest number that has been used in the name of a member. These numbers are never reused.
     pub last_ordinal: i64,
     /// Status of each member.
     pub members: Vec<MemberStatus>,
@@ -518,7 +519,16 @@ pub struct MemberStatus {
     pub zone: String,
     /// Node that runs the member's pod.
     pub node: String,
-    /// State of the member: Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.
+    /// State of the member.
+    ///
+    /// - Creating: its pod does not respond yet.
+    /// - Joining: it is being added to the store.
+    /// - Active: it takes part in the store.
+    /// - Draining: its replicas are moving to other members.
+    /// - Drained: it has no replicas, but stays in the store.
+    /// - Leaving: it is removed when its replicas have moved.
+    /// - Unreachable: it belongs to the store, but can't be reached.
+    /// - Left: it is no longer part of the store.
     pub state: String,
     /// Version of Annulus that the member runs.
     pub version: String,

@@ -12,7 +12,8 @@ const WEIGHT: u32 = 100;
 /// Returns a member's entry for the member list of the store.
 ///
 /// Its addresses are DNS names of the headless Service, because a pod's IP changes with each restart. With IPs in the
-/// map, a store could not recover from a power cut without its operator.
+/// map, a store could not recover from a power cut without its operator. The operator itself contacts members by their
+/// pod IPs, so that it does not depend on DNS.
 pub fn spec(cluster: &Cluster, name: &str, id: MemberId, zone: &str, weight: Option<u32>) -> MemberSpec {
     let address = |port| member_address(&cluster.name, &cluster.namespace, name, port);
     MemberSpec {

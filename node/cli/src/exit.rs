@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | 0 | success |
 //! | 1 | rejected: not found, conflict, failed condition, or any other refusal |
-//! | 2 | usage error: nothing was sent |
+//! | 2 | usage error: nothing was changed |
 //! | 3 | outcome unknown: the write may have been applied, or `status` could not determine whether partitions have leaders |
 //! | 4 | unavailable: nothing was changed, and a retry may succeed |
 //!
@@ -33,7 +33,7 @@ pub(crate) enum Failure {
     /// The lock was lost, or a token no longer holds it.
     #[error("{0}")]
     LockLost(String),
-    /// The command line, or a file that it names, is wrong. Nothing was sent.
+    /// The command line, or a file that it names, is wrong. Nothing was changed.
     #[error("{0}")]
     Usage(String),
     /// A write may have been applied.

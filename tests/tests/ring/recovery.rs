@@ -53,10 +53,14 @@ async fn one_of_three_members_continues_and_the_others_are_rejected() {
 
     for index in [1, 2] {
         store.start(index);
-        store.until_logged(index, "was given up").await;
-        assert!(store.ready_text(index).await.contains("was given up"));
+        store.until_logged(index, "a recovery removed this member").await;
+        assert!(store.ready_text(index).await.contains("a recovery removed this member"));
     }
-    assert!(Shell(store.addresses(&[1]).remove(0)).fails("status --timeout 2s", 4).contains("was given up"));
+    assert!(
+        Shell(store.addresses(&[1]).remove(0))
+            .fails("status --timeout 2s", 4)
+            .contains("a recovery removed this member")
+    );
     let old = Http::default().put(&store.addresses(&[1])[0], "key-0?timeout=2s", "old").await.expect("a response");
     assert_eq!(old.status, 503, "two members of the old store are no quorum");
     assert!(shell.fails(&format!("members add {}", store.spec(1).admin_address), 1).contains("empty volume"));

@@ -28,8 +28,8 @@ pub(crate) enum Operation {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Each client has one request in flight. It picks a random key, starting at bench/000000000000, and \
-                  sends the request to the key's leader. Errors are counted by kind and do not stop the benchmark. \
+    after_help = "Each client has one request in flight. It picks a random key, and sends the request to the key's \
+                  leader. Keys are numbered from bench/000000000000. Errors are counted by kind and do not stop the benchmark. \
                   Requests are not retried unless you set --retries. Ctrl-C stops early and prints the results.\n\n\
                   With --rate, latency is measured from the scheduled send time, so it includes stalls of the store.\n\n\
                   --keys also sets the number of locks. For rmw, fewer keys cause more conflicts. The queue workload \

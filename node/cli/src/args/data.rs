@@ -23,7 +23,8 @@ const RETRY_HELP: &str = "To retry a write safely in a script, pass the same --i
 /// Options that let the store detect a retried write.
 #[derive(Debug, Args)]
 pub(crate) struct Idempotency {
-    /// Unique name of this write. Retries with the same name within ten minutes are applied only once
+    /// Unique name of this write. Retries with the same name are applied only once. The store remembers the name for up
+    /// to ten minutes
     #[arg(long, value_name = "NAME")]
     pub(crate) idempotency_key: Option<String>,
     /// Time since the first attempt, such as 90s. Set it on every retry. If the idempotency key may have expired, the

@@ -60,6 +60,7 @@ Exit codes: the exit code of the command, or
   2      Usage error
   3      Outcome unknown; the lock may be held until its lease expires
   4      Store unavailable
+  126    Command cannot be executed
   127    Command not found
   128+N  The command was terminated by signal N";
 

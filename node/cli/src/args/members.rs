@@ -41,7 +41,7 @@ pub(crate) struct Change {
     /// regardless of --timeout
     #[arg(long, short)]
     pub(crate) wait: bool,
-    /// Reject the change if the store has seen a higher number. Protects against changes by a replaced operator
+    /// Generation of the operator's lease. The store rejects the change if it has seen a higher one
     #[arg(long, value_name = "NUMBER")]
     pub(crate) operator_fence: Option<u64>,
     #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) struct Change {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Start each node first (`annulus node`), with an empty volume and a unique name. A node that belongs to \
-     another cluster is rejected. A node with the name of an existing member replaces that member."
+     another store is rejected. A node with the name of an existing member replaces that member."
 )]
 pub(crate) struct Add {
     /// Admin addresses (HOST:PORT) of the new nodes

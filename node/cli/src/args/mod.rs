@@ -46,7 +46,7 @@ const EXIT_CODES: &str = "\
 Exit codes:
   0  Success
   1  Rejected: not found, conflict or failed condition
-  2  Usage error; nothing was sent
+  2  Usage error; nothing was changed
   3  Outcome unknown; the write may have been applied
   4  Store unavailable";
 
@@ -169,7 +169,7 @@ fn is_plugin(program: &OsStr) -> bool {
 pub(crate) enum Command {
     /// Run a local store with one process per member, until Ctrl-C
     Dev(Dev),
-    /// Run one node
+    /// Run one member of a store
     Node(Node),
     /// Serve the store on an application's localhost, and renew the application's locks
     Sidecar(Box<sidecar::Arguments>),
@@ -345,7 +345,10 @@ pub(crate) struct History {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with 4 if a partition has no leader. Keys in that partition cannot be written.")]
+#[command(
+    after_help = "Exits with 4 if a partition has no leader. Keys in that partition cannot be written. Exits with 3 if no \
+     member knows whether a partition has a leader."
+)]
 pub(crate) struct Status {
     #[command(flatten)]
     pub(crate) connect: Connect,

@@ -18,8 +18,8 @@ run if a condition fails, TTLs, and binary data (key_base64, value_base64, lock_
 \"then\": [{\"put\":{\"key\":\"alice\",\"value\":\"70\",\"ttl_ms\":30000}},\n            \
 {\"increment\":{\"key\":\"transfers\",\"by\":1}}, {\"delete\":{\"key\":\"c\"}}],\n   \
 \"else\": [{\"get\":{\"key\":\"alice\"}}]}\n\n\
-Retries with the same id within ten minutes are applied only once. Without --id, the command generates an id, and \
-retries with it if a response is lost.\n\n\
+Retries with the same id are applied only once. The store remembers an id for up to ten minutes. Without --id, the \
+command generates an id, and retries with it if a response is lost.\n\n\
 Exit codes, also of --status:\n  \
 0  Committed\n  \
 1  A condition failed (`else` was applied), or the transaction was rejected\n  \
@@ -109,7 +109,7 @@ pub(crate) struct KeyValue {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Prints one line per transaction and partition. Most transactions are open for only milliseconds. A \
-     transaction that is open for a second was abandoned, and the members finish it automatically."
+     transaction that is open for more than one second was abandoned, and the members finish it automatically."
 )]
 pub(crate) struct Txns {
     /// Maximum number of entries

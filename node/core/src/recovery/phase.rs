@@ -31,7 +31,7 @@ pub enum Phase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// See [`Phase::GivenUp`].
-    #[error("this member was given up in a recovery of its store; to use it again, start it with an empty volume")]
+    #[error("a recovery removed this member from its store; to use it again, start it with an empty volume")]
     GivenUp,
     /// The step belongs to another recovery than the member's latest.
     #[error("another recovery has started in the meantime")]

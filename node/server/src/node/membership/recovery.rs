@@ -88,7 +88,7 @@ impl Membership {
             // The lanes stop first, because they must not serve even if the disk is full.
             shared.set_phase(phase);
             if let Err(error) = self.step_lanes(RecoveryStep::Pause).await.and(self.store_phase(phase).await) {
-                tracing::error!(error, "the volume can't be marked as given up");
+                tracing::error!(error, "the volume can't be marked as removed by a recovery");
             }
         }
         phase == Phase::Normal
