@@ -92,10 +92,10 @@ injection:
   failurePolicy: Ignore
   # Handling of pods that request a StorageCluster that does not exist in their namespace.
   #   refuse: the pod is rejected. The events of its controller show the reason.
-  #   allow: the pod starts without a sidecar. Only `kubectl` shows the warning.
+  #   allow: the pod starts without a sidecar. Only the client that creates the pod gets a warning.
   missingCluster: refuse
   # Lets pods choose their sidecar image with the annotation annulus.dev/sidecar-image. The operator can't check the
-  # version of such a sidecar. If your admission rules exempt sidecars, they then exempt any image.
+  # version of such a sidecar. A pod could also use it to bypass admission rules that exempt sidecars.
   allowImage: false
   # Default CPU limit of sidecars, such as 100m. If empty, there is no limit. The pod annotation
   # annulus.dev/sidecar-cpu-limit overrides it. Set it if a namespace has a quota for limits.cpu, because the quota
