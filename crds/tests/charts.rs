@@ -502,6 +502,16 @@ fn every_alert_links_to_its_troubleshooting_section() {
     }
 }
 
+/// With one member down, the operator's budget requires all pods. The budget alone would report a working store as lost.
+#[test]
+fn members_are_not_reported_lost_while_the_store_is_available() {
+    let documents = rendered(EVERYTHING);
+    let alert = alerts(&documents).iter().find(|alert| alert["alert"] == "AnnulusMembersLost").unwrap();
+    let exception =
+        r#"unless on (namespace, cluster) (annulus_operator_cluster_condition{condition="Available"} == 1)"#;
+    assert!(alert["expr"].as_str().unwrap().ends_with(exception), "{alert:#}");
+}
+
 #[test]
 fn the_runbook_url_is_optional_and_works_with_reused_values() {
     let (enabled, url) = ("metrics.alerts.enabled=true", "metrics.alerts.runbookUrl=https://docs.example/a%20b");

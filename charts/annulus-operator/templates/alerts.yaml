@@ -127,9 +127,9 @@ spec:
         summary: {{ "{{ $value }} members of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} have not been ready for 15 minutes" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusMembersNotReady" "Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause. The command works even if the operator is down.") | nindent 8 }}
     # Each store has a PodDisruptionBudget with the same name. Pod owners of the last day are used, because all pods may
-    # be gone.
+    # be gone. A running operator raises the budget to all pods when one is down, so its condition decides in that case.
     - alert: AnnulusMembersLost
-      expr: label_replace(max by (namespace, poddisruptionbudget) (kube_poddisruptionbudget_status_current_healthy) < max by (namespace, poddisruptionbudget) (kube_poddisruptionbudget_status_desired_healthy) and on (namespace, poddisruptionbudget) label_replace(last_over_time(kube_pod_owner{owner_kind="StorageCluster"}[1d]), "poddisruptionbudget", "$1", "owner_name", "(.*)"), "cluster", "$1", "poddisruptionbudget", "(.*)")
+      expr: label_replace(max by (namespace, poddisruptionbudget) (kube_poddisruptionbudget_status_current_healthy) < max by (namespace, poddisruptionbudget) (kube_poddisruptionbudget_status_desired_healthy) and on (namespace, poddisruptionbudget) label_replace(last_over_time(kube_pod_owner{owner_kind="StorageCluster"}[1d]), "poddisruptionbudget", "$1", "owner_name", "(.*)"), "cluster", "$1", "poddisruptionbudget", "(.*)") unless on (namespace, cluster) (annulus_operator_cluster_condition{condition="Available"} == 1)
       for: 5m
       labels:
         severity: critical
