@@ -169,7 +169,7 @@ spec:
                 description: Extra metadata and scheduling settings for the member pods. Changing them restarts the members one at a time.
                 properties:
                   affinity:
-                    description: Affinity, as in a pod. The operator adds a rule that keeps members on different nodes.
+                    description: Affinity, as in a pod. The operator adds an anti-affinity between members. topology.spread makes it preferred or required.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
@@ -477,7 +477,7 @@ spec:
                       description: The token of a user.
                       properties:
                         secretName:
-                          description: Name of a Secret in this namespace. Its key 'token' must contain at least 16 random characters. To rotate the token, keep the old one in the key 'previous'. Changes to the Secret take effect within about a minute.
+                          description: Name of a Secret in this namespace. Its key 'token' must contain at least 16 random characters. To rotate the token, keep the old one in the key 'previous'. Changes to the Secret take effect within 90 seconds.
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                           type: string
@@ -694,7 +694,7 @@ spec:
                   whenScaled:
                     default: Delete
                     description: |-
-                      Action for the volume of a member that has left the store. Its data is already on other members.
+                      Action for the volume of a member that was removed by a scale-down, a replacement or a recovery.
 
                       - Delete: the operator deletes the volume.
                       - Retain: the volume is kept, but never used again.
@@ -785,7 +785,7 @@ spec:
                 type: string
               lastOrdinal:
                 default: 0
-                description: Highest ordinal that has been assigned to a member. Ordinals are never reused.
+                description: Highest number that has been used in the name of a member. These numbers are never reused.
                 format: int64
                 type: integer
               mapEpoch:
@@ -845,7 +845,17 @@ spec:
                       type: integer
                     state:
                       default: ''
-                      description: 'State of the member: Creating, Joining, Active, Draining, Drained, Leaving, Unreachable or Left.'
+                      description: |-
+                        State of the member.
+
+                        - Creating: its pod does not respond yet.
+                        - Joining: it is being added to the store.
+                        - Active: it takes part in the store.
+                        - Draining: its replicas are moving to other members.
+                        - Drained: it has no replicas, but stays in the store.
+                        - Leaving: it is removed when its replicas have moved.
+                        - Unreachable: it belongs to the store, but can't be reached.
+                        - Left: it is no longer part of the store.
                       type: string
                     unheardSince:
                       description: Time at which the other members lost contact with this member. For a pod that has never joined, the time since which its node has failed to start it.
