@@ -292,7 +292,7 @@ func (lr *lockRequest) acquire(ctx context.Context) (*Lock, error) {
 		case verdict == refused && (left == 0 || !errors.Is(reason, ErrLockHeld)):
 			return nil, withDoubt(reason, doubt)
 		}
-		reason = fmt.Errorf("%s: %lr", host, reason)
+		reason = fmt.Errorf("%s: %w", host, reason)
 		if verdict == unknown {
 			doubt = reason
 		}
