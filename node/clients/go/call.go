@@ -131,8 +131,8 @@ func newTransport(config *tls.Config) *http.Transport {
 func (s *sender) send(ctx context.Context, op *operation, host string, limit, storeTime time.Duration) (*response, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var connected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	var connection atomic.Pointer[net.Conn]
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { connection.Store(&info.Conn) }}
 	target := s.scheme + host + op.path + "?timeout=" + durationText(min(storeTime-min(storeTime/5, 500*time.Millisecond), time.Minute))
 	if op.query != "" {
 		target += "&" + op.query
@@ -149,11 +149,15 @@ func (s *sender) send(ctx context.Context, op *operation, host string, limit, st
 	}
 	sent := now()
 	answer, err := s.transport().RoundTrip(request)
-	if rejection := tlsRejection(err, connected.Load()); rejection != nil {
-		return nil, &lostRequest{isRejected: true, reason: rejection}
-	}
 	if err != nil {
-		return nil, &lostRequest{sent: connected.Load(), reason: explained(ctx, err)}
+		used := connection.Load()
+		if used != nil && errors.Is(err, net.ErrClosed) {
+			err = closeReason(*used, err)
+		}
+		if rejection := tlsRejection(err, used != nil); rejection != nil {
+			return nil, &lostRequest{isRejected: true, reason: rejection}
+		}
+		return nil, &lostRequest{sent: used != nil, reason: explained(ctx, err)}
 	}
 	defer answer.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(answer.Body, maxResponse+1))
@@ -164,6 +168,15 @@ func (s *sender) send(ctx context.Context, op *operation, host string, limit, st
 		return nil, &lostRequest{sent: true, reason: fmt.Errorf("the response has more than %d bytes", maxResponse)}
 	}
 	return &response{status: answer.StatusCode, header: answer.Header, body: body, sent: sent}, nil
+}
+
+// closeReason returns why the transport closed a connection while it was writing. The transport reports only the failed write, but a TLS
+// connection keeps the error of its last read, such as an alert.
+func closeReason(closed net.Conn, writeError error) error {
+	if _, err := closed.Read(make([]byte, 1)); err != nil && !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return writeError
 }
 
 // explained replaces errors that do not name the reason.

@@ -41,6 +41,7 @@ func TestAStoreWithTLS(t *testing.T) {
 	}
 	t.Run("the environment configures the client", func(t *testing.T) { must(must(New())(t).Put(ctx, "a", nil))(t) })
 	t.Run("denials name their cause", s.checkDenials)
+	t.Run("a rejected certificate is reported while the request is being sent", s.checkRejectionDuringUpload)
 	t.Run("locks need only the right hold", s.checkHold)
 	t.Run("a changed token is used, and an empty one is ignored", s.checkTokenRotation)
 	t.Run("a changed certificate is used once its key matches", s.checkCertificateRotation)
@@ -75,6 +76,16 @@ func (s tlsStore) checkDenials(t *testing.T) {
 		expectError(t, errorOf(client.Put(s.ctx, "alice/a", nil)), ErrAccessDenied, expected)
 		expectError(t, errorOf(client.Touch(s.ctx, "alice/a", time.Second)), ErrAccessDenied, expected)
 		expectError(t, errorOf(client.Lock(s.ctx, "alice-a", Wait(Forever))), ErrAccessDenied, expected)
+	}
+}
+
+// With TLS 1.3, the alert arrives while the client writes the request. The failed write must not hide the alert.
+func (s tlsStore) checkRejectionDuringUpload(t *testing.T) {
+	foreign := s.certified(t, "foreign/user-alice")
+	for range 20 {
+		for _, value := range [][]byte{nil, make([]byte, 1<<20)} {
+			expectError(t, errorOf(foreign.Put(s.ctx, "alice/a", value)), ErrAccessDenied, "rejected the client certificate")
+		}
 	}
 }
 
