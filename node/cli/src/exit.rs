@@ -131,7 +131,7 @@ impl From<Error> for Failure {
             Error::LockHeld(_) => Self::Conflict(error.to_string()),
             Error::LockNotHeld(_) => Self::LockLost(error.to_string()),
             Error::StaleToken(_) => Self::LockLost(format!(
-                "{error}\n  Nothing was changed: this token no longer holds the lock, or a newer holder has already written."
+                "{error}\n  A newer holder may have written. Stop the protected work, acquire the lock again, and read your data again."
             )),
             Error::OutcomeUnknown { .. } => Self::OutcomeUnknown(format!(
                 "{error}\n  Read the key to check whether the write was applied. `annulus put --help` explains how to retry a \

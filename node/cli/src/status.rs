@@ -151,7 +151,11 @@ fn write_text(out: &mut dyn Write, ring: &Ring, health: &[Health], security: &Re
     let (leaderless, unknown) = (ring.leaderless(), ring.unknown_leaders());
     let led = partitions as usize - leaderless - unknown;
     let unknown = if unknown == 0 { String::new() } else { format!(", {unknown} unknown") };
-    writeln!(out, "cluster {}, epoch {}, {led} of {partitions} partitions led{unknown}", ring.cluster, ring.epoch)?;
+    writeln!(
+        out,
+        "cluster {}, epoch {}, {led} of {partitions} partitions have a leader{unknown}",
+        ring.cluster, ring.epoch
+    )?;
     let yes = |is: bool| if is { "yes" } else { "NO" }.to_owned();
     let rows = ring::by_name(ring).into_iter().zip(health).map(|(member, health)| {
         let leads = ring::led(ring, member).to_string();
@@ -296,11 +300,11 @@ mod tests {
     fn an_unknown_leader_is_not_a_missing_one() {
         let (led, none, unknown) = ((Some(ID), None), (None, Some(true)), (None, Some(false)));
         for (leaders, first_line, counts, code) in [
-            ([led; 4], "4 of 4 partitions led", (0, 0), 0),
-            ([led, led, led, unknown], "3 of 4 partitions led, 1 unknown", (0, 1), 3),
-            ([led, led, unknown, unknown], "2 of 4 partitions led, 2 unknown", (0, 2), 3),
-            ([led, led, led, none], "3 of 4 partitions led", (1, 0), 4),
-            ([led, none, none, unknown], "1 of 4 partitions led, 1 unknown", (2, 1), 4),
+            ([led; 4], "4 of 4 partitions have a leader", (0, 0), 0),
+            ([led, led, led, unknown], "3 of 4 partitions have a leader, 1 unknown", (0, 1), 3),
+            ([led, led, unknown, unknown], "2 of 4 partitions have a leader, 2 unknown", (0, 2), 3),
+            ([led, led, led, none], "3 of 4 partitions have a leader", (1, 0), 4),
+            ([led, none, none, unknown], "1 of 4 partitions have a leader, 1 unknown", (2, 1), 4),
         ] {
             let ring = ring(&leaders);
             let health = [Health { alive: true, ready: true, disk: None }];

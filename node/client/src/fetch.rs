@@ -63,7 +63,7 @@ pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: 
         status if problem.r#type.is_empty() => {
             wrong_port(&format!("another server responds there (HTTP status {})", status.as_u16()))
         }
-        _ if problem.kind() == "unknown-path" => wrong_port("it is another port of Annulus"),
+        _ if problem.kind() == "unknown-path" => wrong_port("it is another port of Annulus, probably the admin port"),
         _ if problem.is_denied() => NoRing::Denied(problem),
         _ => NoRing::Unavailable(problem),
     })

@@ -104,7 +104,7 @@ kinds! {
     /// The token does not hold the lock to renew or release.
     LockNotHeld "lock-not-held" 409 "The token does not hold the lock";
     /// The token that fences a write does not hold its lock, or a newer one has written.
-    StaleToken "stale-token" 409 "The token that fences the write is not the newest";
+    StaleToken "stale-token" 409 "The fencing token does not hold the lock";
     /// Members of an older release don't support the request.
     UpdateUnfinished "update-unfinished" 409 "The update of the store is not finished";
     /// The change is based on an older map.

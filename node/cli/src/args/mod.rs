@@ -278,7 +278,7 @@ impl Connect {
         runtime.spawn(async move {
             sleep(NOTICE_AFTER).await;
             if !waiting.has_found_store() {
-                eprintln!("annulus: waiting for {endpoints} to respond (--timeout)");
+                eprintln!("annulus: waiting for {endpoints} to respond; --timeout limits the wait");
             }
         });
     }

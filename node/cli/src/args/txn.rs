@@ -38,7 +38,7 @@ pub(crate) struct Txn {
     /// Show the outcome of the transaction with this id
     #[arg(long, value_name = "ID", conflicts_with_all = ["file", "Steps", "id", "fence"])]
     pub(crate) status: Option<String>,
-    /// Transaction id: 1 to 64 letters, digits, -, _, . or ~
+    /// Transaction id: 1 to 64 letters, digits, -, _, . or ~. It must not start with ~
     #[arg(long)]
     pub(crate) id: Option<String>,
     /// Commit only if TOKEN still holds the lock NAME. Under `annulus lock`, pass $ANNULUS_FENCE

@@ -64,9 +64,10 @@ pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
     }
     let instead = if operations.is_empty() { "nothing" } else { "`else`" };
     // An id that the user chose keeps its outcome, also when the conditions hold later.
-    let again = match done.id.starts_with('~') {
-        true => String::new(),
-        false => format!(". That is the outcome of `{}` for ten minutes; use a new id to try again", done.id),
+    let is_chosen = arguments.id.is_some() || json.is_some_and(|json| json.contains(&id));
+    let again = match is_chosen {
+        true => format!(". A retry with the id `{id}` returns this outcome for ten minutes. Use a new id to try again"),
+        false => String::new(),
     };
     Err(Failure::Conflict(format!("a condition failed; {instead} was applied{again}")))
 }

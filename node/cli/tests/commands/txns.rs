@@ -49,12 +49,20 @@ async fn txn_reads_flags_a_file_or_stdin_and_prints_a_table() {
 }
 
 #[tokio::test]
+async fn a_failed_condition_asks_for_a_new_id_if_the_user_chose_one() {
+    let fake = Fake::start([done(false, &json!([]))]).await;
+    let (exit, _, stderr) = run(&fake.address, &["txn", "--put", "a=1", "--if-exists", "b", "--id", "t"]).await;
+    assert!(exit == 1 && stderr.contains("the id `t`") && stderr.contains("Use a new id"), "{stderr}");
+}
+
+#[tokio::test]
 async fn the_exit_code_reflects_the_transaction_outcome() {
     let gotten = json!([{"key": "b", "version": null, "value": null}]);
     let fake = Fake::start([done(false, &json!([])), done(false, &gotten)]).await;
     let (exit, stdout, stderr) = run(&fake.address, &["txn", "--put", "a=1", "--if-exists", "b"]).await;
     assert_eq!((exit, stdout.as_str()), (1, ""));
     assert!(stderr.contains("a condition failed; nothing was applied"), "{stderr}");
+    assert!(!stderr.contains("Use a new id"), "the user gave no id: {stderr}");
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(br#"{"if":[{"key":"b","exists":true}],"else":[{"get":{"key":"b"}}]}"#).unwrap();
     let (exit, stdout, stderr) = run(&fake.address, &["txn", "-f", file.path().to_str().unwrap()]).await;

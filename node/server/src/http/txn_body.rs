@@ -264,7 +264,7 @@ fn read_put(place: Place, put: Put, max_value_bytes: usize) -> Result<Action, Pr
         (None, Some(ttl)) if ttl == "keep" => Ok(Action::Update { key, value }),
         (_, Some(_)) => {
             let detail = format!(
-                "`{place}.put`: `ttl` must be \"keep\", without `ttl_ms`; `ttl_ms` takes a time in milliseconds"
+                "`{place}.put`: `ttl` must be \"keep\". To set a TTL, send `ttl_ms` instead, such as 30000. Do not send both"
             );
             Err(invalid_item(place, detail))
         }
