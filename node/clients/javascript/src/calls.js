@@ -28,6 +28,8 @@ const ATTEMPT_SHARE = 4;
 const LAST_SHARE = 20;
 const FIRST_PAUSE_MS = 10;
 const LONGEST_PAUSE_MS = 500;
+/** Limit for `Retry-After` if there is no deadline. One member or proxy must not stop a watch for a long time. */
+const LONGEST_REQUESTED_PAUSE_MS = 5000;
 /** A request that waits for a lock is repeated after this time, in case its member hangs. Its place in the queue is kept. */
 const LONGEST_WAIT_MS = 20_000;
 /** Problems that a member reports before it looks for an earlier attempt. */
@@ -68,7 +70,7 @@ export class Again extends Error {
 }
 
 /** An attempt without a result. */
-class FailedAttempt extends Error {
+export class FailedAttempt extends Error {
   /**
    * @param {string} reason
    * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, pauseMs?: number }} what
@@ -117,21 +119,28 @@ export class Calls {
    * @returns {Promise<T>}
    */
   async call(request, read, { timeoutMs = this.timeoutMs, signal } = {}) {
-    if (!(timeoutMs > 0)) throw new InvalidRequest(`the timeout is ${timeoutMs}; it must be more than 0 ms; nothing was changed`);
     const retry = new RetryState(request, timeoutMs);
+    return this.repeat(retry, async (endpoint) => readResponse(await this.send(endpoint, retry, retry.attemptMs, signal), read), signal);
+  }
+
+  /**
+   * Calls `attempt` with one endpoint after the other, while it throws `FailedAttempt`.
+   * @template T
+   * @param {RetryState} retry
+   * @param {(endpoint: Endpoint) => Promise<T>} attempt
+   * @param {AbortSignal} [signal]
+   * @returns {Promise<T>}
+   */
+  async repeat(retry, attempt, signal) {
     for (;;) {
       signal?.throwIfAborted();
       const endpoint = this.#choose(retry.tried);
       try {
-        return readResponse(await this.#attempt(endpoint, retry, signal), read);
+        return await attempt(endpoint);
       } catch (error) {
         signal?.throwIfAborted();
         if (error instanceof FailedAttempt) {
-          this.#avoid(endpoint);
-          retry.note(endpoint, error);
-          const isRoundOver = error.pauseMs !== undefined || retry.tried.size >= this.#endpoints.length;
-          if (isRoundOver) retry.checkTls();
-          await retry.pause(isRoundOver, error.pauseMs, signal);
+          await this.prepareRetry(retry, endpoint, error, signal);
         } else if (error instanceof AnnulusError && retry.doubt) {
           throw retry.settle(error);
         } else {
@@ -142,13 +151,29 @@ export class Calls {
   }
 
   /**
-   * @param {Endpoint} endpoint
+   * Records a failure, and waits until the next attempt may begin. Throws the final error if there is no next attempt.
    * @param {RetryState} retry
+   * @param {Endpoint} endpoint
+   * @param {FailedAttempt} failure
    * @param {AbortSignal} [signal]
    */
-  async #attempt(endpoint, { request, timeoutMs, deadline, began, doubt }, signal) {
+  async prepareRetry(retry, endpoint, failure, signal) {
+    this.#avoid(endpoint);
+    retry.note(endpoint, failure);
+    const isRoundOver = failure.pauseMs !== undefined || retry.tried.size >= this.#endpoints.length;
+    if (isRoundOver) retry.checkTls();
+    await retry.pause(isRoundOver, failure.pauseMs, signal);
+  }
+
+  /**
+   * Sends a request once. Throws `FailedAttempt` if there is no response.
+   * @param {Endpoint} endpoint
+   * @param {RetryState} retry
+   * @param {number} share The time for this attempt, in milliseconds.
+   * @param {AbortSignal} [signal]
+   */
+  async send(endpoint, { request, began, doubt }, share, signal) {
     const time = performance.now();
-    const share = Math.min(timeoutMs / ATTEMPT_SHARE, Math.max(deadline - time, 1));
     const { body, waitMs } = request.waiting?.() ?? { body: request.body ?? '', waitMs: 0 };
     const headers = { ...request.headers };
     if (doubt && 'Idempotency-Key' in headers && !request.waiting) headers['Idempotency-Age'] = `${Math.ceil(time - began)}ms`;
@@ -180,8 +205,8 @@ export class Calls {
   }
 }
 
-/** The retry state of a call. */
-class RetryState {
+/** The retry state of a call. With an infinite timeout, it has no deadline. */
+export class RetryState {
   #last = '';
   #isSent = false;
   #pauses = 0;
@@ -191,6 +216,7 @@ class RetryState {
    * @param {number} timeoutMs
    */
   constructor(request, timeoutMs) {
+    if (!(timeoutMs > 0)) throw new InvalidRequest(`the timeout is ${timeoutMs}; it must be more than 0 ms; nothing was changed`);
     this.request = request;
     this.timeoutMs = timeoutMs;
     this.began = performance.now();
@@ -202,6 +228,11 @@ class RetryState {
     this.tried = new Map();
     /** Reason why an earlier attempt may have been applied. Empty if none can have been. */
     this.doubt = '';
+  }
+
+  /** The time for an attempt that begins now. */
+  get attemptMs() {
+    return Math.min(this.timeoutMs / ATTEMPT_SHARE, Math.max(this.deadline - performance.now(), 1));
   }
 
   /**
@@ -224,10 +255,12 @@ class RetryState {
    */
   async pause(isRoundOver, leastMs = 0, signal) {
     const longest = Math.min(FIRST_PAUSE_MS * 2 ** this.#pauses, LONGEST_PAUSE_MS);
-    const wait = isRoundOver ? leastMs + longest * (0.5 + Math.random() / 2) : 0;
+    const hasDeadline = Number.isFinite(this.timeoutMs);
+    const requested = hasDeadline ? leastMs : Math.min(leastMs, LONGEST_REQUESTED_PAUSE_MS);
+    const wait = isRoundOver ? requested + longest * (0.5 + Math.random() / 2) : 0;
     // Do not use the whole wait time on a store that has never responded.
     const deadline = this.#isSent ? this.deadline : this.began + this.timeoutMs;
-    if (performance.now() + wait >= deadline - this.timeoutMs / LAST_SHARE) throw this.#end();
+    if (hasDeadline && performance.now() + wait >= deadline - this.timeoutMs / LAST_SHARE) throw this.#end();
     if (!isRoundOver) return;
     await sleep(wait, undefined, { signal }).catch(() => signal?.throwIfAborted());
     this.#pauses += 1;
@@ -272,7 +305,7 @@ class RetryState {
  * @param {Response} response
  * @param {(response: Response) => T} read
  */
-function readResponse(response, read) {
+export function readResponse(response, read) {
   const { status } = response;
   const error = status >= 400 ? refusal(response) : null;
   if (error) {

@@ -11,6 +11,8 @@ import { InvalidRequest } from './errors.js';
 const LONGEST_STALL_MS = 5000;
 /** Alerts that reject a client certificate. With TLS 1.3, they arrive after the request was sent, but the member has not read it. */
 const CERTIFICATE_ALERT = /ALERT_\w*(CERTIFICATE|UNKNOWN_CA|DECRYPT_ERROR)/;
+/** The content type of server-sent events. */
+export const EVENT_STREAM = 'text/event-stream';
 
 /** Thrown if no connection could be made, so that no member has the request. */
 export class NotSent extends Error {}
@@ -27,12 +29,13 @@ export class ResponseLost extends Error {}
  */
 
 /**
- * A complete response. `sent` is the time just before the request was sent.
+ * A response. `sent` is the time just before the request was sent. The body is complete, unless the response has a `stream`.
  * @typedef {object} Response
  * @property {number} status
  * @property {http.IncomingHttpHeaders} headers
  * @property {Buffer} body
  * @property {import('./clock.js').Moment} sent
+ * @property {import('node:stream').Readable} [stream] The unread body, if the request accepted an event stream. The caller must destroy it.
  */
 
 /**
@@ -121,6 +124,14 @@ export class Transport {
       request.on('response', (response) => {
         const status = response.statusCode ?? 0;
         const { socket } = response;
+        response.on('error', (error) => fail(`the connection was lost: ${error.message}`));
+        if (headers.Accept === EVENT_STREAM && status === 200 && response.headers['content-type']?.startsWith(EVENT_STREAM)) {
+          clearTimeout(timer);
+          // A member ends a stream only after a failure. Another connection may lead to another member behind the same address.
+          response.on('end', () => socket.destroy());
+          resolve({ status, headers: response.headers, body: Buffer.alloc(0), sent, stream: response });
+          return;
+        }
         /** @type {Buffer[]} */
         const parts = [];
         const progress = () => {
@@ -132,7 +143,6 @@ export class Transport {
           parts.push(part);
           progress();
         });
-        response.on('error', (error) => fail(`the connection was lost: ${error.message}`));
         response.on('end', () => {
           clearTimeout(timer);
           resolve({ status, headers: response.headers, body: Buffer.concat(parts), sent });

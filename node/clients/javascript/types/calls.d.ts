@@ -11,7 +11,7 @@
  *
  * It retries a write only if the store cannot apply it twice: each has an `Idempotency-Key`, an `id`, or the same effect each time.
  */
-import { ConditionFailed, InvalidRequest, LockHeld, LockLost } from './errors.js';
+import { AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost } from './errors.js';
 import { Transport } from './transport.js';
 export type Endpoint = import('./transport.js').Endpoint;
 export type Response = import('./transport.js').Response;
@@ -68,6 +68,23 @@ export declare class Again extends Error {
         isUnknown?: boolean | undefined;
     });
 }
+/** An attempt without a result. */
+export declare class FailedAttempt extends Error {
+    isSent: boolean;
+    isRejected: boolean;
+    isUnknown: boolean;
+    pauseMs: number | undefined;
+    /**
+     * @param {string} reason
+     * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, pauseMs?: number }} what
+     */
+    constructor(reason: string, { isSent, isRejected, isUnknown, pauseMs }: {
+        isSent?: boolean;
+        isRejected?: boolean;
+        isUnknown?: boolean;
+        pauseMs?: number;
+    });
+}
 /** Returns a name that no other request has, for an `Idempotency-Key` or an `id`. */
 export declare function randomName(): string;
 /** Sends requests to the endpoints of one store. */
@@ -93,7 +110,81 @@ export declare class Calls {
      * @returns {Promise<T>}
      */
     call<T>(request: Request, read: (response: Response) => T, { timeoutMs, signal }?: CallOptions): Promise<T>;
+    /**
+     * Calls `attempt` with one endpoint after the other, while it throws `FailedAttempt`.
+     * @template T
+     * @param {RetryState} retry
+     * @param {(endpoint: Endpoint) => Promise<T>} attempt
+     * @param {AbortSignal} [signal]
+     * @returns {Promise<T>}
+     */
+    repeat<T>(retry: RetryState, attempt: (endpoint: Endpoint) => Promise<T>, signal?: AbortSignal): Promise<T>;
+    /**
+     * Records a failure, and waits until the next attempt may begin. Throws the final error if there is no next attempt.
+     * @param {RetryState} retry
+     * @param {Endpoint} endpoint
+     * @param {FailedAttempt} failure
+     * @param {AbortSignal} [signal]
+     */
+    prepareRetry(retry: RetryState, endpoint: Endpoint, failure: FailedAttempt, signal?: AbortSignal): Promise<void>;
+    /**
+     * Sends a request once. Throws `FailedAttempt` if there is no response.
+     * @param {Endpoint} endpoint
+     * @param {RetryState} retry
+     * @param {number} share The time for this attempt, in milliseconds.
+     * @param {AbortSignal} [signal]
+     */
+    send(endpoint: Endpoint, { request, began, doubt }: RetryState, share: number, signal?: AbortSignal): Promise<import("./transport.js").Response>;
 }
+/** The retry state of a call. With an infinite timeout, it has no deadline. */
+export declare class RetryState {
+    #private;
+    request: Request;
+    timeoutMs: number;
+    began: number;
+    deadline: number;
+    /**
+     * The endpoints that were tried since the last pause, with the results.
+     * @type {Map<Endpoint, FailedAttempt>}
+     */
+    tried: Map<Endpoint, FailedAttempt>;
+    /** Reason why an earlier attempt may have been applied. Empty if none can have been. */
+    doubt: string;
+    /**
+     * @param {Request} request
+     * @param {number} timeoutMs
+     */
+    constructor(request: Request, timeoutMs: number);
+    /** The time for an attempt that begins now. */
+    get attemptMs(): number;
+    /**
+     * @param {Endpoint} endpoint
+     * @param {FailedAttempt} failure
+     */
+    note(endpoint: Endpoint, failure: FailedAttempt): void;
+    /**
+     * Waits before the next round of attempts, at least for the time that the store requested. Throws the final error if there is no time for
+     * another attempt.
+     * @param {boolean} isRoundOver
+     * @param {number} [leastMs]
+     * @param {AbortSignal} [signal]
+     */
+    pause(isRoundOver: boolean, leastMs?: number, signal?: AbortSignal): Promise<void>;
+    /** Throws the final error if a handshake of this round was rejected, and no other endpoint was reached. */
+    checkTls(): void;
+    /**
+     * Returns the error for a rejection that came after an attempt with an unknown outcome.
+     * @param {AnnulusError} error
+     */
+    settle(error: AnnulusError): AnnulusError;
+}
+/**
+ * Returns the result of a response. Throws `FailedAttempt` if the request must be retried, otherwise the error that it describes.
+ * @template T
+ * @param {Response} response
+ * @param {(response: Response) => T} read
+ */
+export declare function readResponse<T>(response: Response, read: (response: Response) => T): T;
 /**
  * Returns the error for an `application/problem+json`.
  * @param {number} status

@@ -1,5 +1,7 @@
 /** Connections to the endpoints. Sends requests, and never retries. */
 import http from 'node:http';
+/** The content type of server-sent events. */
+export declare const EVENT_STREAM = "text/event-stream";
 /** Thrown if no connection could be made, so that no member has the request. */
 export declare class NotSent extends Error {
 }
@@ -19,18 +21,23 @@ export type Response = {
     headers: http.IncomingHttpHeaders;
     body: Buffer;
     sent: import('./clock.js').Moment;
+    /**
+     * The unread body, if the request accepted an event stream. The caller must destroy it.
+     */
+    stream?: import('node:stream').Readable;
 };
 /**
  * The address of a member, a sidecar or a service.
  * @typedef {{ host: string, port: number, text: string }} Endpoint
  */
 /**
- * A complete response. `sent` is the time just before the request was sent.
+ * A response. `sent` is the time just before the request was sent. The body is complete, unless the response has a `stream`.
  * @typedef {object} Response
  * @property {number} status
  * @property {http.IncomingHttpHeaders} headers
  * @property {Buffer} body
  * @property {import('./clock.js').Moment} sent
+ * @property {import('node:stream').Readable} [stream] The unread body, if the request accepted an event stream. The caller must destroy it.
  */
 /**
  * Reads `host:port`, `http://host:port` or `https://host:port`.
