@@ -7,6 +7,7 @@ import { readCredentials } from './credentials.js';
 import { Unavailable } from './errors.js';
 import { acquireLock } from './lock.js';
 import { parseEndpoint } from './transport.js';
+import { Watch } from './watch.js';
 import { Item, keyPath, pack, readItem, segment, toBytes, toKey, toMs, toText } from './wire.js';
 import { Writes, versionOf } from './writes.js';
 
@@ -17,7 +18,8 @@ import { Writes, versionOf } from './writes.js';
 /** @typedef {import('./transport.js').Response} Response */
 /** @typedef {import('./lock.js').Lock} Lock */
 /** @typedef {import('./lock.js').LockOptions} LockOptions */
-/** @typedef {{ items: Item[], cursor: string | null, tag?: string }} Page */
+/** @typedef {import('./watch.js').WatchOptions} WatchOptions */
+/** @typedef {{ items: Item[], cursor: string | null, id: string, tag?: string }} Page */
 
 /**
  * @typedef {object} ClientOptions
@@ -91,6 +93,32 @@ export class Client extends Writes {
   }
 
   /**
+   * Returns all keys that begin with `prefix`, like `scan`, and an `id`. A watch that starts `from` this id receives every later change.
+   *
+   * With more than 1000 keys, the watch can repeat changes that `items` already shows. The id is empty if the member has an older release.
+   * @param {Data} [prefix]
+   * @param {CallOptions} [options]
+   * @returns {Promise<{ items: Item[], id: string }>}
+   */
+  async list(prefix = '', options = {}) {
+    const pages = await this.#refresh(prefix, new Map(), options);
+    const [first] = pages.values();
+    return { items: [...itemsOf(pages)], id: first.id };
+  }
+
+  /**
+   * Starts a watch, and returns it when it is established. It then yields every later change, also if members fail.
+   *
+   * Read it with `for await`. It keeps a connection open until `break`, `close()` or `signal` ends it. A store with members of an older release
+   * rejects it with an `InvalidRequest`, whose `problem` is `update-unfinished`.
+   * @param {WatchOptions} [options]
+   * @returns {Promise<Watch>}
+   */
+  async watch(options = {}) {
+    return Watch._open(this.#calls, options);
+  }
+
+  /**
    * Yields all keys that begin with `prefix`: first as they are now, then after each change.
    *
    * It polls the store every `intervalMs` (1 second by default), and the store sends the keys only if something was changed. If several changes
@@ -106,7 +134,7 @@ export class Client extends Writes {
       try {
         if (!isFirst) await sleep(intervalMs, undefined, { signal });
         const before = versions(pages);
-        pages = await this.#refresh(prefix, pages, signal);
+        pages = await this.#refresh(prefix, pages, { signal });
         if (isFirst || versions(pages) !== before) yield new Map([...itemsOf(pages)].map((item) => [item.key, item]));
       } catch (error) {
         if (!signal?.aborted && (isFirst || !(error instanceof Unavailable))) throw error;
@@ -161,7 +189,11 @@ export class Client extends Writes {
     return result;
   }
 
-  /** Closes the idle connections. Locks that are held stay held, and later calls still work. Idle connections do not keep the process running. */
+  /**
+   * Closes the idle connections. Locks stay held, watches stay open, and later calls still work.
+   *
+   * Idle connections do not keep the process running.
+   */
   close() {
     this.#calls.transport.close();
   }
@@ -200,13 +232,13 @@ export class Client extends Writes {
    * Requests the pages that have changed.
    * @param {Data} prefix
    * @param {Map<string, Page>} known
-   * @param {AbortSignal} [signal]
+   * @param {CallOptions} options
    */
-  async #refresh(prefix, known, signal) {
+  async #refresh(prefix, known, options) {
     /** @type {Map<string, Page>} */
     const pages = new Map();
     for (let query = /** @type {string | null} */ (''); query !== null; ) {
-      const page = /** @type {Page} */ (await this.#page(prefix, true, query, known.get(query), { signal }));
+      const page = /** @type {Page} */ (await this.#page(prefix, true, query, known.get(query), options));
       pages.set(query, page);
       query = nextQuery(page);
     }
@@ -252,9 +284,9 @@ function versions(pages) {
  * @returns {Page}
  */
 function readPage({ headers, body }) {
-  const { items, cursor } = JSON.parse(body.toString());
+  const { items, cursor, id } = JSON.parse(body.toString());
   if (cursor !== null && typeof cursor !== 'string') throw new Error('the cursor is not a string');
-  return { items: items.map(readItem), cursor, tag: headers.etag };
+  return { items: items.map(readItem), cursor, id: typeof id === 'string' ? id : '', tag: headers.etag };
 }
 
 /** @param {Response} response */

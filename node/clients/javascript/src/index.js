@@ -15,6 +15,7 @@ export { Client } from './client.js';
 export { AccessDenied, AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
 export { Lock } from './lock.js';
 export { Outcome, Transaction } from './transaction.js';
+export { Watch } from './watch.js';
 export { Item } from './wire.js';
 
 /** @typedef {import('./client.js').ClientOptions} ClientOptions */
@@ -22,4 +23,12 @@ export { Item } from './wire.js';
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./lock.js').LockOptions} LockOptions */
 /** @typedef {import('./writes.js').PutOptions} PutOptions */
+/** @typedef {import('./watch.js').WatchOptions} WatchOptions */
+/** @typedef {import('./events.js').WatchEvent} WatchEvent */
+/** @typedef {import('./events.js').PutEvent} PutEvent */
+/** @typedef {import('./events.js').DeleteEvent} DeleteEvent */
+/** @typedef {import('./events.js').LockEvent} LockEvent */
+/** @typedef {import('./events.js').ProgressEvent} ProgressEvent */
+/** @typedef {import('./events.js').ResetEvent} ResetEvent */
+/** @typedef {import('./events.js').Holder} Holder */
 /** @typedef {import('./wire.js').Data} Data */

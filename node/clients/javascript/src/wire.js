@@ -34,7 +34,8 @@ export class Item {
   }
 }
 
-const strictly = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+/** Decodes UTF-8, and throws a `TypeError` for other bytes. */
+export const strictly = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const encoder = new TextEncoder();
 
 /**

@@ -6,7 +6,13 @@ import https from 'node:https';
 
 /**
  * A response. Without a status, the connection is closed instead, or with `hang` stays open without a response.
- * @typedef {{ status?: number, body?: unknown, headers?: Record<string, string>, hang?: boolean }} Reply
+ * With `write`, that function sends the body.
+ * @typedef {{ status?: number, body?: unknown, headers?: Record<string, string>, hang?: boolean, write?: Writer }} Reply
+ */
+
+/**
+ * A function that sends the body of a response, and may leave it open.
+ * @typedef {(response: http.ServerResponse) => unknown} Writer
  */
 
 /**
@@ -14,6 +20,7 @@ import https from 'node:https';
  * @typedef {object} Received
  * @property {string} method
  * @property {string} path
+ * @property {string} url
  * @property {Record<string, string>} query
  * @property {http.IncomingHttpHeaders} headers
  * @property {Buffer} body
@@ -39,6 +46,26 @@ export function ok(version = 1) {
  */
 export function problem(status, name, { headers, ...fields } = {}) {
   return { status, headers, body: { type: `https://annulus.dev/problems/${name}`, title: '', status, detail: `it is ${name}`, ...fields } };
+}
+
+/**
+ * Returns the text of a server-sent event.
+ * @param {string} type
+ * @param {string} id
+ * @param {unknown} [data]
+ */
+export function event(type, id, data = {}) {
+  return `event: ${type}\ndata: ${JSON.stringify(data)}\nid: ${id}\n\n`;
+}
+
+/**
+ * Returns an event stream that begins with `text`. It stays open, unless `then` ends it.
+ * @param {string} text
+ * @param {Writer} [then]
+ * @returns {Reply}
+ */
+export function stream(text, then) {
+  return { status: 200, headers: { 'content-type': 'text/event-stream' }, write: (response) => response.write(text, () => then?.(response)) };
 }
 
 /** The server. It gives the replies in turn, and repeats the last one. */
@@ -107,6 +134,7 @@ export class Fake {
     this.received.push({
       method: request.method ?? '',
       path: (request.url ?? '').split('?')[0],
+      url: request.url ?? '',
       query: Object.fromEntries(url.searchParams),
       headers: request.headers,
       body,
@@ -123,7 +151,8 @@ export class Fake {
       return;
     }
     response.writeHead(reply.status, reply.headers);
-    if (reply.body === undefined) response.end();
+    if (reply.write) reply.write(response);
+    else if (reply.body === undefined) response.end();
     else response.end(Buffer.isBuffer(reply.body) ? reply.body : JSON.stringify(reply.body));
   }
 }

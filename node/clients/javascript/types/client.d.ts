@@ -1,4 +1,5 @@
 /** The client of a store. */
+import { Watch } from './watch.js';
 import { Item } from './wire.js';
 import { Writes } from './writes.js';
 export type Data = import('./wire.js').Data;
@@ -8,9 +9,11 @@ export type CredentialOptions = import('./credentials.js').CredentialOptions;
 export type Response = import('./transport.js').Response;
 export type Lock = import('./lock.js').Lock;
 export type LockOptions = import('./lock.js').LockOptions;
+export type WatchOptions = import('./watch.js').WatchOptions;
 export type Page = {
     items: Item[];
     cursor: string | null;
+    id: string;
     tag?: string;
 };
 export type ClientOptions = {
@@ -63,6 +66,27 @@ export declare class Client extends Writes {
         start?: Data;
     } & CallOptions): AsyncGenerator<string, void, void>;
     /**
+     * Returns all keys that begin with `prefix`, like `scan`, and an `id`. A watch that starts `from` this id receives every later change.
+     *
+     * With more than 1000 keys, the watch can repeat changes that `items` already shows. The id is empty if the member has an older release.
+     * @param {Data} [prefix]
+     * @param {CallOptions} [options]
+     * @returns {Promise<{ items: Item[], id: string }>}
+     */
+    list(prefix?: Data, options?: CallOptions): Promise<{
+        items: Item[];
+        id: string;
+    }>;
+    /**
+     * Starts a watch, and returns it when it is established. It then yields every later change, also if members fail.
+     *
+     * Read it with `for await`. It keeps a connection open until `break`, `close()` or `signal` ends it. A store with members of an older release
+     * rejects it with an `InvalidRequest`, whose `problem` is `update-unfinished`.
+     * @param {WatchOptions} [options]
+     * @returns {Promise<Watch>}
+     */
+    watch(options?: WatchOptions): Promise<Watch>;
+    /**
      * Yields all keys that begin with `prefix`: first as they are now, then after each change.
      *
      * It polls the store every `intervalMs` (1 second by default), and the store sends the keys only if something was changed. If several changes
@@ -104,6 +128,10 @@ export declare class Client extends Writes {
      * @returns {Promise<T>}
      */
     withLock<T>(name: Data, options: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
-    /** Closes the idle connections. Locks that are held stay held, and later calls still work. Idle connections do not keep the process running. */
+    /**
+     * Closes the idle connections. Locks stay held, watches stay open, and later calls still work.
+     *
+     * Idle connections do not keep the process running.
+     */
     close(): void;
 }

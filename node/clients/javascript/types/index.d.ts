@@ -14,16 +14,33 @@ export { Client } from './client.js';
 export { AccessDenied, AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
 export { Lock } from './lock.js';
 export { Outcome, Transaction } from './transaction.js';
+export { Watch } from './watch.js';
 export { Item } from './wire.js';
 export type ClientOptions = import('./client.js').ClientOptions;
 export type CredentialOptions = import('./credentials.js').CredentialOptions;
 export type CallOptions = import('./calls.js').CallOptions;
 export type LockOptions = import('./lock.js').LockOptions;
 export type PutOptions = import('./writes.js').PutOptions;
+export type WatchOptions = import('./watch.js').WatchOptions;
+export type WatchEvent = import('./events.js').WatchEvent;
+export type PutEvent = import('./events.js').PutEvent;
+export type DeleteEvent = import('./events.js').DeleteEvent;
+export type LockEvent = import('./events.js').LockEvent;
+export type ProgressEvent = import('./events.js').ProgressEvent;
+export type ResetEvent = import('./events.js').ResetEvent;
+export type Holder = import('./events.js').Holder;
 export type Data = import('./wire.js').Data;
 /** @typedef {import('./client.js').ClientOptions} ClientOptions */
 /** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./lock.js').LockOptions} LockOptions */
 /** @typedef {import('./writes.js').PutOptions} PutOptions */
+/** @typedef {import('./watch.js').WatchOptions} WatchOptions */
+/** @typedef {import('./events.js').WatchEvent} WatchEvent */
+/** @typedef {import('./events.js').PutEvent} PutEvent */
+/** @typedef {import('./events.js').DeleteEvent} DeleteEvent */
+/** @typedef {import('./events.js').LockEvent} LockEvent */
+/** @typedef {import('./events.js').ProgressEvent} ProgressEvent */
+/** @typedef {import('./events.js').ResetEvent} ResetEvent */
+/** @typedef {import('./events.js').Holder} Holder */
 /** @typedef {import('./wire.js').Data} Data */

@@ -26,6 +26,8 @@ export declare class Item {
     /** The value as text. Throws a `TypeError` if it is not UTF-8. */
     get text(): string;
 }
+/** Decodes UTF-8, and throws a `TypeError` for other bytes. */
+export declare const strictly: import("util").TextDecoder;
 /**
  * Returns the bytes of a key or value.
  * @param {Data} data
