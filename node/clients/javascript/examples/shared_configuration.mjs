@@ -1,5 +1,5 @@
 /**
- * Configuration that several processes share. Each follows the changes of the others, and no change overwrites another one.
+ * Configuration that several processes share. Each watches the changes of the others, and no change overwrites another one.
  *
  *     node shared_configuration.mjs follow &
  *     node shared_configuration.mjs set log-level debug
@@ -19,10 +19,28 @@ const store = new Client();
 
 /** Prints the configuration now and after each change, until Ctrl-C. */
 async function follow() {
-  for await (const items of store.follow(PREFIX)) {
-    const settings = [...items.values()].map(({ key, text }) => [key.slice(PREFIX.length), text]);
-    console.log(JSON.stringify(Object.fromEntries(settings)));
+  const settings = new Map();
+  let isComplete = false;
+  for await (const event of await store.watch({ prefixes: [PREFIX], values: true, current: true })) {
+    if (event.type === 'reset') {
+      // All settings follow, up to the next `progress`. Until then, the previous configuration stays in use.
+      settings.clear();
+      isComplete = false;
+    } else if (event.type === 'put') settings.set(event.key.slice(PREFIX.length), event.text);
+    else if (event.type === 'delete') settings.delete(event.key.slice(PREFIX.length));
+    else if (event.type === 'progress' && !isComplete) isComplete = true;
+    else continue;
+    if (isComplete) reload(settings);
   }
+}
+
+/**
+ * Uses a complete configuration. This program only prints it.
+ * @param {Map<string, string>} settings
+ */
+function reload(settings) {
+  const names = [...settings.keys()].sort();
+  console.log(JSON.stringify(Object.fromEntries(names.map((name) => [name, settings.get(name)]))));
 }
 
 /**

@@ -8,11 +8,29 @@ import test from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
+import { Fake, event, stream } from './fake.js';
 import { Store, live } from './processes.js';
 
 const PROGRAM = fileURLToPath(new URL('../examples/shared_configuration.mjs', import.meta.url));
 const PROGRAMS = 4;
 const WORDS = 8;
+
+test('only a complete configuration is loaded', { timeout: 30_000 }, async (t) => {
+  const put = (/** @type {string} */ name) => event('put', name, { key: `configuration/${name}`, version: 1, value: '1' });
+  const [reset, progress] = [event('reset', 'r', { reason: 'interrupted' }), event('progress', 'p')];
+  const remove = event('delete', 'x', { key: 'configuration/e', version: 2, expired: false });
+  const events = [reset, put('b'), put('a'), progress, progress, put('c'), reset, put('d'), reset, put('e'), progress, remove];
+  const fake = await Fake.start(t, stream(events.join('')));
+  const env = { ...process.env, ANNULUS_ENDPOINT: fake.endpoint };
+  const follower = spawn(process.execPath, [PROGRAM, 'follow'], { env, stdio: ['ignore', 'pipe', 'inherit'] });
+  t.after(() => follower.kill());
+  const loaded = [];
+  for await (const line of createInterface({ input: follower.stdout })) {
+    loaded.push(Object.keys(JSON.parse(line)).join());
+    if (line === '{}') break;
+  }
+  assert.deepEqual(loaded, ['a,b', 'a,b,c', 'e', '']);
+});
 
 test('no change of the shared configuration is lost', live, async (t) => {
   const store = await Store.start(t);
