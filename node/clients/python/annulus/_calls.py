@@ -46,6 +46,8 @@ LONGEST_WAIT = 20.0
 """A request that waits for a lock is repeated after this many seconds, in case its member hangs. Its place in the queue is kept."""
 
 T = TypeVar("T")
+Send = Callable[[Endpoint, str, str, dict[str, str], bytes, float, float], Response]
+"""A function with the arguments of `Transport.send`."""
 
 
 class Effect(enum.Enum):
@@ -86,7 +88,7 @@ class Again(Exception):
         self.unknown = unknown
 
 
-class _FailedAttempt(Exception):
+class FailedAttempt(Exception):
     """An attempt without a result."""
 
     def __init__(
@@ -105,15 +107,15 @@ class Calls:
     def __init__(self, endpoints: Sequence[Endpoint], timeout: float, credentials: Credentials) -> None:
         self.timeout = timeout
         self.transport = Transport(credentials)
-        self._endpoints = list(dict.fromkeys(endpoints))
+        self.endpoints = list(dict.fromkeys(endpoints))
         # Clients with the same list begin with different members.
-        self._preferred = random.randrange(len(self._endpoints))
+        self._preferred = random.randrange(len(self.endpoints))
 
-    def call(self, request: Request, read: Callable[[Response], T], timeout: float | None = None) -> T:
+    def call(self, request: Request, read: Callable[[Response], T], timeout: float | None = None, send: Send | None = None) -> T:
         """Sends a request and returns the response as parsed by `read`.
 
         `read` gets responses with a status below 400, and 404 if a key does not exist. It
-        raises `ValueError` or `KeyError` if the response is invalid.
+        raises `ValueError` or `KeyError` if the response is invalid. `send` replaces `Transport.send`.
         """
         timeout = self.timeout if timeout is None else timeout
         if not timeout > 0:
@@ -122,12 +124,12 @@ class Calls:
         while True:
             endpoint = self._choose(retry.tried)
             try:
-                response = self._attempt(endpoint, retry)
-                return _read(response, read)
-            except _FailedAttempt as failure:
+                response = self._attempt(endpoint, retry, send or self.transport.send)
+                return read_response(response, read)
+            except FailedAttempt as failure:
                 self._avoid(endpoint)
                 retry.note(endpoint, failure)
-                if failure.pause is None and len(retry.tried) < len(self._endpoints):
+                if failure.pause is None and len(retry.tried) < len(self.endpoints):
                     retry.check_time(0)
                 else:
                     retry.check_tls()
@@ -136,7 +138,7 @@ class Calls:
                 retry.check_doubt(error)
                 raise
 
-    def _attempt(self, endpoint: Endpoint, retry: _RetryState) -> Response:
+    def _attempt(self, endpoint: Endpoint, retry: _RetryState, send: Send) -> Response:
         request, now = retry.request, time.monotonic()
         share = min(retry.timeout / ATTEMPT_SHARE, max(retry.deadline - now, 0.001))
         body, wait = request.waiting() if request.waiting else (request.body, 0.0)
@@ -148,21 +150,21 @@ class Calls:
         path = f"{request.path}?{request.query}{'&' if request.query else ''}timeout={limit}ms"
         until = now + min(wait, LONGEST_WAIT) + share
         try:
-            return self.transport.send(endpoint, request.method, path, headers, body, until, max(until, retry.deadline))
+            return send(endpoint, request.method, path, headers, body, until, max(until, retry.deadline))
         except NotSent as error:
-            raise _FailedAttempt(str(error), sent=False, rejected=isinstance(error, TlsRejected)) from error
+            raise FailedAttempt(str(error), sent=False, rejected=isinstance(error, TlsRejected)) from error
         except ResponseLost as error:
-            raise _FailedAttempt(str(error), unknown=True) from error
+            raise FailedAttempt(str(error), unknown=True) from error
 
     def _choose(self, tried: Container[Endpoint]) -> Endpoint:
         """Returns the preferred endpoint, or the next one that was not tried since the last pause."""
         first = self._preferred
-        ordered = self._endpoints[first:] + self._endpoints[:first]
+        ordered = self.endpoints[first:] + self.endpoints[:first]
         return next((endpoint for endpoint in ordered if endpoint not in tried), ordered[0])
 
     def _avoid(self, endpoint: Endpoint) -> None:
-        if self._endpoints[self._preferred] == endpoint:
-            self._preferred = (self._preferred + 1) % len(self._endpoints)
+        if self.endpoints[self._preferred] == endpoint:
+            self._preferred = (self._preferred + 1) % len(self.endpoints)
 
 
 class _RetryState:
@@ -173,7 +175,7 @@ class _RetryState:
         self.timeout = timeout
         self.began = time.monotonic()
         self.deadline = self.began + timeout + (request.waiting()[1] if request.waiting else 0)
-        self.tried: dict[Endpoint, _FailedAttempt] = {}
+        self.tried: dict[Endpoint, FailedAttempt] = {}
         """The endpoints that were tried since the last pause, with the results."""
         self.doubt = ""
         """Reason why an earlier attempt may have been applied. Empty if none can have been."""
@@ -181,7 +183,7 @@ class _RetryState:
         self._was_sent = False
         self._pauses = 0
 
-    def note(self, endpoint: Endpoint, failure: _FailedAttempt) -> None:
+    def note(self, endpoint: Endpoint, failure: FailedAttempt) -> None:
         self.tried[endpoint] = failure
         self._last = f"{endpoint}: {failure}"
         self._was_sent = self._was_sent or failure.sent
@@ -225,24 +227,24 @@ class _RetryState:
         raise Unavailable(f"the request did not succeed within {self.timeout:g} s{changed}; last attempt: {self._last}")
 
 
-def _read(response: Response, read: Callable[[Response], T]) -> T:
-    """Returns the result of a response. Raises `_FailedAttempt` if the request must be retried, otherwise the error that it describes."""
+def read_response(response: Response, read: Callable[[Response], T]) -> T:
+    """Returns the result of a response. Raises `FailedAttempt` if the request must be retried, otherwise the error that it describes."""
     status = response.status
     error = refusal(response) if status >= 400 else None
     if error is not None:
         if status in (408, 429, 503, 507) or error.problem == "txn-conflict":
-            raise _FailedAttempt(str(error), pause=_retry_after(response))
+            raise FailedAttempt(str(error), pause=_retry_after(response))
         if status >= 500:
-            raise _FailedAttempt(str(error), unknown=True)
+            raise FailedAttempt(str(error), unknown=True)
         if error.problem != "key-not-found":
             raise error
     try:
         return read(response)
     except Again as again:
-        raise _FailedAttempt(str(again), unknown=again.unknown, pause=0) from again
+        raise FailedAttempt(str(again), unknown=again.unknown, pause=0) from again
     except (ValueError, KeyError, TypeError, AttributeError) as invalid:
         reason = f"the response is not from an Annulus member (HTTP status {status})"
-        raise _FailedAttempt(reason, unknown=True) from invalid
+        raise FailedAttempt(reason, unknown=True) from invalid
 
 
 def _retry_after(response: Response) -> float:

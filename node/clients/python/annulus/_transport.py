@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import os
 import re
@@ -10,6 +11,7 @@ import ssl
 import threading
 import time
 import weakref
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -22,6 +24,7 @@ MAX_IDLE = 16
 """Number of idle connections that are kept for each endpoint."""
 LONGEST_STALL = 5.0
 """A response is lost if nothing more of it arrives for this many seconds."""
+READ_BYTES = 65536
 CERTIFICATE_ALERT = re.compile(r"ALERT_\w*(CERTIFICATE|UNKNOWN_CA|DECRYPT_ERROR)")
 """Alerts that reject a client certificate. With TLS 1.3, they arrive after the request was sent, but the member has not read it."""
 
@@ -64,12 +67,17 @@ class Endpoint(NamedTuple):
 
 @dataclass(frozen=True)
 class Response:
-    """A complete response. `sent` is the time of `_clock` just before the request was sent."""
+    """A response, which is complete unless it is from a `Stream`. `sent` is the time of `_clock` just before the request was sent."""
 
     status: int
     headers: http.client.HTTPMessage
     body: bytes
     sent: float
+
+    @property
+    def has_events(self) -> bool:
+        """Returns whether the body consists of server-sent events."""
+        return self.status == 200 and self.headers.get_content_type() == "text/event-stream"
 
 
 class _Connection(http.client.HTTPConnection):
@@ -78,6 +86,7 @@ class _Connection(http.client.HTTPConnection):
     def __init__(self, to: Endpoint, context: ssl.SSLContext | None) -> None:
         super().__init__(to.host, to.port)
         self.context = context
+        self.on_socket: Callable[[socket.socket], None] | None = None
 
     def connect(self) -> None:
         until = time.monotonic() + (self.timeout or 0)
@@ -100,6 +109,8 @@ class _Connection(http.client.HTTPConnection):
         for place, (family, kind, protocol, _, address) in enumerate(addresses):
             self.sock = socket.socket(family, kind, protocol)
             try:
+                if self.on_socket:
+                    self.on_socket(self.sock)
                 self.sock.settimeout(max((until - time.monotonic()) / (len(addresses) - place), 0.001))
                 self.sock.connect(address)
                 self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -150,11 +161,10 @@ class Transport:
 
     def send(self, to: Endpoint, method: str, path: str, headers: dict[str, str], body: bytes, until: float, body_until: float) -> Response:
         """Sends a request. The response must begin before `until` and be complete before `body_until`, both of `time.monotonic`."""
-        if self._credentials.token:
-            headers = {**headers, "Authorization": f"Bearer {self._credentials.token.current()}"}
+        headers = {**headers, **self._authorization()}
         connection = self._take(to)
         try:
-            response = self._exchange(connection, method, path, headers, body, until, body_until)
+            response = _exchange(connection, method, path, headers, body, until, body_until)
         except BaseException:
             connection.close()
             raise
@@ -165,8 +175,18 @@ class Transport:
             connection.close()
         return response
 
+    def stream(self, to: Endpoint) -> Stream:
+        """Returns a stream that is not open yet. It has its own connection, and the current credentials."""
+        return Stream(_Connection(to, self._context()), self._authorization())
+
+    def _authorization(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {self._credentials.token.current()}"} if self._credentials.token else {}
+
+    def _context(self) -> ssl.SSLContext | None:
+        return self._credentials.context.current() if self._credentials.context else None
+
     def _take(self, to: Endpoint) -> _Connection:
-        context = self._credentials.context.current() if self._credentials.context else None
+        context = self._context()
         while True:
             with self._lock:
                 idle = self._idle.get(to)
@@ -185,51 +205,128 @@ class Transport:
                 return
         connection.close()
 
-    def _exchange(
-        self,
-        connection: _Connection,
-        method: str,
-        path: str,
-        headers: dict[str, str],
-        body: bytes,
-        until: float,
-        body_until: float,
-    ) -> Response:
-        if connection.sock is None:
-            connection.timeout = _left(until)
-            try:
-                connection.connect()
-            except (OSError, UnicodeError) as error:
-                raise NotSent(f"no connection ({error})") from error
-        stream = connection.sock
-        sent = _clock.now()
+
+class Stream:
+    """One request whose response has server-sent events. One thread uses it, and any thread can call `interrupt`."""
+
+    def __init__(self, connection: _Connection, headers: dict[str, str]) -> None:
+        self._connection = connection
+        self._headers = {**headers, "Accept": "text/event-stream"}
+        self._socket: socket.socket | None = None
+        self._response: http.client.HTTPResponse | None = None
+        # Reentrant, because a signal handler can call `interrupt`.
+        self._lock = threading.RLock()
+        self._duplicate: socket.socket | None = None
+        """A second descriptor for `interrupt`. TLS and `http.client` replace and close the first one without the lock."""
+        self._is_interrupted = False
+
+    def open(self, path: str, headers: dict[str, str], until: float) -> Response:
+        """Sends the request. If the response has events, `read` returns its body. Any other response is complete."""
+        self._connection.on_socket = self._keep_duplicate
         try:
-            stream.settimeout(_left(until))
-            try:
-                connection.request(method, path, body or None, headers)
-            except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-                # A member may reject a request before it has read all of it. Its response can still be read.
-                if connection.sock is None:
-                    raise
-            stream.settimeout(_left(until))
-            response = connection.getresponse()
-            parts = []
-            while not response.isclosed():
-                stream.settimeout(min(_left(body_until), LONGEST_STALL))
-                part = response.read1(65536)
-                if not part:
-                    break
-                parts.append(part)
-            response.close()
-            if response.length:
-                raise http.client.IncompleteRead(b"", response.length)
-            return Response(response.status, response.headers, b"".join(parts), sent)
-        except socket.timeout as error:
-            raise ResponseLost("no response in time") from error
-        except (OSError, http.client.HTTPException) as error:
-            if isinstance(error, ssl.SSLError) and CERTIFICATE_ALERT.search(str(error)):
-                raise TlsRejected(f"the member rejected the client certificate ({error})") from error
-            raise ResponseLost(f"the connection was lost ({error or type(error).__name__})") from error
+            self._socket = _connect(self._connection, until)
+        finally:
+            self._connection.on_socket = None
+        sent = _clock.now()
+        with _transport_errors():
+            self._response = response = _request(self._connection, "GET", path, {**self._headers, **headers}, b"", until)
+            head = Response(response.status, response.headers, b"", sent)
+            return head if head.has_events else Response(head.status, head.headers, _read_body(self._socket, response, until), sent)
+
+    def read(self, timeout: float) -> bytes:
+        """Returns the next bytes. Raises `ResponseLost` at the end of the response, or if nothing arrives for `timeout` seconds."""
+        assert self._socket is not None and self._response is not None, "the stream is open"
+        with _transport_errors():
+            self._socket.settimeout(timeout)
+            part = self._response.read1(READ_BYTES)
+        if not part:
+            raise ResponseLost("the connection was closed")
+        return part
+
+    def interrupt(self) -> None:
+        """Makes `open` and `read` fail, also while they wait."""
+        with self._lock, contextlib.suppress(OSError):
+            self._is_interrupted = True
+            if self._duplicate is not None:
+                self._duplicate.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Closes the connection."""
+        with self._lock:
+            for part in (self._response, self._connection, self._duplicate):
+                if part is not None:
+                    part.close()
+
+    def _keep_duplicate(self, new: socket.socket) -> None:
+        with self._lock:
+            if self._duplicate is not None:
+                self._duplicate.close()
+            self._duplicate = new.dup()
+            if self._is_interrupted:
+                raise ConnectionAbortedError("the stream was interrupted")
+
+
+def _exchange(
+    connection: _Connection, method: str, path: str, headers: dict[str, str], body: bytes, until: float, body_until: float
+) -> Response:
+    stream = _connect(connection, until)
+    sent = _clock.now()
+    with _transport_errors():
+        response = _request(connection, method, path, headers, body, until)
+        return Response(response.status, response.headers, _read_body(stream, response, body_until), sent)
+
+
+def _connect(connection: _Connection, until: float) -> socket.socket:
+    """Returns the socket of a connection. The connection forgets it if a response has `Connection: close`."""
+    if connection.sock is None:
+        connection.timeout = _left(until)
+        try:
+            connection.connect()
+        except (OSError, UnicodeError) as error:
+            raise NotSent(f"no connection ({error})") from error
+    stream: socket.socket = connection.sock
+    return stream
+
+
+def _request(
+    connection: _Connection, method: str, path: str, headers: dict[str, str], body: bytes, until: float
+) -> http.client.HTTPResponse:
+    connection.sock.settimeout(_left(until))
+    try:
+        connection.request(method, path, body or None, headers)
+    except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+        # A member may reject a request before it has read all of it. Its response can still be read.
+        if connection.sock is None:
+            raise
+    connection.sock.settimeout(_left(until))
+    return connection.getresponse()
+
+
+def _read_body(stream: socket.socket, response: http.client.HTTPResponse, until: float) -> bytes:
+    parts = []
+    while not response.isclosed():
+        stream.settimeout(min(_left(until), LONGEST_STALL))
+        part = response.read1(READ_BYTES)
+        if not part:
+            break
+        parts.append(part)
+    response.close()
+    if response.length:
+        raise http.client.IncompleteRead(b"", response.length)
+    return b"".join(parts)
+
+
+@contextlib.contextmanager
+def _transport_errors() -> Iterator[None]:
+    """Converts the errors of a connection after its request has begun."""
+    try:
+        yield
+    except socket.timeout as error:
+        raise ResponseLost("no response in time") from error
+    except (OSError, http.client.HTTPException) as error:
+        if isinstance(error, ssl.SSLError) and CERTIFICATE_ALERT.search(str(error)):
+            raise TlsRejected(f"the member rejected the client certificate ({error})") from error
+        raise ResponseLost(f"the connection was lost ({error or type(error).__name__})") from error
 
 
 def _left(until: float) -> float:
