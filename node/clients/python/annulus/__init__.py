@@ -21,23 +21,34 @@ from ._errors import (
     OutcomeUnknown,
     Unavailable,
 )
+from ._events import DeleteEvent, Event, LockEvent, LockHolder, ProgressEvent, PutEvent, ResetEvent
 from ._lock import Lock
 from ._transaction import Outcome, Transaction
-from ._wire import Item
+from ._watch import Watch
+from ._wire import Item, Listing
 
 __all__ = [
     "AccessDenied",
     "AnnulusError",
     "Client",
     "ConditionFailed",
+    "DeleteEvent",
+    "Event",
     "Holder",
     "InvalidRequest",
     "Item",
+    "Listing",
     "Lock",
+    "LockEvent",
     "LockHeld",
+    "LockHolder",
     "LockLost",
     "Outcome",
     "OutcomeUnknown",
+    "ProgressEvent",
+    "PutEvent",
+    "ResetEvent",
     "Transaction",
     "Unavailable",
+    "Watch",
 ]

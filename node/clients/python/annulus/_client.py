@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import threading
+import weakref
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from types import TracebackType
@@ -12,10 +14,11 @@ from typing import Any, TypeVar
 
 from ._calls import Again, Calls, Effect, Request, problem_error
 from ._credentials import Credentials, File
-from ._errors import Unavailable
+from ._errors import InvalidRequest, Unavailable
 from ._lock import Lock
 from ._transport import Endpoint, Response
-from ._wire import Data, Item, key_path, pack, read_item, segment, to_bytes, to_key, to_ms, to_text
+from ._watch import Names, Watch, selection_query
+from ._wire import Data, Item, Listing, key_path, pack, read_item, segment, to_bytes, to_key, to_ms, to_text
 from ._writes import Writes, version_of
 
 T = TypeVar("T")
@@ -55,6 +58,7 @@ class Client(Writes):
         self._calls = Calls([Endpoint.parse(text) for text in named], timeout, Credentials(named, ca, token_file, cert, cert_key))
         self._fence = fence
         self._closed = threading.Event()
+        self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
 
     def get(self, key: Data, *, timeout: float | None = None) -> Item | None:
         """Returns a key with its value, or `None` if it does not exist."""
@@ -81,13 +85,53 @@ class Client(Writes):
         """Yields the keys that begin with `prefix` without their values. Otherwise it is like `scan`."""
         return (item.key for item in self._items(prefix, start, False, timeout))
 
+    def listing(self, prefix: Data = "", *, values: bool = True, timeout: float | None = None) -> Listing:
+        """Returns all keys that begin with `prefix`, and an id from which a watch receives every later change.
+
+        `timeout` applies to each request. With more than one page of keys, the watch can repeat changes that the listing already shows.
+        """
+        pages = self._pages(prefix, None, values, timeout)
+        first = next(pages)
+        if first.id is None:
+            raise InvalidRequest("the listing has no id, because members of an older release have no watches; finish the upgrade")
+        return Listing(first.items + [item for page in pages for item in page.items], first.id)
+
+    def watch(
+        self,
+        prefix: Names = None,
+        *,
+        key: Names = None,
+        lock: Names = None,
+        lock_prefix: Names = None,
+        values: bool = False,
+        current: bool = False,
+        after: str | None = None,
+        timeout: float | None = None,
+    ) -> Watch:
+        """Opens a watch, which receives every change after this call has returned. Use it with `with`.
+
+        `prefix`, `key`, `lock` and `lock_prefix` each take one name or a list, up to 64 in total. Without any, the watch covers all keys.
+        With `values`, each `PutEvent` has its value.
+
+        `after` is the id of an event or of a listing, after which the watch continues. Without it, the watch starts now. With `current`, it
+        then sends a `ResetEvent` and the current state first.
+
+        `timeout` applies only to this call. If members of an older release are in the store, it raises `InvalidRequest` with the problem
+        `update-unfinished`.
+        """
+        query = selection_query(prefix=prefix, key=key, locks=lock, lock_prefix=lock_prefix)
+        query += [f"{option}=true" for option, is_set in (("values", values), ("current", current)) if is_set]
+        watch = Watch(self._calls, query, after, timeout)
+        self._watches.add(watch)
+        return watch
+
     def follow(self, prefix: Data, *, interval: float = 1.0) -> Iterator[dict[str, Item]]:
         """Yields all keys that begin with `prefix`: first as they are now, then after each change.
 
         It polls the store every `interval` seconds, and the store sends the keys only if something was changed. If several changes happen
         between two requests, it yields the last state. While the store is unavailable, it waits. It ends when the client is closed.
         """
-        listing = _Listing(self, prefix)
+        listing = _PolledListing(self, prefix)
         listing.refresh()
         yield listing.items()
         while not self._closed.wait(interval):
@@ -134,8 +178,12 @@ class Client(Writes):
         )
 
     def close(self) -> None:
-        """Closes the connections and ends `follow`. Locks that are held stay held, and later calls still work."""
+        """Closes the connections and ends `follow` and open watches. Locks that are held stay held, and later calls still work."""
         self._closed.set()
+        # An iteration over the set would fail if another thread opened a watch.
+        with contextlib.suppress(KeyError):
+            while True:
+                self._watches.pop().close()
         self._calls.transport.close()
 
     def __enter__(self) -> Client:
@@ -150,11 +198,15 @@ class Client(Writes):
         return self._calls.call(request, read, timeout)
 
     def _items(self, prefix: Data, start: Data | None, values: bool, timeout: float | None) -> Iterator[Item]:
+        for page in self._pages(prefix, start, values, timeout):
+            yield from page.items
+
+    def _pages(self, prefix: Data, start: Data | None, values: bool, timeout: float | None) -> Iterator[_Page]:
         query = f"&start={segment(to_bytes(start))}" if start is not None else ""
         while True:
             page = self._page(prefix, values, query, {}, timeout)
             assert page is not None, "without a tag, the store sends the page"
-            yield from page.items
+            yield page
             if page.cursor is None:
                 return
             query = _cursor_query(page.cursor)
@@ -170,9 +222,10 @@ class _Page:
     items: list[Item]
     cursor: str | None
     tag: str | None
+    id: str | None
 
 
-class _Listing:
+class _PolledListing:
     """The keys under a prefix. Requests the pages that have changed."""
 
     def __init__(self, client: Client, prefix: Data) -> None:
@@ -212,7 +265,7 @@ def _read_page(response: Response) -> _Page | None:
     cursor = page["cursor"]
     if cursor is not None and not isinstance(cursor, str):
         raise ValueError("the cursor is not a string")
-    return _Page([read_item(item) for item in page["items"]], cursor, response.headers.get("ETag"))
+    return _Page([read_item(item) for item in page["items"]], cursor, response.headers.get("ETag"), page.get("id"))
 
 
 def _read_touched(response: Response) -> bool:

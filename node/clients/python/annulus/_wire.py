@@ -35,6 +35,14 @@ class Item:
         return self.value.decode()
 
 
+@dataclass(frozen=True)
+class Listing:
+    """The keys with a prefix, in the order of their bytes. A watch with `after=id` receives every later change."""
+
+    items: list[Item]
+    id: str
+
+
 def to_bytes(data: Data) -> bytes:
     """Returns the bytes of a key or value."""
     if isinstance(data, str):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import queue
 import ssl
 import threading
+from collections.abc import Iterable
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
@@ -25,6 +27,8 @@ class Reply:
     headers: dict[str, str] | None = None
     hang: bool = False
     """Whether the response never comes. The connection stays open until the server is closed."""
+    parts: Iterable[bytes] | None = None
+    """Chunks of server-sent events. After them, the connection is closed, or stays silent with `hang`."""
 
 
 LOST = Reply(None)
@@ -33,6 +37,14 @@ HANG = Reply(None, hang=True)
 
 def ok(version: int = 1) -> Reply:
     return Reply(204, headers={"ETag": f'"{version}"'})
+
+
+def events(*parts: bytes, hang: bool = False) -> Reply:
+    return Reply(200, hang=hang, parts=parts)
+
+
+def event(kind: str, id: str, **fields: Any) -> bytes:
+    return f"event: {kind}\ndata: {json.dumps(fields)}\nid: {id}\n\n".encode()
 
 
 def problem(status: int, name: str, headers: dict[str, str] | None = None, **fields: Any) -> Reply:
@@ -50,6 +62,7 @@ class Received:
     headers: dict[str, str]
     body: bytes
     connection: tuple[str, int]
+    target: str
 
     @property
     def json(self) -> Any:
@@ -108,13 +121,15 @@ class Fake:
         parts = urlsplit(handler.path)
         query = {name: values[0] for name, values in parse_qs(parts.query, keep_blank_values=True).items()}
         headers = {name.lower(): value for name, value in handler.headers.items()}
-        received = Received(handler.command, parts.path, query, headers, body, handler.client_address)
+        received = Received(handler.command, parts.path, query, headers, body, handler.client_address, handler.path)
         with self._turn:
             reply = self._replies.pop(0) if len(self._replies) > 1 else self._replies[0]
             self.requests.put(received)
+        if reply.parts is not None:
+            _send_events(handler, reply.parts)
         if reply.hang:
             self._closed.wait(TEST_TIMEOUT)
-        if reply.status is None:
+        if reply.status is None or reply.parts is not None:
             handler.close_connection = True
             return
         content = reply.body if isinstance(reply.body, bytes) else json.dumps(reply.body).encode()
@@ -126,3 +141,14 @@ class Fake:
         handler.end_headers()
         if reply.status not in (204, 304):
             handler.wfile.write(content)
+
+
+def _send_events(handler: BaseHTTPRequestHandler, parts: Iterable[bytes]) -> None:
+    handler.send_response(200)
+    handler.send_header("Content-Type", "text/event-stream")
+    handler.send_header("Transfer-Encoding", "chunked")
+    # The client can close a watch at any time.
+    with contextlib.suppress(OSError):
+        handler.end_headers()
+        for part in parts:
+            handler.wfile.write(b"%x\r\n%b\r\n" % (len(part), part))
