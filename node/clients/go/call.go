@@ -131,6 +131,16 @@ func newTransport(config *tls.Config) *http.Transport {
 func (s *sender) send(ctx context.Context, op *operation, host string, limit, storeTime time.Duration) (*response, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	sent := now()
+	answer, err := s.roundTrip(ctx, op, host, storeTime)
+	if err != nil {
+		return nil, err
+	}
+	return readResponse(ctx, answer, sent)
+}
+
+// roundTrip sends one request and waits for the header of the response. The caller must close the body.
+func (s *sender) roundTrip(ctx context.Context, op *operation, host string, storeTime time.Duration) (*http.Response, error) {
 	var connection atomic.Pointer[net.Conn]
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { connection.Store(&info.Conn) }}
 	target := s.scheme + host + op.path + "?timeout=" + durationText(min(storeTime-min(storeTime/5, 500*time.Millisecond), time.Minute))
@@ -147,7 +157,6 @@ func (s *sender) send(ctx context.Context, op *operation, host string, limit, st
 	if token := s.token(); token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
-	sent := now()
 	answer, err := s.transport().RoundTrip(request)
 	if err != nil {
 		used := connection.Load()
@@ -159,6 +168,11 @@ func (s *sender) send(ctx context.Context, op *operation, host string, limit, st
 		}
 		return nil, &lostRequest{sent: used != nil, reason: explained(ctx, err)}
 	}
+	return answer, nil
+}
+
+// readResponse reads and closes the body of a response.
+func readResponse(ctx context.Context, answer *http.Response, sent time.Duration) (*response, error) {
 	defer answer.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(answer.Body, maxResponse+1))
 	if err != nil {
