@@ -102,3 +102,14 @@ func disconnects(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandle
 
 // stored is the response to a put.
 func stored() http.HandlerFunc { return answers(http.StatusCreated, "", "ETag", `"7"`) }
+
+// must fails the test if there is an error.
+func must[T any](value T, err error) func(t *testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return value
+	}
+}

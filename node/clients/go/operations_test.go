@@ -26,17 +26,6 @@ func TestOperationsOfARealStore(t *testing.T) {
 	t.Run("locks", func(t *testing.T) { checkLocks(ctx, t, client) })
 }
 
-// must fails the test if there is an error.
-func must[T any](value T, err error) func(t *testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
-}
-
 func checkKeys(ctx context.Context, t *testing.T, client *Client) {
 	for _, key := range oddKeys {
 		version := must(client.Put(ctx, "odd/"+key, []byte(key)))(t)

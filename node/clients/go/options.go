@@ -24,7 +24,10 @@ type DeleteOption interface{ setDelete(*condition) }
 type LockOption interface{ setLock(*lockOptions) }
 
 // ScanOption is an option of [Client.Scan] and [Client.Keys].
-type ScanOption interface{ setScan(*string) }
+type ScanOption interface{ setScan(*scanOptions) }
+
+// WatchOption is an option of [Client.Watch].
+type WatchOption interface{ setWatch(*watchOptions) }
 
 // expiry is when a key expires after a write. The zero value means never.
 type expiry struct {
@@ -58,6 +61,19 @@ type lockOptions struct {
 	isShared           bool
 }
 
+type scanOptions struct {
+	start string
+	// id receives the id of the first page, unless it is nil.
+	id *string
+}
+
+type watchOptions struct {
+	// targets are the query parameters that name keys and locks.
+	targets                  []string
+	values, current, hasFrom bool
+	from                     string
+}
+
 type ttlOption time.Duration
 
 func (o ttlOption) setExpiry(e *expiry) {
@@ -82,7 +98,19 @@ func (o lockOption) setLock(lo *lockOptions) { o(lo) }
 
 type startOption string
 
-func (o startOption) setScan(first *string) { *first = string(o) }
+func (o startOption) setScan(so *scanOptions) { so.start = string(o) }
+
+type listingIDOption struct{ id *string }
+
+func (o listingIDOption) setScan(so *scanOptions) { so.id = o.id }
+
+type watchOption func(*watchOptions)
+
+func (o watchOption) setWatch(wo *watchOptions) { o(wo) }
+
+func watchTarget(parameter, name string) WatchOption {
+	return watchOption(func(o *watchOptions) { o.targets = append(o.targets, parameter+"="+escape(name, "/")) })
+}
 
 // TTL makes a key expire after this time, which is at least 1 ms. Without it, a key that is written does not expire.
 //
@@ -131,3 +159,35 @@ func Shared() LockOption {
 
 // Start begins a scan at this key, or at the next one if it does not exist.
 func Start(key string) ScanOption { return startOption(key) }
+
+// ListingID makes a scan write the id of its first page to id, also if there are no keys. A watch that starts [From] this id receives every
+// later change. If the scan has several pages, the watch can repeat changes that the scan has already returned.
+func ListingID(id *string) ScanOption { return listingIDOption{id} }
+
+// Prefix watches the keys that begin with the prefix.
+func Prefix(prefix string) WatchOption { return watchTarget("prefix", prefix) }
+
+// Key watches one key.
+func Key(key string) WatchOption { return watchTarget("key", key) }
+
+// LockName watches the holders of one lock.
+func LockName(name string) WatchOption { return watchTarget("locks", name) }
+
+// LockPrefix watches the holders of the locks whose names begin with the prefix.
+func LockPrefix(prefix string) WatchOption { return watchTarget("lock_prefix", prefix) }
+
+// Values includes the value in each [PutEvent].
+func Values() WatchOption {
+	return watchOption(func(o *watchOptions) { o.values = true })
+}
+
+// Current starts a watch with a [ResetEvent] and the current state. It has no effect if [From] has an id.
+func Current() WatchOption {
+	return watchOption(func(o *watchOptions) { o.current = true })
+}
+
+// From starts a watch after the id of an [Event] or of a scan (see [ListingID]). An empty id is allowed only together with [Current], so that
+// a missing id cannot hide changes.
+func From(id string) WatchOption {
+	return watchOption(func(o *watchOptions) { o.from, o.hasFrom = id, true })
+}

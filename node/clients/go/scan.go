@@ -20,6 +20,8 @@ type page struct {
 	cursor string
 	// tag changes when a key of the page is added, changed or removed.
 	tag string
+	// id is the position from which a watch receives all later changes.
+	id string
 }
 
 // Scan returns the keys that begin with the prefix, in the order of their bytes, with their values. It requests more keys as needed, and the
@@ -45,7 +47,7 @@ func (c *Client) Keys(ctx context.Context, prefix string, options ...ScanOption)
 //
 // It polls the store after each interval, and the store sends the keys only if something was changed. If several changes happen between two
 // requests, it returns the last state. After the first state, it waits while the store is unavailable. It ends with an error, which is that of
-// the context if that has ended.
+// the context if that has ended. [Client.Watch] returns every change, without polling.
 //
 //	for items, err := range store.Follow(ctx, "settings/", time.Second) {
 func (c *Client) Follow(ctx context.Context, prefix string, interval time.Duration) iter.Seq2[map[string]Item, error] {
@@ -119,18 +121,22 @@ func (c *Client) refresh(ctx context.Context, prefix string, known listing) (lis
 
 func (c *Client) items(ctx context.Context, prefix string, values bool, options []ScanOption) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		start, query := "", ""
+		var chosen scanOptions
 		for _, option := range options {
-			option.setScan(&start)
+			option.setScan(&chosen)
 		}
-		if start != "" {
-			query = "&start=" + escape(start, "/")
+		query := ""
+		if chosen.start != "" {
+			query = "&start=" + escape(chosen.start, "/")
 		}
-		for {
+		for isFirst := true; ; isFirst = false {
 			page, err := c.page(ctx, prefix, values, query, nil)
 			if err != nil {
 				yield(Item{}, err)
 				return
+			}
+			if isFirst && chosen.id != nil {
+				*chosen.id = page.id
 			}
 			for _, item := range page.items {
 				if !yield(item, nil) {
@@ -169,6 +175,7 @@ func readPage(answer *response) (*page, error) {
 	var wire struct {
 		Items  []wireItem `json:"items"`
 		Cursor string     `json:"cursor"`
+		ID     string     `json:"id"`
 	}
 	if err := json.Unmarshal(answer.body, &wire); err != nil {
 		return nil, err
@@ -176,7 +183,7 @@ func readPage(answer *response) (*page, error) {
 	if wire.Items == nil {
 		return nil, errors.New("`items` is missing")
 	}
-	read := &page{items: make([]Item, len(wire.Items)), cursor: wire.Cursor, tag: answer.header.Get("ETag")}
+	read := &page{items: make([]Item, len(wire.Items)), cursor: wire.Cursor, tag: answer.header.Get("ETag"), id: wire.ID}
 	for i := range wire.Items {
 		item := &wire.Items[i]
 		read.items[i] = Item{Key: item.key(), Value: item.value(), Version: item.Version, TTL: item.ttl()}
