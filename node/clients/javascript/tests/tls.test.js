@@ -8,7 +8,7 @@ import test from 'node:test';
 
 import { AccessDenied, Client } from 'annulus-client';
 
-import { Fake, LOST } from './fake.js';
+import { Fake, LOST, event, stream } from './fake.js';
 import { TEST_TIMEOUT_MS, Store, binary, live } from './processes.js';
 
 const RULE = 'spec: {subjects: [{user: alice}], allow: [{keys: alice/, can: [read, write]}, {locks: alice-, can: [hold]}]}';
@@ -22,7 +22,8 @@ const file = (name) => resolve(dirname(store.credentials.ca), name);
 const client = (options) => new Client(...store.endpoints, { ca: store.credentials.ca, ...options });
 /** @param {string} name */
 const certified = (name) => client({ cert: file(`${name}.crt`), certKey: file(`${name}.key`) });
-const foreignServer = () => new Fake([LOST], { cert: readFileSync(file('foreign/member.crt')), key: readFileSync(file('foreign/member.key')) });
+const foreignServer = (replies = [LOST]) =>
+  new Fake(replies, { cert: readFileSync(file('foreign/member.crt')), key: readFileSync(file('foreign/member.key')) });
 
 /**
  * @param {string} name
@@ -61,7 +62,31 @@ const CHECKS = {
       await assert.rejects(denied.put('alice/a', '1'), { name: 'AccessDenied', ...expected });
       await assert.rejects(denied.touch('alice/a', { ttlMs: 1000 }), AccessDenied);
       await assert.rejects(denied.lock('alice-a', { waitMs: TEST_TIMEOUT_MS }), AccessDenied);
+      await assert.rejects(denied.watch({ prefixes: ['alice/'] }), { name: 'AccessDenied', ...expected });
     }
+  },
+
+  async 'a watch shows only the allowed keys'() {
+    const watch = await certified('user-alice').watch({ current: true });
+    for (const key of ['bob/watched', 'alice/watched']) await client(store.credentials).put(key, '1');
+    for await (const change of watch) {
+      if (change.type !== 'put') continue;
+      assert.match(change.key, /^alice\//);
+      if (change.key === 'alice/watched') break;
+    }
+  },
+
+  async 'a watch reconnects with the current token and CA'(t) {
+    const ending = (/** @type {string} */ id) => stream(event('progress', id), (response) => response.end());
+    const fake = await foreignServer([ending('a'), ending('b')]).listen(t);
+    writeFileSync(file('watch-token'), 'first');
+    const watch = await new Client(fake.endpoint, { ca: replace('watch-ca', 'foreign/ca.crt'), tokenFile: file('watch-token') }).watch();
+    t.after(() => watch.close());
+    writeFileSync(file('watch-token'), 'second');
+    assert.deepEqual([(await watch.next()).value?.id, (await watch.next()).value?.id], ['a', 'b']);
+    assert.deepEqual(fake.received.map(({ headers }) => headers.authorization), ['Bearer first', 'Bearer second']);
+    replace('watch-ca', 'ca.crt');
+    await assert.rejects(watch.next(), { name: 'AccessDenied', message: /TLS handshake failed/ });
   },
 
   async 'locks need only the right hold'() {

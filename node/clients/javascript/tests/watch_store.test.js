@@ -1,0 +1,138 @@
+/** Watches with a real store, also while its members are killed and frozen. */
+
+import assert from 'node:assert/strict';
+import { performance } from 'node:perf_hooks';
+import test from 'node:test';
+
+import { Client, InvalidRequest } from 'annulus-client';
+
+import { TEST_TIMEOUT_MS, Store, fill, live } from './processes.js';
+
+/** @typedef {import('annulus-client').Watch} Watch */
+/** @typedef {(client: Client, signal: AbortSignal) => Promise<void>} Check */
+
+/** Time for which members are killed and frozen. */
+const DISTURBANCE_MS = 15_000;
+
+/**
+ * Returns the next event that is not `progress`.
+ * @param {Watch} watch
+ * @returns {Promise<any>}
+ */
+async function nextChange(watch) {
+  for (;;) {
+    const { value } = await watch.next();
+    if (value?.type !== 'progress') return value;
+  }
+}
+
+/**
+ * Returns a signal that ends the watches of a test.
+ * @param {import('node:test').TestContext} t
+ */
+function endOf(t) {
+  const controller = new AbortController();
+  t.after(() => controller.abort());
+  return controller.signal;
+}
+
+/** @type {Record<string, Check>} */
+const CHECKS = {
+  async 'writes, deletions and expiries are events'(client, signal) {
+    const [key, value] = ['bytes/\udcff +&', Uint8Array.of(0xfe)];
+    const watch = await client.watch({ keys: [key], values: true, signal });
+    const version = await client.put(key, value);
+    await client.delete(key);
+    await client.put(key, '\0'.repeat(2 ** 20), { ttlMs: 1000 });
+    const [put, deleted, large, expired] = [await nextChange(watch), await nextChange(watch), await nextChange(watch), await nextChange(watch)];
+    assert.deepEqual(put, { type: 'put', id: put.id, key, version, ttlMs: null, value });
+    assert.deepEqual([deleted.type, deleted.key, deleted.expired, deleted.version > version], ['delete', key, false, true]);
+    assert.deepEqual([large.text.length, typeof large.ttlMs, expired.expired], [2 ** 20, 'number', true]);
+    const resumed = await nextChange(await client.watch({ keys: [key], from: deleted.id, signal }));
+    assert.deepEqual([resumed.version, resumed.value], [large.version, null]);
+  },
+
+  async 'the holders of a lock are events'(client, signal) {
+    const watches = [await client.watch({ locks: ['jobs/1'], signal }), await client.watch({ lockPrefixes: ['jobs/'], signal })];
+    const token = await client.withLock('jobs/1', { owner: 'one', description: 'test' }, (lock) => lock.token);
+    for (const watch of watches) {
+      const [held, free] = [await nextChange(watch), await nextChange(watch)];
+      assert.deepEqual([held.name, held.holders, free.holders], ['jobs/1', [{ token, owner: 'one', description: 'test', mode: 'exclusive' }], []]);
+    }
+  },
+
+  async 'a watch starts after a listing, or with the current state'(client, signal) {
+    const keys = Array.from({ length: 1100 }, (_, number) => `listed/${number}`);
+    await fill(client, keys);
+    const { items, id } = await client.list('listed/');
+    assert.equal(items.length, keys.length);
+    await client.put('listed/later', '1');
+    const watch = await client.watch({ prefixes: ['listed/'], from: id, signal });
+    while ((await nextChange(watch)).key !== 'listed/later');
+    const found = new Set();
+    for await (const event of await client.watch({ prefixes: ['listed/'], current: true, signal })) {
+      if (event.type === 'progress') break;
+      found.add(event.type === 'put' ? event.key : event.type);
+    }
+    assert.deepEqual(found, new Set(['reset', ...keys, 'listed/later']));
+  },
+
+  async 'an invalid watch is rejected'(client, signal) {
+    await assert.rejects(client.watch({ from: 'invalid', signal }), InvalidRequest);
+    await assert.rejects(client.watch({ keys: Array.from({ length: 65 }, (_, number) => `${number}`), signal }), InvalidRequest);
+  },
+};
+
+test('watches with a real store', live, async (t) => {
+  const client = new Client(...(await Store.start(t)).endpoints, { timeoutMs: TEST_TIMEOUT_MS });
+  for (const [name, check] of Object.entries(CHECKS)) await t.test(name, (t) => check(client, endOf(t)));
+});
+
+test('a watch that was never read continues when its member is killed', live, async (t) => {
+  const store = await Store.start(t);
+  t.mock.method(Math, 'random', () => 0);
+  const client = new Client(...store.endpoints);
+  const watch = await client.watch({ prefixes: ['a/'], signal: endOf(t) });
+  const began = performance.now();
+  const killed = store.kill(0);
+  const changed = nextChange(watch).finally(() => t.diagnostic(`the event arrived after ${Math.round(performance.now() - began)} ms`));
+  const version = await new Client(...store.endpoints.slice(1)).put('a/1', '1');
+  assert.equal((await changed).version, version);
+  await killed;
+});
+
+test('no event is missing or repeated while members fail', live, async (t) => {
+  const store = await Store.start(t);
+  const connect = () => new Client(...store.endpoints, { timeoutMs: TEST_TIMEOUT_MS });
+  const signal = endOf(t);
+  const keys = Array.from({ length: 4 }, (_, number) => `counted/${number}`);
+  const watches = await Promise.all(keys.map(() => connect().watch({ prefixes: ['counted/'], values: true, signal })));
+  let isOver = false;
+
+  /** @param {string} key */
+  const write = async (key) => {
+    const [client, written] = [connect(), /** @type {string[]} */ ([])];
+    while (!isOver) written.push(String(await client.increment(key)));
+    await client.delete(key);
+    return written;
+  };
+  /** @param {Watch} watch */
+  const read = async (watch) => {
+    const values = keys.map(() => /** @type {string[]} */ ([]));
+    for (let deleted = 0; deleted < keys.length; ) {
+      const event = await nextChange(watch);
+      assert.notEqual(event.type, 'reset', event.reason);
+      if (event.type === 'delete') deleted += 1;
+      else values[keys.indexOf(event.key)].push(event.text);
+    }
+    return values;
+  };
+  const disturbed = store.disturb(DISTURBANCE_MS).finally(() => (isOver = true));
+  const [writing, reading] = [Promise.all(keys.map(write)), Promise.all(watches.map(read))];
+  for (const ended of await Promise.allSettled([disturbed, writing, reading])) {
+    if (ended.status === 'rejected') throw ended.reason;
+  }
+  const written = await writing;
+  assert.ok(written.every(({ length }) => length > 0));
+  for (const values of await reading) assert.deepEqual(values, written);
+});
