@@ -8,6 +8,7 @@ import shutil
 import ssl
 import subprocess
 import unittest
+from concurrent import futures
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -15,8 +16,9 @@ from unittest import mock
 
 from annulus import AccessDenied, Client, LockHeld, OutcomeUnknown
 
-from .fake import LOST, Fake
+from .fake import LOST, Fake, Reply, event, events
 from .processes import BINARY, TEST_TIMEOUT, Store, needs_binary
+from .test_watches import ids, take
 
 RULE = "spec: {subjects: [{user: alice}], allow: [{keys: alice/, can: [read, write]}, {locks: alice-, can: [hold]}]}"
 
@@ -54,10 +56,10 @@ class Tls(unittest.TestCase):
         shutil.copy(self.files / source, self.files / "next")
         return (self.files / "next").replace(self.files / name)
 
-    def foreign_server(self) -> Fake:
+    def foreign_server(self, *replies: Reply) -> Fake:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.files / "foreign/member.crt", self.files / "foreign/member.key")
-        return Fake(LOST, tls=context)
+        return Fake(*(replies or [LOST]), tls=context)
 
     def test_the_environment_configures_the_client(self) -> None:
         url = f"https://{self.store.endpoints[0]}"
@@ -110,6 +112,29 @@ class Tls(unittest.TestCase):
         with self.foreign_server() as fake, mock.patch("random.randrange", return_value=0):
             self.client(fake.endpoint, *self.store.endpoints, token_file=self.store.token_file).put("a", "1")
             self.assertEqual(fake.count(), 0)
+
+    def test_a_watch_needs_the_right_to_read(self) -> None:
+        alice = self.certified("user-alice")
+        self.assertRaises(AccessDenied, alice.watch, "bob/")
+        self.assertRaises(AccessDenied, alice.watch, lock="alice-a")
+        self.assertRaises(AccessDenied, self.client().watch)
+        with alice.watch("alice/") as watch, ThreadPoolExecutor() as pool:
+            self.assertEqual(len(take(watch, 1)), 1)
+            reader = pool.submit(take, watch, 1000)
+            self.assertFalse(futures.wait([reader], 0.1).done)
+            watch.close()
+            reader.result(1)
+
+    def test_a_watch_reconnects_with_the_current_token_and_ca(self) -> None:
+        token = self.files / "watch-token"
+        token.write_text("first")
+        with self.foreign_server(events(event("progress", "1"))) as fake:
+            watch = self.client(fake.endpoint, ca=self.replace("watch-ca", "foreign/ca.crt"), token_file=token).watch()
+            token.write_text("the-second")
+            self.assertEqual(ids(watch, 2), ["1", "1"])
+            self.assertEqual([fake.next().headers["authorization"] for _ in range(2)], ["Bearer first", "Bearer the-second"])
+            self.replace("watch-ca", "ca.crt")
+            self.assertRaisesRegex(AccessDenied, "TLS handshake failed", take, watch, 1)
 
     def test_an_unknown_outcome_stays_unknown_after_a_certificate_error(self) -> None:
         with self.foreign_server() as fake, ThreadPoolExecutor() as pool:
