@@ -7,6 +7,8 @@
 A job is a key under `jobs/`. A worker does it under the lock of the same name. When the job is done, a transaction replaces it with its
 result, but only if the worker still holds the lock. So a worker that was paused for too long cannot finish the job of another one.
 
+An idle worker waits with a watch for a new job, or for the end of the lock of a killed worker.
+
 ANNULUS_ENDPOINT names the store. The default is 127.0.0.1:7070.
 """
 
@@ -14,7 +16,7 @@ import os
 import sys
 import time
 
-from annulus import Client, LockHeld, LockLost
+from annulus import Client, LockHeld, LockLost, ProgressEvent
 
 
 def add(store: Client, tasks: list[str]) -> None:
@@ -22,6 +24,19 @@ def add(store: Client, tasks: list[str]) -> None:
     for task in tasks:
         number = store.increment("job-number")
         store.put(f"jobs/{number:012}", task, if_absent=True)
+
+
+def work(store: Client) -> None:
+    """Does jobs until the process ends."""
+    with store.watch("jobs/", lock_prefix="jobs/") as events:
+        was_progress = False
+        for event in events:
+            is_progress = isinstance(event, ProgressEvent)
+            # Only a repeated progress means that nothing has changed. Another one can be the first event, or the end of a reset.
+            if not (was_progress and is_progress):
+                while do_next(store):
+                    pass
+            was_progress = is_progress
 
 
 def do_next(store: Client) -> bool:
@@ -54,9 +69,7 @@ def main() -> None:
         if command == ["add"]:
             add(store, sys.argv[2:])
         elif command == ["work"]:
-            while True:
-                if not do_next(store):
-                    time.sleep(0.5)
+            work(store)
         else:
             sys.exit(__doc__)
 

@@ -12,9 +12,10 @@ import time
 import unittest
 from pathlib import Path
 
-from annulus import Client
+from annulus import Client, LockEvent, PutEvent
 
 from .processes import TEST_TIMEOUT, Store, needs_binary
+from .test_store_watches import changes
 
 FOLDER = Path(__file__).parents[1]
 JOBS = 40
@@ -41,6 +42,25 @@ class Examples(unittest.TestCase):
             with Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
                 results = [item.text for item in client.scan("results/")]
             self.assertEqual([text.split(":")[0] for text in results], tasks)
+
+    def test_an_idle_worker_takes_the_job_of_a_killed_one(self) -> None:
+        with Store() as store, Client(*store.endpoints, timeout=TEST_TIMEOUT) as client:
+            environment = {**os.environ, "ANNULUS_ENDPOINT": ",".join(store.endpoints), "JOB_SECONDS": "0", "PYTHONPATH": str(FOLDER)}
+            client.put("jobs/1", "task")
+            with client.watch(lock="jobs/1") as watch:
+                slow = subprocess.Popen(self._command("work"), env={**environment, "JOB_SECONDS": "60"})
+                try:
+                    self.assertIsInstance(changes(watch, 1)[0], LockEvent)
+                finally:
+                    slow.kill()
+                    slow.wait()
+            with client.watch("results/") as watch:
+                idle = subprocess.Popen(self._command("work"), env=environment, stdout=subprocess.DEVNULL)
+                try:
+                    self.assertIsInstance(changes(watch, 1)[0], PutEvent)
+                finally:
+                    idle.kill()
+                    idle.wait()
 
     def _work(self, store: Store, environment: dict[str, str]) -> None:
         """Runs workers until no job is left. Freezes and kills one after the other, and starts a new one for it."""
