@@ -25,7 +25,7 @@ type tlsStore struct {
 }
 
 func TestAStoreWithTLS(t *testing.T) {
-	store, ctx := startStore(t, "--tls")
+	store, ctx := startWatchedStore(t, "--tls")
 	s := tlsStore{store, ctx}
 	t.Setenv("ANNULUS_ENDPOINT", "https://"+s.endpoints[0])
 	t.Setenv("ANNULUS_CA", s.credentials.CA)
@@ -43,6 +43,7 @@ func TestAStoreWithTLS(t *testing.T) {
 	t.Run("denials name their cause", s.checkDenials)
 	t.Run("a rejected certificate is reported while the request is being sent", s.checkRejectionDuringUpload)
 	t.Run("locks need only the right hold", s.checkHold)
+	t.Run("a watch needs the right read or inspect", s.checkWatch)
 	t.Run("a changed token is used, and an empty one is ignored", s.checkTokenRotation)
 	t.Run("a changed certificate is used once its key matches", s.checkCertificateRotation)
 	t.Run("an endpoint with a foreign certificate is skipped", s.checkForeignEndpoint)
@@ -100,6 +101,16 @@ func (s tlsStore) checkHold(t *testing.T) {
 	if err := errors.Join(lock.renewOnce(defaultTimeout), lock.Release()); err != nil {
 		t.Error(err)
 	}
+}
+
+func (s tlsStore) checkWatch(t *testing.T) {
+	alice := s.certified(t, "user-alice")
+	watch := watchOf(t, alice, Key("alice/watched"))
+	must(alice.Put(s.ctx, "alice/watched", nil))(t)
+	nextChange[*PutEvent](t, watch)
+	expectError(t, errorOf(alice.Watch(s.ctx, LockName("alice-a"))), ErrAccessDenied, "forbidden")
+	expectError(t, errorOf(s.certified(t, "user-bob").Watch(s.ctx, Prefix("alice/"))), ErrAccessDenied, "forbidden")
+	expectError(t, errorOf(s.certified(t, "foreign/user-alice").Watch(s.ctx)), ErrAccessDenied, "rejected the client certificate")
 }
 
 func (s tlsStore) checkTokenRotation(t *testing.T) {
