@@ -48,12 +48,36 @@ func main() {
 
 // watch prints the live instances after each change. It ends with the context, or if the store is unavailable at the start.
 func watch(ctx context.Context, store *annulus.Client) {
-	for instances, err := range store.Follow(ctx, prefix, time.Second) {
+	changes, err := store.Watch(ctx, annulus.Prefix(prefix), annulus.Current())
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	defer changes.Close()
+	instances, isComplete := make(map[string]bool), false
+	for event, err := range changes.Events() {
 		if err != nil {
 			log.Print(err)
 			return
 		}
-		log.Printf("live instances: %q", slices.Sorted(maps.Keys(instances)))
+		switch event := event.(type) {
+		case *annulus.ResetEvent:
+			// All live instances follow, up to the next progress event.
+			clear(instances)
+			isComplete = false
+		case *annulus.PutEvent:
+			instances[event.Key] = true
+		case *annulus.DeleteEvent:
+			delete(instances, event.Key)
+		case *annulus.ProgressEvent:
+			if isComplete {
+				continue
+			}
+			isComplete = true
+		}
+		if isComplete {
+			log.Printf("live instances: %q", slices.Sorted(maps.Keys(instances)))
+		}
 	}
 }
 
