@@ -92,10 +92,24 @@ pub enum Bug {
     ResolveAppliedTwice,
     /// The format level rises before all members have reported that they support it.
     LevelRisesTooEarly,
+    /// A replica records no changes for the entries of an earlier leader.
+    ChangeLostInLeaderChange,
+    /// A watch that continues at a member that lags receives changes again.
+    ChangeSentTwiceAfterReconnect,
+    /// A replica reports a put that is only in its log.
+    ChangeSentBeforeCommit,
+    /// A reset does not report the deletion of a key that it has already sent.
+    ResetMissesDelete,
+    /// A watch continues from the id of another store.
+    IdOfOtherStoreAccepted,
+    /// Watches continue when their member has to skip changes.
+    SkippedChangesIgnored,
+    /// A follower can apply an entry before its leader.
+    FollowerAppliesFirst,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 31] = [
+pub const ALL: [(&str, Bug); 38] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -127,6 +141,13 @@ pub const ALL: [(&str, Bug); 31] = [
     ("read-past-intent", Bug::ReadPastIntent),
     ("resolve-applied-twice", Bug::ResolveAppliedTwice),
     ("level-rises-too-early", Bug::LevelRisesTooEarly),
+    ("change-lost-in-leader-change", Bug::ChangeLostInLeaderChange),
+    ("change-sent-twice-after-reconnect", Bug::ChangeSentTwiceAfterReconnect),
+    ("change-sent-before-commit", Bug::ChangeSentBeforeCommit),
+    ("reset-misses-delete", Bug::ResetMissesDelete),
+    ("id-of-other-store-accepted", Bug::IdOfOtherStoreAccepted),
+    ("skipped-changes-ignored", Bug::SkippedChangesIgnored),
+    ("follower-applies-first", Bug::FollowerAppliesFirst),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -3,7 +3,8 @@
 //! ```text
 //!  codec ◀─ group ◀─┬─ map ───────┬◀─ request, message, recovery ◀─ replica ◀─ lane        a ◀─ b: b imports a
 //!                   └─ partition ─┘
-//!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions)
+//!  below partition: changes (for watches)
+//!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch
 //! ```
 //!
 //! Everything here is synchronous and pure: time and bytes are arguments, and results are values. Nothing here opens a file or a socket,
@@ -18,6 +19,7 @@
 //!   exceptions are dependencies of raft-rs that are never called (see `Replica::reseed`).
 
 pub mod bugs;
+pub mod changes;
 pub mod codec;
 mod compat;
 pub mod frame;
@@ -35,3 +37,4 @@ pub mod state;
 pub mod time;
 pub mod txn;
 pub mod wal;
+pub mod watch;

@@ -3,12 +3,13 @@
 //!
 //! ```text
 //! message := group:u32 body
-//! body    := 1 raft | 3 chunk_ack | 4 report | 5 chunk        (2: a chunk whose `last` had no epoch; read, not written)
+//! body    := 1 raft | 3 chunk_ack | 4 report | 5 chunk | 6 position        (2: a chunk whose `last` had no epoch; read, not written)
 //! raft    := kind:u8 term:u64 present:u16 numbers:u64* entries:list<entry>? context:bytes?
 //!            (bits of `present` from the lowest: log_term index commit commit_term request_snapshot reject_hint priority
 //!            stamp; then reject, entries, context)
 //!            `priority` of a heartbeat response: -1 the sender takes no leadership, 1 its disk is nearly full, 2 its disk is full
 //!            `index` of a heartbeat, from format level 2: the partition's clock in milliseconds
+//!            `index` of a heartbeat response, from format level 6: 1 if the sender is watched
 //! chunk   := stream number:u32 records last:option<configuration>
 //! chunk_ack := stream next:u32
 //! stream  := term:u64 position attempt:u32
@@ -52,6 +53,8 @@ pub enum Body {
     },
     /// A status report for the map group.
     Report(Report),
+    /// The last entry that the leader has applied. Only for followers that have reported that they are watched.
+    Applied(LogPosition),
 }
 
 /// Identifies one transfer of a snapshot.
@@ -89,6 +92,7 @@ const CHUNK_WITHOUT_EPOCH: u8 = 2;
 const CHUNK_ACK: u8 = 3;
 const REPORT: u8 = 4;
 const CHUNK: u8 = 5;
+const APPLIED: u8 = 6;
 
 /// Writes a message.
 pub fn write_message(writer: &mut Writer, message: &PeerMessage) {
@@ -114,6 +118,10 @@ pub fn write_message(writer: &mut Writer, message: &PeerMessage) {
             writer.u8(REPORT);
             write_report(writer, report);
         }
+        Body::Applied(position) => {
+            writer.u8(APPLIED);
+            write_position(writer, *position);
+        }
     }
 }
 
@@ -129,6 +137,7 @@ pub fn read_message(reader: &mut Reader) -> Result<PeerMessage> {
         CHUNK_WITHOUT_EPOCH => Body::Chunk(read_chunk(reader, read_configuration_without_epoch)?),
         CHUNK_ACK => Body::ChunkAck { stream: read_stream(reader)?, next: reader.u32()? },
         REPORT => Body::Report(read_report(reader)?),
+        APPLIED => Body::Applied(read_position(reader)?),
         id => return Err(reader.unknown(id)),
     };
     Ok(PeerMessage { group, body })

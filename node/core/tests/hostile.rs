@@ -138,12 +138,13 @@ fn peer_message() -> impl Strategy<Value = PeerMessage> {
         last,
     });
     let body = prop_oneof![
-        8 => (raft_message(), number()).prop_map(|(message, stamp)| Body::Raft { message, stamp }),
-        2 => chunk.prop_map(Body::Chunk),
-        1 => (stream(), 0u32..4).prop_map(|(stream, next)| Body::ChunkAck { stream, next }),
-        1 => values::report().prop_map(Body::Report),
-        2 => report().prop_map(Body::Report),
-    ];
+            8 => (raft_message(), number()).prop_map(|(message, stamp)| Body::Raft { message, stamp }),
+            2 => chunk.prop_map(Body::Chunk),
+            1 => (stream(), 0u32..4).prop_map(|(stream, next)| Body::ChunkAck { stream, next }),
+            1 => (number(), number()).prop_map(|(index, term)| Body::Applied(LogPosition { index, term })),
+    1 => values::report().prop_map(Body::Report),
+            2 => report().prop_map(Body::Report),
+        ];
     (0u32..3, body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body })
 }
 

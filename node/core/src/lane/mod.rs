@@ -20,6 +20,7 @@
 mod output;
 mod recovery;
 mod waiting_chunks;
+mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,8 +28,10 @@ use std::time::Duration;
 
 use annulus_types::id::{GroupId, MemberId, RequestId};
 
+use crate::changes;
 use crate::group::Configuration;
 use crate::lane::waiting_chunks::WaitingChunks;
+use crate::lane::watches::Watches;
 use crate::map;
 use crate::map::Map;
 use crate::map::level::MemberLevels;
@@ -124,6 +127,7 @@ pub struct Lane<S> {
     outdated: Vec<MemberId>,
     /// Whether a snapshot chunk is ready to be sent as soon as the rate limit allows.
     has_chunks: bool,
+    watches: Watches,
 }
 
 /// A round whose writes are not durable yet, with the messages that depend on them.
@@ -173,6 +177,7 @@ impl<S: State> Lane<S> {
             evicted: false,
             outdated: Vec::new(),
             has_chunks: false,
+            watches: Watches::default(),
         };
         for recovered in recovering.into_iter().flatten() {
             match recovered.tombstone_record() {
@@ -361,6 +366,12 @@ impl<S: State> Lane<S> {
     }
 
     fn request(&mut self, now: Instant, request: Request) -> Result<(), Error> {
+        if let Operation::Watch(watch) = &request.operation
+            && let Some(reply) = self.watches.serve_bookmark(request.id, watch)
+        {
+            self.round.replies.push(reply);
+            return Ok(());
+        }
         let refused = match &request.operation {
             operation if operation.added_bytes().is_some() => self.pressure >= Pressure::RefuseWrites,
             Operation::Write(_) | Operation::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_)) => {
@@ -378,6 +389,10 @@ impl<S: State> Lane<S> {
             self.round.replies.push((request.id, Reply::Refused(Refusal::Busy)));
             return Ok(());
         }
+        if let Operation::Watch(changes::Request::Changes(query)) = request.operation {
+            replica.request_changes(now, (request.id, request.deadline), query, &mut self.round);
+            return Ok(());
+        }
         replica.request(now, request, &self.state, &mut self.round)?;
         self.mark(group);
         Ok(())
@@ -388,7 +403,7 @@ impl<S: State> Lane<S> {
         let entries = match &message.body {
             Body::Raft { message, .. } => !message.entries.is_empty(),
             Body::Chunk(_) => false,
-            Body::ChunkAck { .. } | Body::Report(_) => false,
+            Body::ChunkAck { .. } | Body::Report(_) | Body::Applied(_) => false,
         };
         let is_unknown_member = self.map.as_ref().is_some_and(|map| map.member(from).is_none());
         if is_unknown_member {
@@ -491,11 +506,13 @@ impl<S: State> Lane<S> {
             leaders,
             moved: _,
             abandoned,
+            recorded,
             map_changed,
             pace,
             snapshots,
         } = std::mem::take(&mut self.round);
         self.round.pace = pace;
+        self.watches.limit_histories(recorded, &mut self.replicas);
         self.has_chunks |= snapshots;
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();
         let writes = if writes.is_empty() {
@@ -560,6 +577,11 @@ impl<S: State> Lane<S> {
     /// Sets the maximum rate of outgoing snapshots.
     pub fn limit_moves(&mut self, bytes_per_second: u64) {
         self.round.pace.set_limit(bytes_per_second);
+    }
+
+    /// Sets the memory for the latest changes of all replicas, from which watches continue.
+    pub fn limit_history(&mut self, bytes: usize) {
+        self.watches.max_bytes = bytes;
     }
 
     /// Returns the current rate limit of outgoing snapshots, in bytes per second.

@@ -16,6 +16,7 @@
 //! | 3 | second rules of partitions ([`Rules`](crate::partition::Rules)): released locks are remembered, and old fences are removed when there are many; new remaining times without the value; increments; the age of transactions in listings |
 //! | 4 | rebased groups in the WAL, and epochs that count [recoveries](crate::recovery) |
 //! | 5 | the [policy](super::policy) in the map group; names of transactions with a scope; the handover of a link in frames |
+//! | 6 | requests for [watches](crate::changes); the applied position for watched followers; the position in a page of locks |
 
 pub use super::codec::SUPPORTED;
 

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use annulus_types::key::Key;
 use bytes::Bytes;
 
+use crate::changes::{Effect, Space};
 use crate::partition::lock;
 use crate::partition::machine::{Error, IDEMPOTENCY_KEPT_MS, MAX_IDEMPOTENCY_RECORDS, Partition};
 use crate::partition::record::{
@@ -20,7 +21,7 @@ const HELD_RETRY_MS: u64 = 200;
 
 impl Partition {
     /// Removes expired records. Returns the lock waits that ended as a result.
-    pub(super) fn expire(&mut self, state: &mut dyn State) -> Result<Vec<lock::WaitEnd>, Error> {
+    pub(super) fn expire(&mut self, state: &mut dyn State, index: u64) -> Result<Vec<lock::WaitEnd>, Error> {
         let mut room = MAX_EXPIRED_PER_ENTRY;
         let mut ended = Vec::new();
         for kind in [LOCK_EXPIRY, VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY] {
@@ -43,6 +44,7 @@ impl Partition {
                     VALUE_EXPIRY => {
                         self.meta.bytes -= self.size_of(state, &record)?;
                         self.meta.deletions += 1;
+                        self.note_change(Space::Keys, &record, Effect::Delete { version: index, is_expired: true });
                     }
                     IDEMPOTENCY_EXPIRY => self.meta.idempotency_records -= 1,
                     FENCE_EXPIRY => self.meta.fences -= 1,

@@ -6,6 +6,7 @@ use annulus_types::key::Key;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
+use crate::changes::{Effect, Name, Space};
 use crate::group::Configure;
 use crate::partition::codec::write_write;
 use crate::partition::command::{Change, Condition, Item, Many, Outcome, Page, Scan, Write};
@@ -73,6 +74,8 @@ pub struct Partition {
     pub(super) deadlines: txn::Deadlines,
     /// Expiry key of the last finished transaction that was evicted, or empty.
     pub(super) oldest_finished: Bytes,
+    /// Changes of the entry that was applied last.
+    pub(super) changes: Vec<(Name, Effect)>,
 }
 
 impl Partition {
@@ -91,6 +94,7 @@ impl Partition {
             holds: txn::Holds::default(),
             deadlines: txn::Deadlines::default(),
             oldest_finished: Bytes::new(),
+            changes: Vec::new(),
         };
         partition.holds = partition.load_holds(state)?;
         (partition.deadlines, _) = partition.load_deadlines(state)?;
@@ -130,13 +134,14 @@ impl Partition {
     pub fn apply(&mut self, state: &mut dyn State, index: u64, entry: Bytes) -> Result<Applied, Error> {
         let entry = Entry::decode(entry).map_err(|source| self.damaged(source))?;
         let before = self.meta;
+        self.changes.clear();
         self.meta.clock_ms = self.meta.clock_ms.max(entry.clock_ms);
         self.rules = entry.rules;
         let outcome = match entry.command {
             Command::Write(write) => Applied::Write(self.write(state, index, &write)?),
             Command::Lock(command) => Applied::Lock(self.lock(state, index, &command)?),
             Command::Txn(command) => Applied::Txn(self.txn(state, index, command)?),
-            Command::Expire => Applied::Expired(self.expire(state)?),
+            Command::Expire => Applied::Expired(self.expire(state, index)?),
             Command::ExtendLeases => {
                 self.meta.leases_from_ms = self.meta.clock_ms;
                 Applied::Nothing
@@ -370,13 +375,19 @@ impl Partition {
         match value {
             Some(value) => {
                 self.meta.bytes += size(value);
-                state.put(self.table, record_key, Value::encode(version, deadline_ms, value));
+                let record = Value::encode(version, deadline_ms, value);
                 let ttl_ms = deadline_ms.map(|deadline_ms| deadline_ms.saturating_sub(self.meta.clock_ms));
+                if !matches!(change, Change::Touch { .. }) {
+                    let value = record.slice(record.len() - value.len()..);
+                    self.note_change(Space::Keys, &record_key, Effect::Put { version, value, ttl_ms });
+                }
+                state.put(self.table, record_key, record);
                 Outcome::Written { version, created: current.is_none(), ttl_ms }
             }
             None if current.is_none() => Outcome::NotFound,
             None => {
                 self.meta.deletions += 1;
+                self.note_change(Space::Keys, &record_key, Effect::Delete { version, is_expired: false });
                 state.delete(self.table, record_key);
                 Outcome::Deleted
             }

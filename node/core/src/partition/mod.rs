@@ -29,6 +29,7 @@
 
 pub mod codec;
 mod command;
+mod current;
 mod entry;
 mod expiry;
 mod fence;

@@ -50,6 +50,8 @@ impl Replica {
                 break;
             }
         }
+        self.respond_to_waiters(now, round);
+        self.notify_watched_followers(round);
         self.finish_write(number, write, written, last_ready, round);
         Ok(())
     }
@@ -172,6 +174,7 @@ impl Replica {
                 false => self.machine.apply(state, position.index, entry.data)?,
             };
             self.node.mut_store().set_applied(position);
+            self.record_changes(position, round);
             match &applied {
                 Applied::Configure(configure) => self.configure(*configure, round)?,
                 Applied::Map(changed) => {

@@ -200,6 +200,7 @@ impl Replica {
         let (kind, term) = (message.get_msg_type(), message.term);
         // Heartbeat responses report whether the follower accepts the leadership, and how full its disk is (see `send`).
         let (declines_leadership, disk) = (message.priority < 0, DiskState::from_priority(message.priority));
+        let (is_watched, committed) = (message.index == 1, message.commit);
         let is_vote_request = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         let has_promised = now < self.election.no_vote_until && message.context[..] != CAMPAIGN_TRANSFER[..];
         if is_vote_request && (has_promised || !self.has_vote()) {
@@ -234,6 +235,7 @@ impl Replica {
                     self.election.declines_leadership.remove(&from);
                 }
                 self.disks.record(from, disk);
+                self.note_watched_follower(from, is_watched, committed);
             }
             _ => {}
         }

@@ -176,7 +176,8 @@ impl Log {
         self.start == position || self.at(position.index).is_some_and(|entry| entry.term == position.term)
     }
 
-    fn at(&self, index: u64) -> Option<&Entry> {
+    /// Returns the entry at `index`, unless it is compacted.
+    pub fn at(&self, index: u64) -> Option<&Entry> {
         self.entries.get(self.offset(index)?)
     }
 

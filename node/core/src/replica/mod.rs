@@ -42,12 +42,15 @@ mod settings;
 mod snapshot;
 mod stream;
 mod txn_queues;
+mod watchers;
+mod watching;
 mod write;
 
 use std::collections::BTreeMap;
 
 use annulus_types::id::{GroupId, MemberId};
-use raft::eraftpb::{ConfState, Message};
+use bytes::Bytes;
+use raft::eraftpb::{ConfState, Message, MessageType};
 use raft::{RawNode, StateRole};
 
 use crate::bugs::{Bug, planted};
@@ -62,6 +65,7 @@ use crate::replica::pending::Pending;
 use crate::replica::settings::{ELECTION_TICKS, FIRST_CANDIDACY_TICK, HEARTBEAT_TICKS, LAST_CANDIDACY_TICK};
 use crate::replica::stream::{Receiving, Sending};
 use crate::replica::txn_queues::TxnQueues;
+use crate::replica::watchers::Watchers;
 use crate::request::Reply;
 use crate::state::{State, TableId};
 use crate::time::Instant;
@@ -90,6 +94,7 @@ pub struct Replica {
     disks: Disks,
     pending: Pending,
     txns: TxnQueues,
+    watchers: Watchers,
     sending: BTreeMap<MemberId, Sending>,
     sent_streams: u32,
     receiving: Option<Receiving>,
@@ -129,6 +134,26 @@ pub struct Replica {
     map_leader: map_leader::MapLeader,
 }
 
+fn raft_config(settings: &Settings, applied: u64) -> raft::Config {
+    raft::Config {
+        id: settings.member.get(),
+        election_tick: ELECTION_TICKS as usize,
+        heartbeat_tick: HEARTBEAT_TICKS,
+        min_election_tick: FIRST_CANDIDACY_TICK,
+        max_election_tick: LAST_CANDIDACY_TICK + 1,
+        applied,
+        max_size_per_msg: 1024 * 1024,
+        max_inflight_msgs: 128,
+        check_quorum: true,
+        pre_vote: true,
+        // Followers learn the commit index with the next entry or heartbeat, which saves a message. See `watching` for the exception.
+        skip_bcast_commit: true,
+        max_uncommitted_size: settings.max_uncommitted_bytes,
+        max_committed_size_per_ready: 4 * 1024 * 1024,
+        ..raft::Config::default()
+    }
+}
+
 impl Replica {
     /// Creates a replica from its recovered state. It starts as a follower and keeps its promises from before the
     /// restart.
@@ -143,23 +168,7 @@ impl Replica {
         let (generation, is_recreated) = (recovered.generation, recovered.is_recreated);
         let log = recovered.finish()?;
         let applied = log.applied().index;
-        let config = raft::Config {
-            id: settings.member.get(),
-            election_tick: ELECTION_TICKS as usize,
-            heartbeat_tick: HEARTBEAT_TICKS,
-            min_election_tick: FIRST_CANDIDACY_TICK,
-            max_election_tick: LAST_CANDIDACY_TICK + 1,
-            applied,
-            max_size_per_msg: 1024 * 1024,
-            max_inflight_msgs: 128,
-            check_quorum: true,
-            pre_vote: true,
-            // Followers learn the commit index with the next entry or heartbeat, which saves a message.
-            skip_bcast_commit: true,
-            max_uncommitted_size: settings.max_uncommitted_bytes,
-            max_committed_size_per_ready: 4 * 1024 * 1024,
-            ..raft::Config::default()
-        };
+        let config = raft_config(&settings, applied);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger).expect("the configuration above is valid");
         let table = TableId { group, generation };
@@ -177,6 +186,7 @@ impl Replica {
             disks: Disks::default(),
             pending: Pending::default(),
             txns: TxnQueues::default(),
+            watchers: Watchers::new(applied),
             sending: BTreeMap::new(),
             sent_streams: 0,
             receiving: None,
@@ -258,6 +268,11 @@ impl Replica {
         self.node.raft.raft_log.last_index()
     }
 
+    /// Returns the payload of an entry, if the log has it.
+    pub fn log_entry(&self, index: u64) -> Option<Bytes> {
+        self.node.store().at(index).map(|entry| entry.data.clone())
+    }
+
     /// Memory that the log takes, in bytes.
     pub fn log_bytes(&self) -> usize {
         self.node.store().bytes()
@@ -320,6 +335,10 @@ impl Replica {
                 self.take_report(now, from, report);
                 Ok(())
             }
+            Body::Applied(position) => {
+                self.leader_has_applied(now, from, position);
+                Ok(())
+            }
         }
     }
 
@@ -346,6 +365,7 @@ impl Replica {
         if self.waiting() > 0 {
             self.reply_to_expired(now, round);
         }
+        self.respond_to_waiters(now, round);
         if !self.sending.is_empty() {
             self.tick_streams(now, round);
         }
@@ -383,11 +403,17 @@ impl Replica {
         let to = MemberId::new(message.to).expect("Raft sends to members");
         let stamp = self.stamp_for(now, &message);
         let mut message = message;
-        let is_heartbeat = message.get_msg_type() == raft::eraftpb::MessageType::MsgHeartbeat;
+        let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
         if is_heartbeat && self.group != GroupId::MAP && self.format_level >= 2 {
             message.index = self.clock_ms(now);
         }
-        if message.get_msg_type() == raft::eraftpb::MessageType::MsgHeartbeatResponse {
+        let is_append = message.get_msg_type() == MessageType::MsgAppend;
+        if (is_heartbeat || is_append) && !planted(Bug::FollowerAppliesFirst) {
+            // Two followers can commit an entry that is not durable here. This leader applies it only when it is.
+            message.commit = message.commit.min(self.node.raft.raft_log.persisted);
+        }
+        if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
+            message.index = u64::from(self.is_watched(now));
             message.priority = if self.is_evicted() { -1 } else { self.disks.own().to_priority() };
         }
         (to, PeerMessage { group: self.group, body: Body::Raft { message, stamp } })
@@ -408,6 +434,7 @@ impl Replica {
         log.check();
         assert!(self.sending.is_empty() || self.led_term != 0, "only a leader sends snapshots");
         self.pending.lock_waits.check();
+        self.watchers.history.check(log.applied().index);
     }
 
     /// Panics if the records are inconsistent with each other or with the state in memory.

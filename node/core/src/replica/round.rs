@@ -23,6 +23,8 @@ pub struct Round {
     pub(crate) moved: Vec<GroupId>,
     /// Abandoned transactions, with the group that found them.
     pub(crate) abandoned: Vec<(GroupId, txn::Pointer)>,
+    /// Group, index and size of the entries whose changes were added to a history.
+    pub(crate) recorded: Vec<(GroupId, u64, usize)>,
     /// Whether the map group has applied a change.
     pub(crate) map_changed: bool,
     /// The snapshot rate limiter, which is carried over to the next round.

@@ -7,6 +7,7 @@ use annulus_types::key::Consistency;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
+use crate::changes;
 use crate::group::LogPosition;
 use crate::map::policy::POLICY_LEVEL;
 use crate::partition::{Command, Entry, Outcome, Page, Rules, lock, txn};
@@ -191,6 +192,10 @@ impl Replica {
                 let ids: Vec<txn::Id> = steps.iter().map(|step| step.id().clone()).collect();
                 self.txns.finish_queue.push(Waiting { request: id, deadline: request.deadline, steps });
                 self.reply_to_certain_failures(now, &ids, state, round)?;
+                if self.is_group_watched(now) {
+                    // The changes reach watches only when the steps are applied.
+                    self.txns.finish_queue.mark_due();
+                }
             }
             (Operation::Txn(command), _) => {
                 self.propose_command(now, id, request.deadline, Command::Txn(command), round);
@@ -570,6 +575,8 @@ impl Replica {
         let reads =
             self.pending.reads.drain().into_iter().map(|read| (read.request, Reply::Refused(Refusal::NoReplica)));
         round.replies.extend(reads);
+        let waiters = self.watchers.waiting.drain(..);
+        round.replies.extend(waiters.map(|waiter| (waiter.request, Reply::Refused(Refusal::NoReplica))));
         let now = Instant(u64::MAX);
         round.replies.extend(self.expired_command(now).map(|request| (request, Reply::Refused(Refusal::NoReplica))));
     }
@@ -603,8 +610,9 @@ impl Replica {
             }
             (Machine::Partition(partition), Operation::ListLocks { scan, .. }) => {
                 let (locks, more) = partition.list_locks(state, scan, clock_ms)?;
-                Reply::Locks { locks, more }
+                Reply::Locks { locks, more, index: Some(self.applied().index) }
             }
+            (_, Operation::Watch(changes::Request::Current(query))) => self.read_current(now, query, state)?,
             (Machine::Map(machine), Operation::ReadMap { .. }) => match machine.map() {
                 Some(map) => Reply::Map(map.encode()),
                 None => Reply::Refused(Refusal::NoReplica),

@@ -240,6 +240,7 @@ impl Replica {
         // it early is safe, because `drain` holds back all dependent messages until the write is durable.
         self.node.raft.raft_log.persisted = position.index;
         self.node.advance_apply_to(position.index);
+        self.restart_history();
         self.unrecorded = true;
         // The snapshot may include pending proposals, but not their outcomes.
         let unknown = Reply::OutcomeUnknown(UnknownCause::SnapshotInstalled);

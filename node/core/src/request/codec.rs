@@ -3,6 +3,7 @@
 use annulus_types::id::{GroupId, MemberId};
 use annulus_types::txn::MAX_OPERATIONS;
 
+use crate::changes::codec as changes;
 use crate::codec::{Reader, Result, Writer, read_member};
 use crate::map;
 use crate::map::change::{Changed, read_factor, write_factor};
@@ -40,6 +41,8 @@ const OP_SCAN_WITH_TXNS: u8 = 16;
 /// Only from format level 5.
 const OP_READ_POLICY: u8 = 17;
 const OP_REPLACE_POLICY: u8 = 18;
+/// Only from format level 6.
+const OP_WATCH: u8 = 19;
 
 fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     match &scan.txns {
@@ -105,6 +108,10 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
             write_scan_kind(writer, scan);
             write_scan(writer, scan);
             write_consistency(writer, *consistency);
+        }
+        Operation::Watch(request) => {
+            writer.u8(OP_WATCH);
+            changes::write_request(writer, request);
         }
         Operation::ReadMap { .. }
         | Operation::ChangeMap(_)
@@ -175,6 +182,7 @@ pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
         }
         OP_REPLACE_POLICY => Operation::ReplacePolicy(policy::Replace::read(reader)?),
         OP_READ_PLAN => Operation::ReadPlan,
+        OP_WATCH => Operation::Watch(changes::read_request(reader)?),
         OP_READ_HISTORY => Operation::ReadHistory { epoch: reader.option(Reader::u64)? },
         id => return Err(reader.unknown(id)),
     })
@@ -208,6 +216,9 @@ const REPLY_SCAN_WITH_TXNS: u8 = 22;
 /// Only from format level 5.
 const REPLY_POLICY: u8 = 23;
 const REPLY_POLICY_REPLACED: u8 = 24;
+/// Only from format level 6.
+const REPLY_WATCH: u8 = 25;
+const REPLY_LOCKS_WITH_INDEX: u8 = 26;
 
 /// Writes the reply to a forwarded request.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
@@ -233,10 +244,15 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
             writer.u8(REPLY_LOCK_VIEW);
             writer.option(view.as_ref(), lock::write_view);
         }
-        Reply::Locks { locks, more } => {
-            writer.u8(REPLY_LOCKS);
+        Reply::Locks { locks, more, index } => {
+            writer.u8(if index.is_some() { REPLY_LOCKS_WITH_INDEX } else { REPLY_LOCKS });
             writer.list(locks, lock::write_view);
             writer.bool(*more);
+            index.iter().for_each(|index| writer.u64(*index));
+        }
+        Reply::Watch(response) => {
+            writer.u8(REPLY_WATCH);
+            changes::write_response(writer, response);
         }
         Reply::Map(_)
         | Reply::Changed(_)
@@ -340,7 +356,12 @@ pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
         REPLY_WRITE => Reply::Write(read_outcome(reader)?),
         REPLY_LOCK => Reply::Lock(lock::read_outcome(reader)?),
         REPLY_LOCK_VIEW => Reply::LockView(reader.option(lock::read_view)?),
-        REPLY_LOCKS => Reply::Locks { locks: reader.list(lock::read_view)?, more: reader.bool()? },
+        id @ (REPLY_LOCKS | REPLY_LOCKS_WITH_INDEX) => Reply::Locks {
+            locks: reader.list(lock::read_view)?,
+            more: reader.bool()?,
+            index: (id == REPLY_LOCKS_WITH_INDEX).then(|| reader.u64()).transpose()?,
+        },
+        REPLY_WATCH => Reply::Watch(changes::read_response(reader)?),
         REPLY_TXN => Reply::Txn(txn::read_outcome(reader)?),
         REPLY_MANY => {
             Reply::Many(Many { items: reader.list(|reader| reader.option(read_item))?, deletions: reader.u64()? })

@@ -7,6 +7,7 @@ use annulus_types::id::{GroupId, MemberId, RequestId};
 use annulus_types::key::{Consistency, Key};
 use bytes::Bytes;
 
+use crate::changes;
 use crate::map;
 use crate::map::change::Changed;
 use crate::map::command::Intent;
@@ -70,6 +71,8 @@ pub enum Operation {
     },
     /// Replace the policy.
     ReplacePolicy(policy::Replace),
+    /// Read changes, the current state or a bookmark for watches. Requires format level 6.
+    Watch(changes::Request),
 }
 
 impl Operation {
@@ -86,6 +89,7 @@ impl Operation {
             | Self::ListLocks { consistency, .. }
             | Self::ReadMap { consistency } => Some(*consistency),
             Self::ReadPlan | Self::ReadHistory { .. } | Self::ReadPolicy { .. } => Some(Consistency::Linearizable),
+            Self::Watch(request) => Some(request.consistency()),
         }
     }
 
@@ -140,6 +144,8 @@ pub enum Reply {
         locks: Vec<lock::View>,
         /// Whether there are more after the last one here.
         more: bool,
+        /// Index of the last log entry that the page contains. Only from format level 6.
+        index: Option<u64>,
     },
     /// The command to a transaction was applied.
     Txn(txn::Outcome),
@@ -164,6 +170,7 @@ pub enum Reply {
     /// The policy; `None` if the sender has it.
     Policy(Option<policy::Record>),
     PolicyReplaced(policy::Outcome),
+    Watch(changes::Response),
     /// Nothing was done.
     Refused(Refusal),
     /// The write may or may not happen.
@@ -192,7 +199,12 @@ impl Reply {
                 page.items.iter_mut().for_each(|(_, item)| item.ttl_ms = None);
             }
             Self::LockView(Some(view)) if level() < 3 => view.hide_absence(),
-            Self::Locks { locks, .. } if level() < 3 => locks.iter_mut().for_each(lock::View::hide_absence),
+            Self::Locks { locks, index, .. } if level() < changes::WATCH_LEVEL => {
+                *index = None;
+                if level() < 3 {
+                    locks.iter_mut().for_each(lock::View::hide_absence);
+                }
+            }
             _ => {}
         }
         self

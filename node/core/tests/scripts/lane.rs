@@ -14,6 +14,9 @@
 //! lock N acquire LOCK OWNER [mode=shared] [ttl=D] [wait=D] [request=N] [within=D]     lock N renew|release LOCK TOKEN
 //! read-lock N LOCK [linearizable|…]      cancel N LOCK R      the client of request R disconnects
 //! txn N P prepare|decide|… ID …       to the leader of pP: see `partition`      get-many N P KEY…      txns N P
+//! changes N P PREFIX AFTER [left=N] [waiter=M] [bytes=B] [within=D]      the history of a replica of pP; `*` is every name
+//! current N P PREFIX [after=KEY] [since=INDEX] [bytes=B]       a page of the current keys and locks
+//! history-bytes N BYTES              limits the histories of a member
 //! put-map N                          a write to the map group
 //! change N WHAT [fence=F] [epoch=E] [within=D]     a command to the map group, through member N. WHAT is one of:
 //!     members 1,2,4 [zones=0] [weight=3:50]     drain M     undrain M     remove M
@@ -59,7 +62,7 @@ use annulus_core::partition::{Consistency, lock};
 
 use crate::arguments::{Arguments, Result, duration};
 use crate::world::{Packet, World};
-use crate::{map, recovery, script, trace};
+use crate::{map, recovery, script, trace, watches};
 
 #[derive(Default)]
 pub struct Player {
@@ -152,7 +155,7 @@ pub fn members(arguments: &mut Arguments) -> Result<World> {
 pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<()> {
     match command {
         "put" | "delete" | "get" | "scan" | "lock" | "read-lock" | "txn" | "txns" | "get-many" | "read-map"
-        | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" => {
+        | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" | "changes" | "current" => {
             return request(world, command, arguments);
         }
         "cancel" => {
@@ -218,6 +221,10 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
             lane.evict(evicted);
             world.end_round(number);
         }
+        "history-bytes" => {
+            let lane = world.members.get_mut(&number).and_then(|member| member.lane.as_mut()).ok_or("it is down")?;
+            lane.limit_history(arguments.number("a number of bytes")?);
+        }
         "unreachable" => {
             let other = arguments.member()?;
             world.step(number, Input::Unreachable(other)).ok_or("it is down")?;
@@ -280,6 +287,7 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
         }
         "change" => (GroupId::MAP, Operation::ChangeMap(intent(arguments)?)),
         "policy" => (GroupId::MAP, policy_operation(arguments)?),
+        "changes" | "current" => watches::request(command, arguments)?,
         "plan" => (GroupId::MAP, Operation::ReadPlan),
         "history" => (GroupId::MAP, Operation::ReadHistory { epoch: None }),
         "map-at" => (GroupId::MAP, Operation::ReadHistory { epoch: Some(arguments.number("an epoch")?) }),

@@ -23,6 +23,7 @@ mod random_recovery;
 mod recovery;
 mod script;
 mod trace;
+mod watches;
 mod world;
 
 use script::play_folder;

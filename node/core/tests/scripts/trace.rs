@@ -37,7 +37,7 @@ pub fn outcome(outcome: Outcome) -> String {
 }
 
 /// The remaining time of a key.
-fn ttl(ttl_ms: Option<u64>) -> String {
+pub fn ttl(ttl_ms: Option<u64>) -> String {
     ttl_ms.map_or(String::new(), |ttl_ms| format!(", {ttl_ms}ms left"))
 }
 
@@ -196,10 +196,11 @@ pub fn reply(reply: &Reply) -> String {
         }
         Reply::Txns(views) => views.iter().map(txn_view).collect::<Vec<_>>().join("; "),
         Reply::LockView(view) => view.as_ref().map_or("the lock is free".to_owned(), |view| lock_view(view).join("; ")),
-        Reply::Locks { locks, more } => {
+        Reply::Locks { locks, more, .. } => {
             let end = if *more { "more" } else { "end" }.to_owned();
             locks.iter().flat_map(lock_view).chain([end]).collect::<Vec<_>>().join("; ")
         }
+        Reply::Watch(response) => crate::watches::response(response),
         Reply::Get(None) => "absent".to_owned(),
         Reply::Get(Some(item)) => format!("{} version {}{}", show(&item.value), item.version, ttl(item.ttl_ms)),
         Reply::Scan(found) => page(found).join("; "),
@@ -237,6 +238,7 @@ pub fn message(message: &PeerMessage) -> String {
             format!("chunk-ok of {} #{} next {next}", position(stream.position), stream.attempt)
         }
         Body::Report(status) => report(status),
+        Body::Applied(applied) => format!("applied {}", position(*applied)),
     };
     format!("{} {what}", message.group)
 }

@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "each test uses some of them")]
 
+mod watches;
+
 use annulus_core::frame::Ticket;
 use annulus_core::frame::{Advertised, Forward, Hello, Item as FrameItem};
 use annulus_core::id::{ClusterId, GroupId, MemberId, PartitionId};
@@ -309,6 +311,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         any::<Option<u64>>().prop_map(|epoch| Operation::ReadHistory { epoch }),
         policy_record().prop_map(|record| Operation::ReadPolicy { known: record.stamp() }),
         policy_replace().prop_map(Operation::ReplacePolicy),
+        watches::request().prop_map(Operation::Watch),
     ]
 }
 
@@ -352,7 +355,12 @@ fn reply() -> impl Strategy<Value = Reply> {
         vec(txn_known(), 0..3).prop_map(Reply::KnownTxn),
         vec(txn_view(), 0..3).prop_map(Reply::Txns),
         option::of(lock_view()).prop_map(Reply::LockView),
-        (vec(lock_view(), 0..3), any::<bool>()).prop_map(|(locks, more)| Reply::Locks { locks, more }),
+        (vec(lock_view(), 0..3), any::<(bool, Option<u64>)>()).prop_map(|(locks, (more, index))| Reply::Locks {
+            locks,
+            more,
+            index
+        }),
+        watches::response().prop_map(Reply::Watch),
         page.prop_map(Reply::Scan),
         bytes(20).prop_map(Reply::Map),
         refusal.prop_map(Reply::Refused),
@@ -441,11 +449,12 @@ pub fn peer_message() -> impl Strategy<Value = PeerMessage> {
     let chunk = (stream(), any::<u32>(), records(), option::of(configuration()))
         .prop_map(|(stream, number, records, last)| Chunk { stream, number, records, last });
     let body = prop_oneof![
-        4 => (raft_message(), any::<u64>()).prop_map(|(message, stamp)| Body::Raft { message, stamp }),
-        1 => chunk.prop_map(Body::Chunk),
-        1 => (stream(), any::<u32>()).prop_map(|(stream, next)| Body::ChunkAck { stream, next }),
-        2 => report().prop_map(Body::Report),
-    ];
+            4 => (raft_message(), any::<u64>()).prop_map(|(message, stamp)| Body::Raft { message, stamp }),
+            1 => chunk.prop_map(Body::Chunk),
+            1 => (stream(), any::<u32>()).prop_map(|(stream, next)| Body::ChunkAck { stream, next }),
+            2 => report().prop_map(Body::Report),
+    1 => position().prop_map(Body::Applied),
+        ];
     (any::<u32>(), body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body })
 }
 

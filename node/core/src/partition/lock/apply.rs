@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use annulus_types::lock::{MAX_DESCRIPTION_BYTES, Name};
 use bytes::Bytes;
 
+use crate::changes::{Effect, Space};
 use crate::codec::{Reader, Writer};
 use crate::partition::command::Scan;
 use crate::partition::entry::Rules;
@@ -43,6 +44,7 @@ impl Partition {
         }
         let before = found.as_ref().map(Lock::waiting);
         let mut lock = found.unwrap_or_default();
+        let holders = lock.holders_summary();
         let mut ended = Vec::new();
         let clock_ms = self.meta.clock_ms;
         let outcome = match command {
@@ -68,6 +70,7 @@ impl Partition {
             Outcome::Held { .. } | Outcome::Full | Outcome::RequestConflict | Outcome::NotHeld { .. } | Outcome::Pinned
         );
         if changed {
+            self.note_holders(&key, &lock, holders);
             self.put_lock(state, key, lock, before);
         }
         Ok(Applied { name: command.name().clone(), outcome, ended })
@@ -84,13 +87,22 @@ impl Partition {
     ) -> Result<(), Error> {
         let Some(mut lock) = self.read_lock(state, &key)? else { return Ok(()) };
         let before = Some(lock.waiting());
+        let holders = lock.holders_summary();
         lock.expiry_ms = None;
         match later_ms {
             None => lock.expire(self.meta.clock_ms, self.meta.leases_from_ms, ended),
             Some(later_ms) => lock.postpone_until(later_ms),
         }
+        self.note_holders(&key, &lock, holders);
         self.put_lock(state, key, lock, before);
         Ok(())
+    }
+
+    /// Notes a change for watches if the holders differ from the summary `before`.
+    fn note_holders(&mut self, key: &Bytes, lock: &Lock, before: (usize, Option<u64>)) {
+        if lock.holders_summary() != before {
+            self.note_change(Space::Locks, key, Effect::Holders(lock.watched_holders()));
+        }
     }
 
     /// Empties the queues of all locks. After a recovery, the tokens in them could be lower than those that a lost member has issued.

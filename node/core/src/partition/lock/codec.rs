@@ -3,6 +3,7 @@
 
 use annulus_types::lock::{Mode, Name};
 
+use crate::changes;
 use crate::codec::{Reader, Result, Writer};
 use crate::partition::lock::command::{Acquire, Command, Holder, Outcome, PlaceView, View, is_ttl};
 use crate::partition::lock::queue::{Lock, Place};
@@ -149,6 +150,11 @@ pub(super) fn read_lock(reader: &mut Reader) -> Result<Lock> {
         holders: reader.list(place)?,
         waiting: reader.list(place)?.into(),
     })
+}
+
+/// Returns the holders in the record of a lock.
+pub(in crate::partition) fn read_holders(record: bytes::Bytes) -> Result<Vec<changes::Holder>> {
+    Ok(read_lock(&mut Reader::new(record, "lock"))?.watched_holders())
 }
 
 fn write_holder(writer: &mut Writer, holder: &Holder) {

@@ -6,6 +6,7 @@ use annulus_types::lock::{MAX_HOLDERS, MAX_WAITING, MAX_WAITING_SHOWN, Mode, Nam
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
+use crate::changes;
 use crate::partition::lock::command::{Acquire, Holder, Outcome, PlaceView, View, WaitEnd};
 
 /// A holder or a waiter.
@@ -51,6 +52,22 @@ impl Lock {
     /// Returns whether a holder has this token.
     pub fn is_held_by(&self, token: u64) -> bool {
         self.holders.iter().any(|holder| holder.token == token)
+    }
+
+    /// Returns the number of holders and the token of the newest. Tokens increase, so other holders have another summary.
+    pub(super) fn holders_summary(&self) -> (usize, Option<u64>) {
+        (self.holders.len(), self.holders.last().map(|holder| holder.token))
+    }
+
+    /// Returns the holders for a watch. The texts are copied, because the originals keep a whole entry or record in memory.
+    pub(super) fn watched_holders(&self) -> Vec<changes::Holder> {
+        let holder = |place: &Place| changes::Holder {
+            token: place.token,
+            owner: Bytes::copy_from_slice(&place.owner),
+            description: Bytes::copy_from_slice(&place.description),
+            mode: place.mode,
+        };
+        self.holders.iter().map(holder).collect()
     }
 
     /// Applies the acquire request in the entry at `index`.

@@ -1,0 +1,283 @@
+//! The id of an event: a position for each partition, as short text.
+//!
+//! ```text
+//! id      := kind:6 store:32 body zeros checksum:24              numbers are widths in bits; see `bits`
+//! body    := (kind 1, in a reset)
+//!          | (kind 2) count (difference to the previous index)* partial
+//!          | (kind 3) bookmark:64 count (skipped partitions, difference to the bookmark's index)* partial
+//! partial := count (partition, changes left in its entry)*
+//! ```
+//!
+//! `store` is the CRC-32 of the cluster id. `checksum` is the low part of the CRC-32 of the text before it. Clients keep ids, so
+//! later releases must read these kinds.
+
+use std::sync::Arc;
+
+use annulus_types::id::ClusterId;
+use annulus_types::ring::first_eight;
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+use crate::changes::{Position, Request};
+use crate::map::MAX_PARTITIONS;
+use crate::watch::bits::{BitReader, BitWriter};
+
+const IN_RESET: u64 = 1;
+const ABSOLUTE: u64 = 2;
+const RELATIVE: u64 = 3;
+const CHECKSUM_CHARACTERS: usize = 4;
+/// No log reaches this index.
+const TOO_HIGH: u64 = 1 << 62;
+
+/// A text that no store has issued as an id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("it is not the id of an event or a listing, or a part of it is missing")]
+pub struct InvalidId;
+
+/// A parsed id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Id {
+    store: u32,
+    kind: u64,
+    bookmark: Option<u64>,
+    /// Partitions, each with the difference of its index.
+    differences: Vec<(usize, i64)>,
+    /// Partitions, each with the changes that are left in its entry.
+    partial: Vec<(usize, u32)>,
+}
+
+/// The log indexes of all partitions at one time, under a short name.
+///
+/// # Why ids refer to bookmarks
+///
+/// The indexes of 128 partitions take hundreds of characters, which is too much for every event. An id therefore names a
+/// bookmark, and lists only the differences. A member uses a bookmark after other members have stored it, so that a watch can
+/// continue when this member fails. If no member has the bookmark, the watch sends a reset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bookmark {
+    /// A hash of the text.
+    name: u64,
+    /// An id that needs no bookmark.
+    text: Bytes,
+    indexes: Arc<[u64]>,
+}
+
+impl Bookmark {
+    pub(super) fn new(cluster: ClusterId, positions: &[Position]) -> Self {
+        let text = id_at(cluster, positions);
+        Self { name: name_of(&text), text, indexes: positions.iter().map(|position| position.index).collect() }
+    }
+
+    /// Decodes the text of the bookmark with this name.
+    pub(super) fn read(name: u64, text: Bytes) -> Option<Self> {
+        let positions = Id::parse(&text).ok().filter(|_| name_of(&text) == name)?.positions(None)?;
+        Some(Self { name, text, indexes: positions.iter().map(|position| position.index).collect() })
+    }
+
+    pub(super) fn name(&self) -> u64 {
+        self.name
+    }
+
+    /// Returns the request that stores the bookmark on a member.
+    pub fn save(&self) -> Request {
+        Request::SaveBookmark { name: self.name, text: self.text.clone() }
+    }
+}
+
+fn name_of(text: &[u8]) -> u64 {
+    first_eight(&Sha256::digest(text))
+}
+
+/// Returns an id that needs no bookmark. `positions` has one entry for each partition.
+pub fn id_at(cluster: ClusterId, positions: &[Position]) -> Bytes {
+    let mut writer = begin(ABSOLUTE, cluster);
+    writer.small(positions.len() as u64);
+    let mut previous = 0;
+    for position in positions {
+        writer.difference(std::mem::replace(&mut previous, position.index), position.index);
+    }
+    write_partial(&mut writer, positions);
+    finish(writer)
+}
+
+/// Returns an id that lists the differences to a bookmark, if there is one.
+pub(super) fn id_near(cluster: ClusterId, bookmark: Option<&Bookmark>, positions: &[Position]) -> Bytes {
+    let Some(bookmark) = bookmark else { return id_at(cluster, positions) };
+    let mut writer = begin(RELATIVE, cluster);
+    writer.fixed(bookmark.name, 64);
+    let pairs = bookmark.indexes.iter().zip(positions).enumerate();
+    let moved = pairs.filter(|(_, (index, position))| **index != position.index);
+    writer.small(moved.clone().count() as u64);
+    let mut next = 0;
+    for (partition, (index, position)) in moved {
+        writer.small((partition - next) as u64);
+        writer.difference(*index, position.index);
+        next = partition + 1;
+    }
+    write_partial(&mut writer, positions);
+    finish(writer)
+}
+
+/// Returns the id of all events of a reset.
+pub(super) fn id_in_reset(cluster: ClusterId) -> Bytes {
+    finish(begin(IN_RESET, cluster))
+}
+
+fn begin(kind: u64, cluster: ClusterId) -> BitWriter {
+    let mut writer = BitWriter::new();
+    writer.fixed(kind, 6);
+    writer.fixed(u64::from(crc32fast::hash(&cluster.0)), 32);
+    writer
+}
+
+fn write_partial(writer: &mut BitWriter, positions: &[Position]) {
+    let partial = positions.iter().enumerate().filter(|(_, position)| position.left > 0);
+    writer.small(partial.clone().count() as u64);
+    for (partition, position) in partial {
+        writer.small(partition as u64);
+        writer.small(u64::from(position.left));
+    }
+}
+
+fn finish(mut writer: BitWriter) -> Bytes {
+    writer.align();
+    writer.fixed(checksum(&writer.text), 24);
+    writer.text.into()
+}
+
+fn checksum(text: &[u8]) -> u64 {
+    u64::from(crc32fast::hash(text)) % (1 << 24)
+}
+
+impl Id {
+    /// Parses the text of an id.
+    pub fn parse(text: &[u8]) -> Result<Self, InvalidId> {
+        let (text, sum) = text.split_last_chunk::<CHECKSUM_CHARACTERS>().ok_or(InvalidId)?;
+        let is_intact = BitReader::new(sum).fixed(24) == Some(checksum(text));
+        is_intact.then(|| Self::read(&mut BitReader::new(text))).flatten().ok_or(InvalidId)
+    }
+
+    fn read(reader: &mut BitReader<'_>) -> Option<Self> {
+        let (kind, store) = (reader.fixed(6)?, u32::try_from(reader.fixed(32)?).ok()?);
+        let mut id = Self { store, kind, bookmark: None, differences: Vec::new(), partial: Vec::new() };
+        match kind {
+            IN_RESET => return Some(id),
+            ABSOLUTE => {}
+            RELATIVE => id.bookmark = Some(reader.fixed(64)?),
+            _ => return None,
+        }
+        let few = |reader: &mut BitReader<'_>| {
+            usize::try_from(reader.small().filter(|number| *number <= u64::from(MAX_PARTITIONS))?).ok()
+        };
+        let mut next = 0;
+        for _ in 0..few(reader)? {
+            let partition = if kind == RELATIVE { next + few(reader)? } else { next };
+            id.differences.push((partition, reader.difference()?));
+            next = partition + 1;
+        }
+        for _ in 0..few(reader)? {
+            id.partial.push((few(reader)?, u32::try_from(reader.small()?).ok()?));
+        }
+        Some(id)
+    }
+
+    pub(super) fn is_of(&self, cluster: ClusterId) -> bool {
+        self.store == crc32fast::hash(&cluster.0)
+    }
+
+    pub(super) fn is_in_reset(&self) -> bool {
+        self.kind == IN_RESET
+    }
+
+    /// Returns the name of the bookmark that [`Self::positions`] needs.
+    pub(super) fn bookmark(&self) -> Option<u64> {
+        self.bookmark
+    }
+
+    /// Returns the position of each partition, or `None` if the id does not fit the bookmark.
+    pub(super) fn positions(&self, bookmark: Option<&Bookmark>) -> Option<Vec<Position>> {
+        let add = |index: u64, difference| index.checked_add_signed(difference).filter(|index| *index < TOO_HIGH);
+        let mut positions = Vec::new();
+        if let Some(name) = self.bookmark {
+            positions.extend(bookmark.filter(|known| known.name == name)?.indexes.iter().copied().map(Position::after));
+            for (partition, difference) in &self.differences {
+                let position = positions.get_mut(*partition)?;
+                position.index = add(position.index, *difference)?;
+            }
+        } else {
+            for (_, difference) in &self.differences {
+                positions.push(Position::after(add(positions.last().map_or(0, |last| last.index), *difference)?));
+            }
+        }
+        for (partition, left) in &self.partial {
+            positions.get_mut(*partition)?.left = *left;
+        }
+        Some(positions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const CLUSTER: ClusterId = ClusterId([7; 16]);
+
+    fn positions() -> impl Strategy<Value = Vec<Position>> {
+        let index = prop_oneof![0..4u64, 0..TOO_HIGH];
+        vec((index, prop_oneof![Just(0), any::<u32>()]).prop_map(|(index, left)| Position { index, left }), 8)
+    }
+
+    #[test]
+    fn ids_of_this_release_keep_their_meaning() {
+        let bookmark = Bookmark::new(CLUSTER, &[10, 12, 9, 10].map(Position::after));
+        let positions = [Position::after(10), Position { index: 15, left: 2 }, Position::after(8), Position::after(10)];
+        let texts = [id_at(CLUSTER, &positions), id_near(CLUSTER, Some(&bookmark), &positions), id_in_reset(CLUSTER)];
+        assert_eq!(texts, ["FIXTURE", "FIXTURE", "FIXTURE"]);
+        for text in &texts[..2] {
+            assert_eq!(Id::parse(text).unwrap().positions(Some(&bookmark)).unwrap(), positions);
+        }
+        assert!(Id::parse(&texts[2]).unwrap().is_in_reset());
+    }
+
+    #[test]
+    fn an_id_stays_short_while_all_128_partitions_change() {
+        let before: Vec<_> = (0..128).map(|partition| Position::after(5_000_000 + 977 * partition)).collect();
+        let after: Vec<_> = before.iter().zip(0..).map(|(at, number)| Position::after(at.index + number % 8)).collect();
+        let id = id_near(CLUSTER, Some(&Bookmark::new(CLUSTER, &before)), &after);
+        assert!(id.len() <= 200, "{} characters", id.len());
+    }
+
+    proptest! {
+        #[test]
+        fn ids_round_trip(base in positions(), positions in positions()) {
+            let Bookmark { name, text, .. } = Bookmark::new(CLUSTER, &base);
+            let bookmark = Bookmark::read(name, text);
+            for text in [id_at(CLUSTER, &positions), id_near(CLUSTER, bookmark.as_ref(), &positions)] {
+                let id = Id::parse(&text).unwrap();
+                prop_assert!(id.is_of(CLUSTER) && !id.is_of(ClusterId([8; 16])));
+                prop_assert_eq!(id.positions(bookmark.as_ref()), Some(positions.clone()));
+            }
+        }
+
+        #[test]
+        fn a_changed_character_is_detected(at in 0..20usize) {
+            let mut text = id_at(CLUSTER, &[1000, 2000, 5].map(Position::after)).to_vec();
+            text[at] = if text[at] == b'x' { b'y' } else { b'x' };
+            prop_assert_eq!(Id::parse(&text), Err(InvalidId));
+        }
+
+        #[test]
+        fn any_bits_with_a_valid_checksum_are_handled(kind in 0..5u64, bits in vec(any::<u8>(), 0..40), base in positions()) {
+            let (mut writer, bookmark) = (begin(kind, CLUSTER), Bookmark::new(CLUSTER, &base));
+            if kind == RELATIVE {
+                writer.fixed(bookmark.name, 64);
+            }
+            bits.into_iter().for_each(|byte| writer.fixed(u64::from(byte), 8));
+            let positions = Id::parse(&finish(writer)).ok().and_then(|id| id.positions(Some(&bookmark)));
+            prop_assert!(positions.into_iter().flatten().all(|position| position.index < TOO_HIGH));
+        }
+    }
+}
