@@ -26,6 +26,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::framing::{Fault, Framing};
+use crate::quota::Reservation;
 use crate::response::Response;
 use crate::unread_parts::UnreadParts;
 
@@ -96,6 +97,8 @@ struct State {
     active_at: Instant,
     lingers: bool,
     returned: Option<Returned>,
+    /// Its place in a quota of connections.
+    place: Option<Reservation>,
 }
 
 /// A stream that hyper has dropped.
@@ -120,6 +123,7 @@ impl Connection {
                 active_at: Instant::now(),
                 lingers: false,
                 returned: None,
+                place: None,
             }),
             unread: (!is_http1).then(UnreadParts::new),
         })
@@ -128,6 +132,11 @@ impl Connection {
     /// Address of the client; `None` for a Unix socket.
     pub fn source(&self) -> Option<SocketAddr> {
         self.source
+    }
+
+    /// Counts the connection in another quota from now on, and frees its place in the previous one.
+    pub fn replace_place(&self, place: Reservation) {
+        self.state().place = Some(place);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

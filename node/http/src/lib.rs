@@ -27,6 +27,7 @@ mod reported;
 pub mod response;
 pub mod route;
 pub mod server;
+mod sink;
 #[cfg(feature = "tls")]
 mod tls;
 mod unread_parts;
@@ -43,3 +44,4 @@ pub use problem::{Kind, Problem};
 pub use quota::{Memory, Quota, Reservation};
 pub use reported::ReportedProblems;
 pub use response::Response;
+pub use sink::Sink;

@@ -165,6 +165,8 @@ kinds! {
     TooManyFences "too-many-fences" 429 "The partition remembers too many fences";
     /// A sidecar renews as many locks as it can.
     TooManyLocks "too-many-locks" 429 "The sidecar holds too many locks";
+    /// The limit on the watches of a connection, member or sidecar is reached.
+    TooManyWatches "too-many-watches" 429 "Too many watches are open";
     /// Too many requests are waiting.
     Overloaded "overloaded" 429 "Too many requests are waiting";
     /// The head of the request has too many bytes or headers.

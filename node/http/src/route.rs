@@ -66,7 +66,7 @@ pub enum Right {
     ReadKeys,
     /// Write access to the key.
     WriteKeys,
-    /// The rights of each condition, read and write in the body.
+    /// The rights of each condition, read and write in the body, or of each name of a watch.
     EachOperation,
     /// Access to the owners and queues of the locks in the response.
     InspectLocks,
@@ -123,6 +123,11 @@ routes! {
     List {
         name: "list", path: "/v1/kv", ports: CLIENT, relay: Relay::AnyMemberForList,
         operations: const { &[operation("GET", Right::ReadKeys), fenced("DELETE", Right::WriteKeys)] },
+    }
+    /// The changes of keys and locks.
+    Watch {
+        name: "watch", path: "/v1/watch", ports: CLIENT, relay: Relay::AnyMember,
+        operations: const { &[operation("GET", Right::EachOperation)] },
     }
     /// Remaining times of several keys.
     Touch {

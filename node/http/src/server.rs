@@ -84,7 +84,7 @@ pub struct Accepted {
     opening: Vec<u8>,
     source: Option<SocketAddr>,
     on_rejected: OnRejected,
-    _place: Option<Reservation>,
+    place: Option<Reservation>,
 }
 
 impl Server {
@@ -113,7 +113,7 @@ impl Server {
             match self.connections.take(1) {
                 Some(place) => {
                     let on_rejected = self.on_rejected.clone();
-                    return Accepted { on_rejected, _place: Some(place), ..Accepted::new(stream) };
+                    return Accepted { on_rejected, place: Some(place), ..Accepted::new(stream) };
                 }
                 None => self.reject(stream),
             }
@@ -172,7 +172,7 @@ impl Accepted {
         let source = if let Stream::Tcp(stream) = &stream { stream.peer_addr().ok() } else { None };
         // A socket for IPv6 reports IPv4 clients in another form.
         let source = source.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
-        Self { stream, opening: Vec::new(), source, on_rejected: OnRejected::default(), _place: None }
+        Self { stream, opening: Vec::new(), source, on_rejected: OnRejected::default(), place: None }
     }
 
     /// Address of the client; `None` for a Unix socket.
@@ -214,6 +214,9 @@ impl Accepted {
         };
         let is_http1 = !opening.starts_with(HTTP2_PREFACE);
         let connection = Connection::new(is_http1, self.source);
+        if let Some(place) = self.place {
+            connection.replace_place(place);
+        }
         let stream = TokioIo::new(TimedStream::new(self.stream, opening, Arc::clone(&connection), timeouts));
         let service = service_fn(|request| handler(Arc::clone(&connection), request));
         // hyper's auto builder cannot limit the size of heads.

@@ -16,6 +16,9 @@ use crate::metrics::Metrics;
 const MIB: usize = 1024 * 1024;
 /// Share of the memory limit that a lane needs. With more lanes, their budgets together could exceed the limit.
 const MEMORY_PER_LANE: usize = 256 * MIB;
+/// Share of the memory limit for one watch. An idle watch needs a fraction of it.
+const MEMORY_PER_WATCH: usize = 128 * 1024;
+const MAX_WATCHES: usize = 65_536;
 
 /// The memory for each purpose, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +35,12 @@ pub struct Budgets {
     pub overlay: usize,
     /// Entries of a lane's logs that are kept for followers that lag.
     pub log: LogBudget,
+    /// The latest changes of all lanes together, from which watches continue.
+    pub history: usize,
+    /// Recent events that watches share. Large events can take four times as much again while they are unread.
+    pub recent_events: usize,
+    /// Number of watches.
+    pub watches: usize,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -59,6 +68,9 @@ impl Budgets {
                 everyone_bytes: (all / 128).clamp(2 * MIB, 4 * MIB),
                 needed_bytes: (all / 16).clamp(8 * MIB, 64 * MIB),
             },
+            history: (all / 32).clamp(2 * MIB, 32 * MIB),
+            recent_events: (all / 128).clamp(2 * MIB, 16 * MIB),
+            watches: (all / MEMORY_PER_WATCH).min(MAX_WATCHES),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The metrics registry of a member, exported as OpenMetrics text for Prometheus.
 //!
-//! This module defines the HTTP and transaction metrics. Other modules add theirs with [`Metrics::register`]. The hot
+//! This module defines the metrics of HTTP, transactions and watches. Other modules add theirs with [`Metrics::register`]. The hot
 //! path never looks up a label: each combination of labels is resolved once and then found by index.
 
 use std::fmt;
@@ -27,15 +27,17 @@ pub struct Metrics {
     registry: Mutex<Registry>,
     pub http: HttpMetrics,
     pub txns: TxnMetrics,
+    pub watches: WatchMetrics,
 }
 
 impl Metrics {
-    /// Creates a registry with the HTTP and transaction metrics.
+    /// Creates a registry with the metrics of this module.
     pub fn new() -> Self {
         let mut registry = Registry::with_prefix("annulus");
         let http = HttpMetrics::new(&mut registry);
         let txns = TxnMetrics::new(&mut registry);
-        Self { registry: Mutex::new(registry), http, txns }
+        let watches = WatchMetrics::new(&mut registry);
+        Self { registry: Mutex::new(registry), http, txns, watches }
     }
 
     /// Registers additional metrics. Their names get the prefix `annulus_`.
@@ -147,6 +149,34 @@ impl HttpMetrics {
         self.resolved_latency[index]
             .get_or_init(|| self.latency.get_or_create(&RouteLabels { route }).clone())
             .observe(took.as_secs_f64());
+    }
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct ReasonLabels {
+    reason: &'static str,
+}
+
+/// Open watches, and their events.
+#[derive(Debug, Default)]
+pub struct WatchMetrics {
+    pub open: Gauge<i64, AtomicI64>,
+    pub events: Counter,
+    resets: Family<ReasonLabels, Counter>,
+}
+
+impl WatchMetrics {
+    fn new(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        registry.register("watches_open", "Open watches", metrics.open.clone());
+        registry.register("watch_events", "Events sent to watches", metrics.events.clone());
+        registry.register("watch_resets", "Resets of watches by reason", metrics.resets.clone());
+        metrics
+    }
+
+    /// Counts a reset.
+    pub fn count_reset(&self, reason: &'static str) {
+        self.resets.get_or_create(&ReasonLabels { reason }).inc();
     }
 }
 

@@ -20,7 +20,7 @@ use http::request::Parts;
 use http::{Method, Request};
 use hyper::body::Incoming;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
 
 use super::caller::Caller;
@@ -30,12 +30,16 @@ use super::headers::{CLUSTER, Headers};
 use super::limits::{Resources, SERVER};
 use super::{
     EPOCH_HEADER, LEADER_HEADER, Port, admin, delete_prefix, evict, history, kv, lock, lock_view, members, openapi,
-    plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view,
+    plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
 };
 use crate::metrics::Metrics;
 use crate::router::Router;
 use crate::security::audit::Event;
 use crate::transactions::Transactions;
+
+/// Maximum time for which a request waits until a new store has a format level, and the interval of its checks.
+const FIRST_LEVEL_WAIT: Duration = Duration::from_secs(2);
+const FIRST_LEVEL_POLL: Duration = Duration::from_millis(10);
 
 /// Time for which a request waits at a member that has just started or joined, and the interval of its checks.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,7 +56,7 @@ pub async fn serve<R: Router + 'static>(
     port: Port,
     router: Rc<R>,
     resources: Arc<Resources>,
-    shutdown: watch::Receiver<bool>,
+    shutdown: Receiver<bool>,
 ) {
     let connections = match port {
         Port::Client => &resources.client_connections,
@@ -105,7 +109,7 @@ pub(super) struct Edge<R> {
     cluster: RefCell<(Option<ClusterId>, String)>,
     pub(super) lookups: Lookups,
     pub(super) transactions: Transactions<R>,
-    shutdown: watch::Receiver<bool>,
+    shutdown: Receiver<bool>,
 }
 
 impl<R: Router> Edge<R> {
@@ -118,7 +122,14 @@ impl<R: Router> Edge<R> {
     }
 
     /// Checks that all members support `what`, which was added with this format level.
-    pub(super) fn check_level(&self, level: u16, what: &str) -> Result<(), Problem> {
+    ///
+    /// A new store accepts requests just before it has agreed on its level, so this waits for the second map.
+    pub(super) async fn check_level(&self, level: u16, what: &str) -> Result<(), Problem> {
+        let mut waited = Duration::ZERO;
+        while waited < FIRST_LEVEL_WAIT && self.map().map(|map| map.epoch == 1 && map.level == 0)? {
+            sleep(FIRST_LEVEL_POLL).await;
+            waited += FIRST_LEVEL_POLL;
+        }
         if self.map()?.level >= level {
             return Ok(());
         }
@@ -126,6 +137,11 @@ impl<R: Router> Edge<R> {
             "{what} works only when all members run a release that supports it, and some do not yet; nothing was changed"
         );
         Err(Problem::new(Kind::UpdateUnfinished, detail).with("format_level", level))
+    }
+
+    /// Returns a receiver that becomes true at shutdown.
+    pub(super) fn shutdown(&self) -> Receiver<bool> {
+        self.shutdown.clone()
     }
 
     /// Waits for the shutdown signal.
@@ -162,7 +178,7 @@ impl<R: Router> Edge<R> {
 }
 
 impl<R: Router + 'static> Edge<R> {
-    fn new(port: Port, router: Rc<R>, resources: Arc<Resources>, shutdown: watch::Receiver<bool>) -> Self {
+    fn new(port: Port, router: Rc<R>, resources: Arc<Resources>, shutdown: Receiver<bool>) -> Self {
         let epoch = RefCell::new((0, HeaderValue::from(0)));
         let transactions = Transactions::new(Rc::clone(&router), Arc::clone(&resources.metrics));
         let (lookups, cluster) = (Lookups::default(), RefCell::default());
@@ -186,7 +202,7 @@ impl<R: Router + 'static> Edge<R> {
     }
 
     /// Responds to one request of a connection.
-    async fn respond(&self, gate: &Gate, connection: &Connection, request: Request<Incoming>) -> Response {
+    async fn respond(&self, gate: &Rc<Gate>, connection: &Connection, request: Request<Incoming>) -> Response {
         let started = Instant::now();
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
@@ -211,7 +227,7 @@ impl<R: Router + 'static> Edge<R> {
     /// Calls the handler if the caller has the right of the route. Writes the audit log.
     async fn authorize_and_handle(
         &self,
-        gate: &Gate,
+        gate: &Rc<Gate>,
         connection: &Connection,
         route: Route,
         parts: &Parts,
@@ -242,7 +258,12 @@ impl<R: Router + 'static> Edge<R> {
             let path = parts.uri.path();
             security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
         });
-        let result = self.handle(&caller, &event, route, parts, headers, body).await.inspect_err(audit_forbidden);
+        let result = match self.check_request(&caller, route, parts, headers) {
+            Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, (gate, connection), &caller, parts)).await,
+            Ok(()) => self.handle(&caller, &event, route, parts, headers, body).await,
+            Err(problem) => Err(problem),
+        };
+        let result = result.inspect_err(audit_forbidden);
         if let Some(action) = action {
             action.finish(&result);
         }
@@ -266,15 +287,14 @@ impl<R: Router + 'static> Edge<R> {
         Ok(())
     }
 
-    async fn handle(
+    /// Checks the path, the method, and the headers that apply to all routes.
+    fn check_request(
         &self,
         caller: &Caller,
-        event: &Event<'_>,
         route: Route,
         parts: &Parts,
         headers: &Headers<'_>,
-        body: &mut Incoming,
-    ) -> Result<Response, Problem> {
+    ) -> Result<(), Problem> {
         if route == Route::Unknown {
             return Err(self.unknown_path(parts.uri.path()));
         }
@@ -293,6 +313,18 @@ impl<R: Router + 'static> Edge<R> {
         if !operation.is_fenced {
             headers.no_fence()?;
         }
+        Ok(())
+    }
+
+    async fn handle(
+        &self,
+        caller: &Caller,
+        event: &Event<'_>,
+        route: Route,
+        parts: &Parts,
+        headers: &Headers<'_>,
+        body: &mut Incoming,
+    ) -> Result<Response, Problem> {
         match route {
             Route::Key => kv::handle(self, caller, parts, headers, body).await,
             Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, caller, parts, headers).await,
@@ -328,7 +360,7 @@ impl<R: Router + 'static> Edge<R> {
                     _ => Ok(probes::health()),
                 }
             }
-            Route::Kept | Route::Unknown => unreachable!("members do not serve these"),
+            Route::Watch | Route::Kept | Route::Unknown => unreachable!("the caller handles these"),
         }
     }
 

@@ -24,14 +24,16 @@ use std::sync::Arc;
 use annulus_access::{Can, ClientTls, Clients, Grant, MemberTlsStep, Rights, check_user_name};
 use annulus_core::map::policy::Stamp;
 use annulus_http::route::{Right, Route};
-use annulus_http::{Kind, Problem};
+use annulus_http::{Kind, Problem, Quota};
 use annulus_tls::{Peer, Role, unix_time};
 use constant_time_eq::constant_time_eq;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 
-use super::Port;
+use prometheus_client::metrics::gauge::Gauge;
+
 use super::caller::Caller;
+use super::{Port, watch};
 use crate::security::{InEffect, Transport};
 
 /// A connection is closed this long before its certificate expires, so that the client continues with its new one.
@@ -42,6 +44,7 @@ pub(super) struct Gate {
     port: Port,
     transport: Transport,
     last: RefCell<Option<Identified>>,
+    pub(super) watches: Quota,
 }
 
 struct Identified {
@@ -60,7 +63,12 @@ pub(super) struct Rejected {
 
 impl Gate {
     pub(super) fn new(port: Port, transport: Transport) -> Self {
-        Self { port, transport, last: RefCell::default() }
+        Self {
+            port,
+            transport,
+            last: RefCell::default(),
+            watches: Quota::new(watch::MAX_PER_CONNECTION, Gauge::default()),
+        }
     }
 
     /// Whether the client has the certificate of a member or of the operator. Their rights do not depend on the policy.

@@ -77,7 +77,7 @@ async fn put<R: Router>(
     let [ttl, timeout] = query::parameters(parts.uri.query(), ["ttl", "timeout"])?;
     let ttl = query::ttl(ttl)?;
     if ttl == Ttl::Keep {
-        edge.check_level(2, "`ttl=keep`")?;
+        edge.check_level(2, "`ttl=keep`").await?;
     }
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.write_conditions(parts)?;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::watch::Hub;
 use crate::budgets::Budgets;
 use crate::metrics::Metrics;
 use crate::security::Security;
@@ -60,6 +61,33 @@ pub struct Limits {
     pub default_timeout: Duration,
     /// Maximum of the `timeout` parameter.
     pub max_timeout: Duration,
+    pub watches: WatchLimits,
+}
+
+/// Limits of the watches of a member.
+#[derive(Debug, Clone)]
+pub struct WatchLimits {
+    pub max_open: usize,
+    /// Maximum number of watches over HTTP/1. Each needs a file descriptor.
+    pub max_connections: usize,
+    /// Memory for the recent events that watches share.
+    pub recent_bytes: usize,
+    /// Memory that the lanes have for the history of changes.
+    pub history_bytes: usize,
+    /// Time for which a request to a replica waits for a change. It must be longer than a tick of the lanes.
+    pub poll_timeout: Duration,
+}
+
+impl Default for WatchLimits {
+    fn default() -> Self {
+        Self {
+            max_open: 4096,
+            max_connections: 4096,
+            recent_bytes: 4 * 1024 * 1024,
+            history_bytes: 16 * 1024 * 1024,
+            poll_timeout: Duration::from_secs(1),
+        }
+    }
 }
 
 impl Default for Limits {
@@ -82,6 +110,7 @@ impl Default for Limits {
             shutdown_timeout: Duration::from_secs(10),
             default_timeout: Duration::from_secs(5),
             max_timeout: Duration::from_secs(60),
+            watches: WatchLimits::default(),
         }
     }
 }
@@ -94,6 +123,13 @@ impl From<&crate::config::Config> for Limits {
             max_bytes_in_flight: budgets.bodies,
             max_reply_bytes: budgets.replies,
             max_value_bytes: config.max_value_bytes.as_usize(),
+            watches: WatchLimits {
+                max_open: budgets.watches,
+                max_connections: budgets.watches,
+                recent_bytes: budgets.recent_events,
+                history_bytes: budgets.history,
+                poll_timeout: WatchLimits::default().poll_timeout.max(config.election_timeout.get()),
+            },
             ..Self::default().with_max_connections(config.max_connections.as_usize())
         }
     }
@@ -125,7 +161,7 @@ pub(super) struct ReplyMemory {
 }
 
 impl ReplyMemory {
-    fn new(bytes: usize) -> Self {
+    pub(super) fn new(bytes: usize) -> Self {
         let all = u32::try_from(bytes / KIB).unwrap_or(u32::MAX).max(1);
         Self { free: Semaphore::new(all as usize), all }
     }
@@ -148,6 +184,7 @@ pub struct Resources {
     pub(super) client_connections: Quota,
     pub(super) admin_connections: Quota,
     pub(super) lock_waits: Quota,
+    pub(super) watches: Hub,
     /// The node is about to stop.
     leaving: AtomicBool,
 }
@@ -169,6 +206,7 @@ impl Resources {
             client_connections: Quota::new(limits.max_connections, http.client_connections.clone()),
             admin_connections: Quota::new(limits.max_admin_connections, http.admin_connections.clone()),
             lock_waits: Quota::new(limits.max_lock_waits, http.lock_waits.clone()),
+            watches: Hub::new(&limits, &metrics),
             limits,
             metrics,
             security,

@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use annulus_access::Can;
 use annulus_clock::BootInstant;
+use annulus_core::changes::{Position, Space, WATCH_LEVEL};
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Consistency, EndedKey, MAX_KEY_BYTES, MAX_PAGE_BYTES, Scan, TxnQuery, TxnReport};
@@ -43,7 +44,7 @@ use super::edge::Edge;
 use super::limits::Limits;
 use super::page::Page;
 use super::problem::{Kind, Problem};
-use super::{cursor, query};
+use super::{cursor, query, watch};
 use crate::router::Router;
 use annulus_http::Reservation;
 
@@ -59,6 +60,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct ListKind<T> {
     /// Distinguishes cursors of this listing from those of others.
     pub(super) cursors: &'static str,
+    pub(super) space: Space,
     /// Maximum number of names that a partition returns at once.
     pub(super) most: u32,
     /// Maximum size of the content of one name, with or without its value, in bytes.
@@ -80,6 +82,8 @@ pub(super) struct Part<T> {
     pub(super) items: Vec<(Bytes, T)>,
     /// Whether there are more after them.
     pub(super) more: bool,
+    /// Index of the last log entry that the part contains, if the partition has reported it.
+    pub(super) index: Option<u64>,
     /// Transactions with keys of the part, if they were requested.
     pub(super) txns: Option<TxnReport>,
 }
@@ -171,6 +175,7 @@ pub(super) async fn page<R: Router, T>(
             first_reads,
             has_single_reads,
             opened,
+            indexes: RefCell::default(),
         };
         let page = read_page(&listing).await?;
         if !listing.txn_ended_since_start(&page).await? || !listing.txn_prepared_since_read(&page).await? {
@@ -220,7 +225,7 @@ async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>,
     let cursor = last.map(|(last, _)| cursor::write(kind.cursors, cluster, &request.prefix, last));
     let Merge { mut room, .. } = merge;
     room.shrink_to(bytes);
-    Ok(Page { items, cursor, room })
+    Ok(Page { items, cursor, id: listing.watch_id()?, room })
 }
 
 /// One request for a page.
@@ -243,6 +248,8 @@ struct Listing<'a, R, T> {
     has_single_reads: Cell<bool>,
     /// Number of remaining prefixes that were read.
     opened: Cell<usize>,
+    /// For each partition, the log index of its earliest read.
+    indexes: RefCell<BTreeMap<PartitionId, u64>>,
 }
 
 /// The names with one visible prefix in one partition.
@@ -408,6 +415,15 @@ impl<R: Router, T> Listing<'_, R, T> {
         Ok(())
     }
 
+    /// The id from which a watch misses no change after this page. A partition without an index makes that watch reset.
+    fn watch_id(&self) -> Result<String, Problem> {
+        let (map, indexes, ListRequest { prefix, visible, .. }) =
+            (self.edge.map()?, self.indexes.borrow(), self.request);
+        let position = |at| Position::after(indexes.get(&PartitionId(at)).copied().unwrap_or_default());
+        let positions: Vec<_> = (0..map.partitions()).map(position).collect();
+        Ok(watch::id_of_listing(map.cluster, &positions, self.kind.space, (prefix, visible)))
+    }
+
     /// All sections that were read.
     fn sections(&self, partitions: u32) -> impl Iterator<Item = Section> {
         (0..self.opened.get())
@@ -472,8 +488,14 @@ impl<R: Router, T> Listing<'_, R, T> {
             after_index: None,
             pause_us: micros(self.pause),
         });
+        // The report also has the index, which a stale listing needs for its id.
+        let txns = txns.or((self.edge.map()?.level >= WATCH_LEVEL).then(TxnQuery::default));
         let part = self.submit(section, after, limit, values, txns).await?;
-        if let Some(TxnReport { index, within_us, ended, .. }) = &part.txns {
+        if let Some(index) = part.index {
+            let mut indexes = self.indexes.borrow_mut();
+            indexes.entry(section.partition).and_modify(|known| *known = index.min(*known)).or_insert(index);
+        }
+        if let Some(TxnReport { index, within_us, ended, .. }) = part.txns.as_ref().filter(|_| self.with_txns) {
             let mut first_reads = self.first_reads.borrow_mut();
             first_reads.entry(section).and_modify(|(_, several)| *several = true).or_insert((*index, !is_first));
             // The times are measured by other clocks, which run at nearly the same speed.

@@ -3,6 +3,7 @@
 use std::ops::Not;
 
 use annulus_access::Can;
+use annulus_core::changes::Space;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::lock::{
@@ -24,15 +25,16 @@ use crate::router::Router;
 
 const LOCKS: ListKind<View> = ListKind {
     cursors: "annulus lock cursor",
+    space: Space::Locks,
     most: 100,
     largest: |_, _| {
         (MAX_HOLDERS + MAX_WAITING_SHOWN) * (size_of::<PlaceView>() + MAX_OWNER_BYTES + MAX_DESCRIPTION_BYTES)
     },
     operation: |scan, consistency| Operation::ListLocks { scan, consistency },
     part: |reply| match reply {
-        Reply::Locks { locks, more } => {
+        Reply::Locks { locks, more, index } => {
             let items = locks.into_iter().map(|view| (view.name.bytes().clone(), view)).collect();
-            Ok(Part { items, more, txns: None })
+            Ok(Part { items, more, index, txns: None })
         }
         reply => Err(lock::failure_problem(&reply)),
     },
@@ -116,7 +118,7 @@ struct Place<'a> {
 }
 
 #[derive(Serialize)]
-struct ClientJson<'a> {
+pub(super) struct ClientJson<'a> {
     token: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<&'a str>,
@@ -146,7 +148,8 @@ fn place(place: &PlaceView) -> Place<'_> {
     Place { client, mode: mode(place.mode), ttl_ms: place.ttl_ms, disconnected: place.is_absent }
 }
 
-fn client<'a>(token: u64, owner: &'a [u8], description: &'a [u8]) -> ClientJson<'a> {
+/// Returns the fields that identify a holder or waiter.
+pub(super) fn client<'a>(token: u64, owner: &'a [u8], description: &'a [u8]) -> ClientJson<'a> {
     let (owner, owner_base64) = text_or_base64(owner);
     let (description, description_base64) = text_or_base64(description);
     ClientJson { token, owner, owner_base64, description, description_base64 }

@@ -43,6 +43,7 @@ mod touch;
 mod txn;
 mod txn_body;
 mod txn_view;
+mod watch;
 
 #[cfg(test)]
 mod tests;
@@ -50,7 +51,7 @@ mod tests;
 pub use annulus_http::problem;
 use annulus_http::response::Response;
 pub use edge::serve;
-pub use limits::{Limits, Resources};
+pub use limits::{Limits, Resources, WatchLimits};
 pub use plan::body as plan_body;
 pub use ring::body as ring_body;
 

@@ -24,6 +24,8 @@ const PIECE_BYTES: usize = 24 * 1024;
 pub(super) struct Page<T> {
     pub(super) items: Vec<(Bytes, T)>,
     pub(super) cursor: Option<String>,
+    /// The id from which a watch continues.
+    pub(super) id: String,
     pub(super) room: Reservation,
 }
 
@@ -34,7 +36,8 @@ impl<T: Send + 'static> Page<T> {
     /// The response with the page as JSON.
     pub(super) fn respond(self, write: Write<T>) -> Result<Response, Problem> {
         let items = self.items.into_iter();
-        let mut parts = Parts { items, cursor: self.cursor, write, value: None, is_started: false, is_done: false };
+        let mut parts =
+            Parts { items, cursor: self.cursor, id: self.id, write, value: None, is_started: false, is_done: false };
         let failed = |_| Problem::new(Kind::Internal, "the page could not be written");
         let first = parts.next().transpose().map_err(failed)?.unwrap_or_default();
         if parts.is_done {
@@ -51,6 +54,7 @@ impl<T: Send + 'static> Page<T> {
 struct Parts<T> {
     items: std::vec::IntoIter<(Bytes, T)>,
     cursor: Option<String>,
+    id: String,
     write: Write<T>,
     /// The rest of the value of the current item.
     value: Option<LongValue>,
@@ -78,7 +82,8 @@ impl<T> Parts<T> {
         let Some((name, item)) = next else {
             self.is_done = true;
             let cursor = serde_json::Value::from(self.cursor.take());
-            part.extend_from_slice(format!("],\"cursor\":{cursor}}}").as_bytes());
+
+            part.extend_from_slice(format!(r#"],"cursor":{cursor},"id":"{}"}}"#, self.id).as_bytes());
             return Ok(());
         };
         self.value = (self.write)(part, &name, &item)?;
@@ -169,7 +174,8 @@ mod tests {
             Ok(Some(LongValue::begin(part, value.clone())))
         };
         let items = vec![(Bytes::new(), Bytes::copy_from_slice(value)); 2].into_iter();
-        let parts = Parts { items, cursor: None, write, value: None, is_started: false, is_done: false };
+        let parts =
+            Parts { items, cursor: None, id: String::new(), write, value: None, is_started: false, is_done: false };
         let parts: Vec<_> = parts.map(Result::unwrap).collect();
         let longest = parts.iter().map(Bytes::len).max().unwrap();
         let json: serde_json::Value = serde_json::from_slice(&parts.concat()).unwrap();

@@ -42,7 +42,7 @@ pub(super) async fn put<R: Router>(
     let [] = query::parameters(parts.uri.query(), [])?;
     let fence = headers.operator_fence()?;
     let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
-    edge.check_level(POLICY_LEVEL, "a policy")?;
+    edge.check_level(POLICY_LEVEL, "a policy").await?;
     let current = current(edge).await?;
     let (base, from) = (current.version(), current.tls.members);
     // A large policy would delay the other requests of this thread.

@@ -4,6 +4,7 @@
 //! part of it.
 
 use annulus_access::Can;
+use annulus_core::changes::Space;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Item, Key, MAX_KEY_BYTES, MAX_SCAN_KEYS, Page};
 use annulus_http::response::empty;
@@ -25,11 +26,14 @@ use crate::router::Router;
 
 pub(super) const KEYS: ListKind<Item> = ListKind {
     cursors: "annulus cursor",
+    space: Space::Keys,
     most: MAX_SCAN_KEYS,
     largest: |limits, values| if values { limits.max_value_bytes } else { 0 },
     operation: |scan, consistency| Operation::Scan { scan, consistency },
     part: |reply| match reply {
-        Reply::Scan(Page { items, more, txns }) => Ok(Part { items, more, txns }),
+        Reply::Scan(Page { items, more, txns }) => {
+            Ok(Part { items, more, index: txns.as_ref().map(|report| report.index), txns })
+        }
         reply => Err(kv::failure_problem(&reply)),
     },
     one: |name, consistency| {

@@ -99,7 +99,7 @@ pub(super) async fn post<R: Router>(
     for (at, Touched { key, .. }) in touched.iter().enumerate() {
         caller.check(Can::Write, key.bytes()).map_err(|problem| problem.with("place", format!("keys[{at}]")))?;
     }
-    edge.check_level(3, "`POST /v1/touch`")?;
+    edge.check_level(3, "`POST /v1/touch`").await?;
     let map = edge.map()?;
     let results = join_all(touched.iter().map(|touched| {
         let group = map.partition_of(touched.key.bytes()).group();

@@ -66,10 +66,10 @@ pub(super) async fn post<R: Router + 'static>(
     // The JSON can be several times as large as its content.
     reservation.shrink_to(MAX_BYTES);
     if transaction.then.iter().chain(&transaction.otherwise).any(|action| matches!(action, Action::Update { .. })) {
-        edge.check_level(2, "`ttl` of a `put`")?;
+        edge.check_level(2, "`ttl` of a `put`").await?;
     }
     if transaction.then.iter().chain(&transaction.otherwise).any(|action| matches!(action, Action::Increment { .. })) {
-        edge.check_level(3, "`increment`")?;
+        edge.check_level(3, "`increment`").await?;
     }
     transaction.fence = fence_of(edge, &transaction, claim, deadline).await?;
     // The outcome of a transaction with a client's id must be recorded, and a snapshot records nothing.

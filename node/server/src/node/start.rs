@@ -41,6 +41,8 @@ const SHUTDOWN_EVICTION: Duration = Duration::from_secs(3600);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// File descriptors that are reserved for the WAL, checkpoints, links and admin connections.
 const RESERVED_FILES: usize = 512;
+/// The part of them that watches over HTTP/1 may use if client connections take all other files.
+const RESERVED_FOR_WATCHES: usize = 64;
 /// Capacity of the queue of received maps.
 const MAP_QUEUE: usize = 16;
 /// Capacity of the queue of abandoned transactions, in batches.
@@ -392,14 +394,16 @@ fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Arc<Resour
     let collector = NodeCollector { shared: Arc::clone(&parts.shared), links: parts.links.clone(), info };
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
     metrics.register(|registry| registry.register_collector(Box::new(Arc::clone(&parts.security))));
-    let limits = Limits::from(config).with_max_connections(connections_that_fit(config.max_connections.as_usize()));
+    let files = open_files::raise_limit().saturating_sub(RESERVED_FILES).max(1);
+    let connections = connections_that_fit(config.max_connections.as_usize(), files);
+    let mut limits = Limits::from(config).with_max_connections(connections);
+    limits.watches.max_connections = (files - connections).max(RESERVED_FOR_WATCHES);
     Resources::new(limits, metrics, Arc::clone(&parts.security))
 }
 
-/// Raises the limit on open files, and returns the number of client connections that fit. The member would have to stop
-/// if clients used all its file descriptors.
-fn connections_that_fit(wanted: usize) -> usize {
-    let fit = open_files::raise_limit().saturating_sub(RESERVED_FILES).max(1);
+/// Limits the client connections to the `fit` files that are left for them. The member would have to stop if clients used all
+/// its file descriptors.
+fn connections_that_fit(wanted: usize, fit: usize) -> usize {
     if fit < wanted {
         tracing::warn!(
             wanted,
@@ -447,6 +451,7 @@ fn spawn_lanes(
                 abandoned: abandoned.clone(),
                 map_lane: lanes.first().cloned(),
                 move_bytes_per_second: config.max_move_rate.as_usize() as u64,
+                history_bytes: Budgets::of_process().history / identity.lanes as usize,
                 overlay_max_bytes: config.overlay.max_bytes.as_usize(),
                 overlay_max_age: config.overlay.max_age.get(),
             },

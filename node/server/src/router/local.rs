@@ -190,6 +190,17 @@ impl Router for NodeRouter {
         self.clone().route(group, operation, timeout)
     }
 
+    fn submit_to(
+        &self,
+        member: MemberId,
+        group: GroupId,
+        operation: Operation,
+        timeout: Duration,
+    ) -> impl Future<Output = Reply> {
+        let target = if member == self.parts.shared.member { Target::Here } else { Target::Member(member) };
+        self.attempt(target, group, operation, Instant::now() + timeout)
+    }
+
     fn map(&self) -> Option<Arc<Map>> {
         self.parts.shared.map()
     }

@@ -30,6 +30,17 @@ pub trait Router: 'static {
     /// The future is dropped when the client disconnects. A write that was already sent may still be applied.
     fn submit(&self, group: GroupId, operation: Operation, timeout: Duration) -> impl Future<Output = Reply>;
 
+    /// Sends a read to one member, which can be this one, and does not retry it. The default suits a store of one member.
+    fn submit_to(
+        &self,
+        _member: MemberId,
+        group: GroupId,
+        operation: Operation,
+        timeout: Duration,
+    ) -> impl Future<Output = Reply> {
+        self.submit(group, operation, timeout)
+    }
+
     /// The newest map that this member knows; `None` before bootstrap.
     fn map(&self) -> Option<Arc<Map>>;
 

@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use annulus_core::changes;
 use annulus_core::lane::Operation;
 use annulus_core::message::{Body, PeerMessage};
 use annulus_core::partition::txn::{Action, Command, Part};
@@ -101,6 +102,7 @@ fn weight(input: &LaneInput) -> usize {
         LaneInput::Request { operation: Operation::Write(write), .. } => REQUEST + write.size() / BYTES_PER_WEIGHT,
         LaneInput::Peer { messages, .. } => messages.iter().map(weight_of_message).sum(),
         LaneInput::Request { operation: Operation::Scan { .. } | Operation::ListLocks { .. }, .. } => SCAN,
+        LaneInput::Request { operation: Operation::Watch(request), .. } => weight_of_watch(request),
         LaneInput::Request { .. }
         | LaneInput::Unreachable(_)
         | LaneInput::Bootstrap(..)
@@ -108,6 +110,14 @@ fn weight(input: &LaneInput) -> usize {
         | LaneInput::Recovery(..)
         | LaneInput::Survey(_)
         | LaneInput::Evict(_) => HEAVY,
+    }
+}
+
+fn weight_of_watch(request: &changes::Request) -> usize {
+    match request {
+        changes::Request::Current(query) if !query.filter.selectors().is_empty() => HEAVY,
+        changes::Request::Changes(query) if query.waiter.is_none() => 8 * REQUEST,
+        _ => 1,
     }
 }
 
@@ -134,6 +144,7 @@ fn weight_of_message(message: &PeerMessage) -> usize {
             let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
             1 + bytes / BYTES_PER_WEIGHT
         }
+        Body::Applied(_) => 1,
         Body::Chunk(_) | Body::ChunkAck { .. } | Body::Report(_) => HEAVY,
     }
 }

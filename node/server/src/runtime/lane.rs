@@ -106,6 +106,8 @@ pub struct LaneSetup {
     pub map_lane: Option<LaneHandle>,
     /// Rate limit for sending snapshots.
     pub move_bytes_per_second: u64,
+    /// Memory for the latest changes, from which watches continue.
+    pub history_bytes: usize,
     /// A checkpoint is due when the overlay reaches this size or `overlay_max_age`.
     pub overlay_max_bytes: usize,
     pub overlay_max_age: Duration,
@@ -123,6 +125,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let OpenedLane { state, wal: files, checkpointer, replay, .. } = setup.opened;
     let mut lane = Lane::recover(setup.settings.clone(), state, replay, now)?;
     lane.limit_moves(setup.move_bytes_per_second);
+    lane.limit_history(setup.history_bytes);
     if setup.shared.phase() != Phase::Normal {
         lane.pause();
     } else if let Some(map) = &setup.map {

@@ -177,7 +177,7 @@ impl Fake {
         let most = self.page_keys.get().min(scan.limit as usize);
         let more = locks.len() > most;
         locks.truncate(most);
-        Reply::Locks { locks, more }
+        Reply::Locks { locks, more, index: None }
     }
 }
 
@@ -204,7 +204,7 @@ impl Router for Fake {
                 self.txns.submit(group, operation, timeout).await
             }
             Operation::ReadPolicy { .. } => Reply::Policy(None),
-            Operation::ReadPlan | Operation::ReadHistory { .. } | Operation::ReplacePolicy(_) => {
+            Operation::ReadPlan | Operation::ReadHistory { .. } | Operation::ReplacePolicy(_) | Operation::Watch(_) => {
                 panic!("a test scripts these")
             }
         }

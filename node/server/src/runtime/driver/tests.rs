@@ -76,6 +76,7 @@ impl Store {
             shared: Arc::new(Shared::new(member(), 1, 1)),
             clock,
             links: Links::default(),
+            history_bytes: 1 << 20,
             replies,
             maps: mpsc::channel(4).0,
             abandoned: mpsc::channel(4).0,

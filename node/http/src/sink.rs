@@ -1,0 +1,55 @@
+//! Passes parts from a task to a response body, for watches. Only one part is unsent at a time, because hyper would otherwise buffer
+//! hundreds of kilobytes for each slow client.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+use crate::body::Body;
+
+/// The sending side of a response body.
+#[derive(Debug, Clone)]
+pub struct Sink {
+    parts: mpsc::Sender<Bytes>,
+    /// Has a permit while no part is unsent.
+    window: Arc<Semaphore>,
+}
+
+struct Unsent {
+    text: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.text
+    }
+}
+
+impl Sink {
+    /// Creates a sink, and a body that ends when the sink is dropped.
+    pub fn new() -> (Self, Body) {
+        let (parts, mut receiver) = mpsc::channel(1);
+        let body = Body::stream(stream::poll_fn(move |cx| receiver.poll_recv(cx).map(|part| part.map(Ok))));
+        (Self { parts, window: Arc::new(Semaphore::new(1)) }, body)
+    }
+
+    /// Waits until the previous part is written to the socket.
+    pub async fn ready(&self) {
+        drop(self.window.acquire().await);
+    }
+
+    /// Sends a part after the previous one.
+    pub async fn send(&self, text: Bytes) {
+        let _permit = Arc::clone(&self.window).acquire_owned().await.expect("the semaphore is never closed");
+        // This fails only if the client is gone, which `closed` reports.
+        let _ = self.parts.try_send(Bytes::from_owner(Unsent { text, _permit }));
+    }
+
+    /// Waits until the client is gone.
+    pub async fn closed(&self) {
+        self.parts.closed().await;
+    }
+}

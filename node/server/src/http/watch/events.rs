@@ -1,0 +1,169 @@
+//! Writes events in the format of server-sent events. JSON has no line breaks, so user data can't end an event.
+
+use annulus_core::changes::{Change, Effect, Holder};
+use annulus_core::watch::{Event, EventKind, Published, ResetReason};
+use annulus_http::Quota;
+use bytes::Bytes;
+use serde::Serialize;
+
+use crate::http::edge::text_or_base64;
+use crate::http::lock_view::{self, ClientJson};
+use crate::http::problem::{Kind, Problem};
+
+/// The start of a stream: the delay in milliseconds after which an `EventSource` reconnects.
+pub(super) const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
+/// A comment, which shows that a watch without events is alive.
+pub(super) const KEEP_ALIVE: Bytes = Bytes::from_static(b":\n\n");
+/// An event of this size needs a reservation, and is not copied for each watch.
+const LARGE_BYTES: usize = 16 * 1024;
+
+#[derive(Serialize, Default)]
+struct KeyJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    version: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+}
+
+#[derive(Serialize)]
+struct LockJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name_base64: Option<String>,
+    holders: Vec<HolderJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct HolderJson<'a> {
+    #[serde(flatten)]
+    client: ClientJson<'a>,
+    mode: &'static str,
+}
+
+/// The settings of one watch that affect its text.
+pub(super) struct Encoder<'a> {
+    pub(super) values: bool,
+    pub(super) scope: &'a str,
+    /// Memory for large events.
+    pub(super) memory: &'a Quota,
+}
+
+impl Encoder<'_> {
+    /// Returns the text of the events in parts: each large event alone, and the others together.
+    pub(super) fn parts(&self, events: &[Event]) -> Result<Vec<Bytes>, Problem> {
+        let (mut parts, mut text) = (Vec::new(), Vec::with_capacity(512 * events.len()));
+        for Event { id, kind } in events {
+            match kind {
+                EventKind::Change(published) => match self.cached(published) {
+                    Some(cached) if cached.len() < LARGE_BYTES => text.extend_from_slice(cached),
+                    cached => match cached.cloned().map_or_else(|| self.encode(published), Ok)? {
+                        small if small.len() < LARGE_BYTES => text.extend_from_slice(&small),
+                        large => parts.extend([std::mem::take(&mut text).into(), large]),
+                    },
+                },
+                EventKind::Reset(reason) => {
+                    text.extend(format!("event: reset\ndata: {{\"reason\":\"{}\"}}\n", reason_name(*reason)).bytes());
+                }
+                EventKind::Progress => text.extend_from_slice(b"event: progress\ndata: {}\n"),
+            }
+            self.write_id(&mut text, id);
+        }
+        parts.push(text.into());
+        parts.retain(|part| !part.is_empty());
+        Ok(parts)
+    }
+
+    /// Returns the event that ends a watch. `last_id` is empty if the client has received no id.
+    pub(super) fn error(&self, problem: &Problem, last_id: &[u8]) -> Bytes {
+        let mut text = [b"event: error\ndata: ", &problem.to_json()[..], b"\n"].concat();
+        if last_id.is_empty() {
+            text.push(b'\n');
+        } else {
+            self.write_id(&mut text, last_id);
+        }
+        text.into()
+    }
+
+    fn write_id(&self, text: &mut Vec<u8>, id: &[u8]) {
+        for part in [b"id: ", id, self.scope.as_bytes(), b"\n\n"] {
+            text.extend_from_slice(part);
+        }
+    }
+
+    fn cached<'a>(&self, published: &'a Published) -> Option<&'a Bytes> {
+        published.encoded[usize::from(self.values)].get()
+    }
+
+    /// Encodes a change, and keeps the text for other watches.
+    fn encode(&self, published: &Published) -> Result<Bytes, Problem> {
+        let mut text = Bytes::from(change_text(&published.change, self.values));
+        if text.len() >= LARGE_BYTES {
+            // The largest event must fit next to the events that the feed keeps.
+            let reservation = self.memory.take(text.len().min(self.memory.limit() / 2)).ok_or_else(|| {
+                let limit = self.memory.limit();
+                let detail = format!("unread events use the {limit} bytes that this member has for them; reconnect");
+                Problem::temporary(Kind::Overloaded, detail).with("limit", limit)
+            })?;
+            text = reservation.hold(text);
+        }
+        // Escapes can make a text six times longer than the feed has counted.
+        if text.len() <= published.change.bytes() * 3 / 2 {
+            let _ = published.encoded[usize::from(self.values)].set(text.clone());
+        }
+        Ok(text)
+    }
+}
+
+/// Returns the lines `event` and `data` of a change.
+fn change_text(change: &Change, values: bool) -> Box<[u8]> {
+    let (key, key_base64) = text_or_base64(&change.name.bytes);
+    match &change.effect {
+        Effect::Put { version, value, ttl_ms } => {
+            let (value, value_base64) = if values { text_or_base64(value) } else { (None, None) };
+            let (version, ttl_ms) = (*version, *ttl_ms);
+            lines("put", &KeyJson { key, key_base64, version, ttl_ms, expired: None, value, value_base64 })
+        }
+        Effect::Delete { version, is_expired } => {
+            let (version, expired) = (*version, Some(*is_expired));
+            lines("delete", &KeyJson { key, key_base64, version, expired, ..KeyJson::default() })
+        }
+        Effect::Holders(holders) => lines(
+            "lock",
+            &LockJson { name: key, name_base64: key_base64, holders: holders.iter().map(holder).collect() },
+        ),
+    }
+}
+
+fn holder(holder: &Holder) -> HolderJson<'_> {
+    let client = lock_view::client(holder.token, &holder.owner, &holder.description);
+    HolderJson { client, mode: lock_view::mode(holder.mode) }
+}
+
+fn lines(name: &str, data: &impl Serialize) -> Box<[u8]> {
+    let mut text = Vec::with_capacity(512);
+    text.extend(["event: ", name, "\ndata: "].iter().flat_map(|part| part.bytes()));
+    serde_json::to_writer(&mut text, data).expect("strings and numbers always serialise");
+    text.push(b'\n');
+    text.into()
+}
+
+/// Returns the name of a reason in events and metrics.
+pub(super) fn reason_name(reason: ResetReason) -> &'static str {
+    match reason {
+        ResetReason::Requested => "requested",
+        ResetReason::ChangesUnavailable => "changes-unavailable",
+        ResetReason::Interrupted => "interrupted",
+        ResetReason::OtherStore => "other-store",
+        ResetReason::AccessChanged => "access-changed",
+    }
+}

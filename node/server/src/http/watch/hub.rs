@@ -1,0 +1,180 @@
+//! The state that the watches of all I/O threads share: their quotas, and the member's feed.
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use annulus_core::changes::{Filter, Position, Response};
+use annulus_core::id::PartitionId;
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::map::Map;
+use annulus_core::watch::{Call, Feed, FeedLimits, Watch};
+use annulus_http::Quota;
+use futures_util::{StreamExt, stream};
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout_at};
+
+use super::feeding;
+use crate::http::kv;
+use crate::http::limits::{Limits, ReplyMemory, Resources};
+use crate::http::problem::{Kind, Problem};
+use crate::metrics::Metrics;
+use crate::router::Router;
+use crate::runtime::Clock;
+
+/// Size of one batch of changes.
+pub(super) const BATCH_BYTES: u32 = 64 * 1024;
+/// Number of leaders that are asked for their position at the same time.
+const CONCURRENCY: usize = 128;
+
+/// The watches of a member.
+#[derive(Debug)]
+pub(in crate::http) struct Hub {
+    pub(super) open: Quota,
+    /// HTTP/1 connections that serve a watch.
+    pub(super) connections: Quota,
+    /// Memory for large events.
+    pub(super) memory: Quota,
+    /// Memory for the responses to catch-ups and resets.
+    pub(super) replies: ReplyMemory,
+    /// The feed, while there are watches and for a short time after.
+    pub(super) active: Mutex<Option<Arc<SharedFeed>>>,
+    /// The positions of all partitions, and the time at which they were requested. Locked while they are read.
+    positions: tokio::sync::Mutex<Option<(Instant, Vec<Position>)>>,
+}
+
+/// A feed, and the means to wake its tasks.
+#[derive(Debug)]
+pub(super) struct SharedFeed {
+    state: Mutex<FeedState>,
+    pub(super) clock: Clock,
+    /// Becomes true when the feed can issue short ids.
+    pub(super) is_ready: watch::Sender<bool>,
+    pub(super) filter_changed: Notify,
+    pub(super) bookmark_due: Notify,
+}
+
+/// The part of a [`SharedFeed`] behind its lock.
+#[derive(Debug)]
+pub(super) struct FeedState {
+    pub(super) feed: Feed,
+    /// By subscriber id.
+    pub(super) sleepers: Vec<Option<Sleeper>>,
+    /// Partitions that no current replica has served for too long.
+    pub(super) stalled: Vec<PartitionId>,
+}
+
+/// The task of a watch.
+#[derive(Debug)]
+pub(super) struct Sleeper {
+    pub(super) wake: Arc<Notify>,
+    /// Time at which it must send an event.
+    pub(super) progress_at: Instant,
+}
+
+impl Hub {
+    pub(in crate::http) fn new(limits: &Limits, metrics: &Metrics) -> Self {
+        let memory = 4 * limits.watches.recent_bytes;
+        Self {
+            open: Quota::new(limits.watches.max_open, metrics.watches.open.clone()),
+            connections: Quota::new(limits.watches.max_connections, Gauge::default()),
+            memory: Quota::new(memory, Gauge::default()),
+            replies: ReplyMemory::new(limits.watches.recent_bytes),
+            active: Mutex::default(),
+            positions: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns the feed. If there is none, starts its tasks on this thread.
+    pub(super) fn feed<R: Router>(&self, router: &Rc<R>, resources: &Arc<Resources>, map: &Map) -> Arc<SharedFeed> {
+        let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(active.get_or_insert_with(|| {
+            let clock = Clock::default();
+            let limits = FeedLimits { recent_bytes: resources.limits.watches.recent_bytes, batch_bytes: BATCH_BYTES };
+            let feed = Feed::new(map, router.status().id, limits, clock.now());
+            let shared = Arc::new(SharedFeed {
+                state: Mutex::new(FeedState { feed, sleepers: Vec::new(), stalled: Vec::new() }),
+                clock,
+                is_ready: watch::Sender::new(false),
+                filter_changed: Notify::new(),
+                bookmark_due: Notify::new(),
+            });
+            tokio::task::spawn_local(feeding::run(Rc::clone(router), Arc::clone(resources), Arc::clone(&shared)));
+            shared
+        }))
+    }
+
+    /// Reads the positions of a filter's partitions from their leaders. Watches that start together share the requests.
+    pub(super) async fn positions(
+        &self,
+        router: &impl Router,
+        map: &Map,
+        filter: &Filter,
+        timeout: Duration,
+    ) -> Result<Vec<Position>, Problem> {
+        let asked_at = Instant::now();
+        let deadline = asked_at + timeout;
+        if let Some(partitions) = Watch::partitions_of(map, filter) {
+            return read_positions(router, map, partitions, deadline).await;
+        }
+        let mut known = timeout_at(deadline, self.positions.lock()).await.map_err(|_| {
+            Problem::temporary(Kind::TimedOut, "the leaders of some partitions did not respond before the timeout")
+        })?;
+        if let Some((_, positions)) = known.as_ref().filter(|(requested_at, _)| *requested_at > asked_at) {
+            return Ok(positions.clone());
+        }
+        let requested_at = Instant::now();
+        let positions = read_positions(router, map, (0..map.partitions()).map(PartitionId).collect(), deadline).await?;
+        *known = Some((requested_at, positions.clone()));
+        Ok(positions)
+    }
+}
+
+async fn read_positions(
+    router: &impl Router,
+    map: &Map,
+    partitions: Vec<PartitionId>,
+    deadline: Instant,
+) -> Result<Vec<Position>, Problem> {
+    let mut positions = vec![Position::default(); map.partitions() as usize];
+    let read = |partition| async move {
+        let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+        (partition, send(router, &Watch::position_call(partition), left).await)
+    };
+    let mut replies = stream::iter(partitions).map(read).buffer_unordered(CONCURRENCY);
+    while let Some((partition, reply)) = replies.next().await {
+        match reply {
+            Reply::Watch(Response::Current { batch, .. }) => positions[partition.0 as usize] = batch.reached,
+            reply => return Err(kv::failure_problem(&reply)),
+        }
+    }
+    Ok(positions)
+}
+
+/// Sends a request of the core.
+pub(super) async fn send(router: &impl Router, call: &Call, timeout: Duration) -> Reply {
+    let operation = Operation::Watch(call.request.clone());
+    match call.to {
+        Some(member) => router.submit_to(member, call.group, operation, timeout).await,
+        // Boxed, because its retries would make the future of every poll larger.
+        None => Box::pin(router.submit(call.group, operation, timeout)).await,
+    }
+}
+
+impl SharedFeed {
+    pub(super) fn lock(&self) -> MutexGuard<'_, FeedState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `change`, and restarts the polls if it has changed the feed's filter.
+    pub(super) fn change_filter<T>(&self, change: impl FnOnce(&mut FeedState) -> T) -> T {
+        let mut state = self.lock();
+        let before = Arc::clone(state.feed.filter());
+        let result = change(&mut state);
+        if !Arc::ptr_eq(&before, state.feed.filter()) {
+            self.filter_changed.notify_one();
+        }
+        result
+    }
+}

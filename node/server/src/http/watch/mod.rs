@@ -1,0 +1,95 @@
+//! `GET /v1/watch`: changes of keys and locks as server-sent events. [`annulus_core::watch`] makes the decisions.
+//!
+//! ```text
+//!  request ─▶ handle ─▶ session: one task for each watch ─▶ events (text) ─▶ response body
+//!                          ▲ woken
+//!                        hub: the member's feed ◀── feeding: polls partitions, saves bookmarks
+//! ```
+//!
+//! # Invariants
+//!
+//! - The access rules are checked again before each batch of events.
+//! - A request with an id does not wait for a leader. An `EventSource` would give up after a 503, but reconnects after an
+//!   `error` event.
+
+mod access;
+mod events;
+mod feeding;
+mod hub;
+mod request;
+mod session;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use annulus_core::changes::WATCH_LEVEL;
+use annulus_core::watch::{ResetReason, Start};
+use annulus_http::response::content;
+use annulus_http::{Connection, Quota, Reservation, Sink};
+use http::Version;
+use http::header::{CONNECTION, HeaderValue};
+use http::request::Parts;
+
+use self::access::Access;
+pub(super) use self::access::id_of_listing;
+pub(super) use self::hub::Hub;
+use self::request::WatchRequest;
+use self::session::Session;
+
+use super::Response;
+use super::caller::Caller;
+use super::edge::Edge;
+use super::gate::Gate;
+use super::problem::{Kind, Problem};
+use crate::router::Router;
+
+/// Maximum number of watches of one HTTP/2 connection. The connection's other streams stay free for requests.
+pub(super) const MAX_PER_CONNECTION: usize = 200;
+
+/// Starts a watch.
+pub(super) async fn handle<R: Router>(
+    edge: &Edge<R>,
+    (gate, connection): (&Rc<Gate>, &Connection),
+    caller: &Caller,
+    parts: &Parts,
+) -> Result<Response, Problem> {
+    let request = WatchRequest::read(edge, parts)?;
+    let access = Access::new(request.filter, caller, Rc::clone(gate), &parts.headers)?;
+    edge.check_level(WATCH_LEVEL, "a watch").await?;
+    let (map, hub) = (edge.map()?, &edge.resources.watches);
+    let places = [
+        take(&gate.watches, "connection", "open another connection")?,
+        take(&hub.open, "member", "use another member, or give the members more memory")?,
+    ];
+    let is_http1 = parts.version < Version::HTTP_2;
+    let remedy = "use HTTP/2, or raise the member's limit on open files";
+    let socket = is_http1.then(|| take(&hub.connections, "member over HTTP/1", remedy)).transpose()?;
+    let start = match request.from {
+        Some((id, scope)) if scope == access.scope() => Start::After(id),
+        Some(_) => Start::Reset(ResetReason::AccessChanged),
+        None if request.current => Start::Reset(ResetReason::Requested),
+        None => Start::At(hub.positions(&*edge.router, &map, access.filter(), request.timeout).await?),
+    };
+    let (sink, body) = Sink::new();
+    let feed = hub.feed(&edge.router, &edge.resources, &map);
+    let (router, resources) = (Rc::clone(&edge.router), Arc::clone(&edge.resources));
+    let session = Session::new((router, resources), feed, access, start, request.progress, sink);
+    tokio::task::spawn_local(session.run(edge.shutdown(), places));
+    let mut response = content("text/event-stream", body);
+    // nginx would otherwise collect the events.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    if let Some(socket) = socket {
+        connection.replace_place(socket);
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response)
+}
+
+fn take(quota: &Quota, scope: &str, remedy: &str) -> Result<Reservation, Problem> {
+    quota.take(1).ok_or_else(|| {
+        let limit = quota.limit();
+        let detail =
+            format!("the limit is {limit} watches for one {scope}; {remedy}, or watch several prefixes at once");
+        Problem::temporary(Kind::TooManyWatches, detail).with("limit", limit)
+    })
+}

@@ -1,0 +1,191 @@
+//! The task of one watch. It runs the core's state machine as fast as the client reads.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_core::map::Map;
+use annulus_core::watch::{Call, Event, EventKind, Next, ResetReason, Start, Watch};
+use annulus_http::{Reservation, Sink};
+use bytes::Bytes;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+
+use super::access::Access;
+use super::events::{Encoder, KEEP_ALIVE, OPENING, reason_name};
+use super::feeding::{STALLED_AFTER_POLLS, TICK};
+use super::hub::{BATCH_BYTES, FeedState, SharedFeed, Sleeper, send};
+
+use crate::http::limits::Resources;
+use crate::http::problem::{Kind, Problem};
+use crate::router::Router;
+
+/// Pause after a failed request.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A watch with its client.
+pub(super) struct Session<R> {
+    router: Rc<R>,
+    resources: Arc<Resources>,
+    subscription: Subscription,
+    access: Access,
+    progress: Duration,
+    sink: Sink,
+    started: Instant,
+    /// The id of the last event that was sent with the current scope.
+    last_id: Bytes,
+}
+
+/// A watch in the feed. Dropping it ends the watch.
+struct Subscription {
+    shared: Arc<SharedFeed>,
+    watch: Watch,
+    wake: Arc<Notify>,
+}
+
+impl Subscription {
+    fn new(shared: Arc<SharedFeed>, map: &Map, access: &Access, start: Start) -> Self {
+        let wake = Arc::new(Notify::new());
+        let watch = shared.change_filter(|FeedState { feed, sleepers, .. }| {
+            let watch = Watch::new(feed, map, Arc::clone(access.filter()), start);
+            let at = watch.subscriber().0;
+            sleepers.resize_with(sleepers.len().max(at + 1), || None);
+            sleepers[at] = Some(Sleeper { wake: Arc::clone(&wake), progress_at: Instant::now() + 2 * TICK });
+            watch
+        });
+        Self { shared, watch, wake }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut state = self.shared.lock();
+        state.sleepers[self.watch.subscriber().0] = None;
+        self.watch.end(&mut state.feed);
+    }
+}
+
+impl<R: Router> Session<R> {
+    pub(super) fn new(
+        (router, resources): (Rc<R>, Arc<Resources>),
+        shared: Arc<SharedFeed>,
+        access: Access,
+        start: Start,
+        progress: Duration,
+        sink: Sink,
+    ) -> Self {
+        let subscription = Subscription::new(shared, &router.map().expect("the handler had a map"), &access, start);
+        Self { router, resources, subscription, access, progress, sink, started: Instant::now(), last_id: Bytes::new() }
+    }
+
+    /// Sends events until the client is gone, the member stops, or the watch can't continue here.
+    pub(super) async fn run(mut self, mut shutdown: watch::Receiver<bool>, _places: [Reservation; 2]) {
+        let sink = self.sink.clone();
+        let serving = async {
+            let problem = tokio::select! {
+                biased;
+                Err(problem) = self.serve() => problem,
+                _ = shutdown.wait_for(|stop| *stop) => stopping(),
+            };
+            sink.send(self.encoder().error(&problem, &self.last_id)).await;
+        };
+        tokio::select! {
+            biased;
+            () = serving => {}
+            () = sink.closed() => {}
+        }
+    }
+
+    async fn serve(&mut self) -> Result<Infallible, Problem> {
+        self.sink.send(OPENING).await;
+        let _ = self.subscription.shared.is_ready.subscribe().wait_for(|is_ready| *is_ready).await;
+        loop {
+            self.sink.ready().await;
+            let mut events = Vec::new();
+            let (next, is_due) = self.step(&mut events)?;
+            if let Next::Call(call) = &next {
+                // Boxed, because an idle watch does not need this memory.
+                Box::pin(self.call(call, &mut events)).await;
+            }
+            if events.is_empty() && is_due {
+                self.sink.send(KEEP_ALIVE).await;
+            }
+            self.send(events).await?;
+            match next {
+                Next::Continue | Next::Call(_) => {}
+                Next::Pause => sleep(PAUSE).await,
+                Next::Idle => self.subscription.wake.notified().await,
+            }
+        }
+    }
+
+    /// Checks that the watch may continue, and collects its events. Also returns whether the client expects an event now.
+    fn step(&mut self, events: &mut Vec<Event>) -> Result<(Next, bool), Problem> {
+        let (now, map) = (Instant::now(), self.router.map().expect("the handler had a map"));
+        if self.access.refresh(&self.resources.security, now)? {
+            let (shared, start) = (Arc::clone(&self.subscription.shared), Start::Reset(ResetReason::AccessChanged));
+            (self.subscription, self.last_id) = (Subscription::new(shared, &map, &self.access, start), Bytes::new());
+        }
+        if self.resources.is_leaving() {
+            return Err(stopping());
+        }
+        let Subscription { shared, watch, .. } = &mut self.subscription;
+        let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
+        // A new watch also gets this time, because its other partitions may work.
+        let patience = self.resources.limits.watches.poll_timeout * STALLED_AFTER_POLLS;
+        if let Some(partition) = stalled.iter().find(|partition| watch.needs(**partition))
+            && now >= self.started + patience
+        {
+            let detail =
+                format!("this member can't reach a leader of {partition}; reconnect, if possible to another member");
+            return Err(Problem::temporary(Kind::NoLeader, detail));
+        }
+        let sleeper = sleepers[watch.subscriber().0].as_mut().expect("the watch has not ended");
+        let is_due = sleeper.progress_at <= now;
+        let next = watch.next(feed, &map, is_due, events);
+        if is_due || !events.is_empty() {
+            // The feed's next tick must not be too late.
+            sleeper.progress_at = now + self.progress - TICK;
+        }
+        Ok((next, is_due))
+    }
+
+    async fn call(&mut self, call: &Call, events: &mut Vec<Event>) {
+        let limits = &self.resources.limits;
+        let largest_value = if self.access.filter().values { limits.max_value_bytes } else { 0 };
+        let _memory = self.resources.watches.replies.take(2 * BATCH_BYTES as usize + largest_value).await;
+        let reply = send(&*self.router, call, limits.watches.poll_timeout).await;
+        let Subscription { shared, watch, .. } = &mut self.subscription;
+        watch.called(&shared.lock().feed, reply, events);
+    }
+
+    async fn send(&mut self, events: Vec<Event>) -> Result<(), Problem> {
+        let Some(last) = events.last().map(|event| event.id.clone()) else { return Ok(()) };
+        let metrics = &self.resources.metrics.watches;
+        metrics.events.inc_by(events.len() as u64);
+        if let EventKind::Reset(reason) = events[0].kind {
+            metrics.count_reset(reason_name(reason));
+        }
+        let parts = self.encoder().parts(&events)?;
+        // The values must not stay in memory while a slow client reads.
+        drop(events);
+        for part in parts {
+            self.sink.send(part).await;
+        }
+        self.last_id = last;
+        Ok(())
+    }
+
+    fn encoder(&self) -> Encoder<'_> {
+        Encoder {
+            values: self.access.filter().values,
+            scope: self.access.scope(),
+            memory: &self.resources.watches.memory,
+        }
+    }
+}
+
+fn stopping() -> Problem {
+    Problem::temporary(Kind::NotReady, "this member is stopping; reconnect to another member")
+}
