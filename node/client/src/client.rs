@@ -23,6 +23,7 @@ use crate::response_memory::ResponseMemory;
 use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply, Transport};
 use crate::txn;
 use crate::verdict::Safety;
+use crate::watch;
 use crate::{
     Condition, DeleteOptions, Error, GetOptions, Item, Page, Pages, Problem, PutOptions, Result, Ring, Scan, Version,
     Written,
@@ -230,11 +231,11 @@ impl Client {
 
     /// Returns one page of keys in order. Use [`Page::cursor`] to get the next page.
     pub async fn scan(&self, scan: &Scan) -> Result<Page> {
-        self.scan_from(scan, None).await
+        Ok(self.scan_from(scan, None).await?.0)
     }
 
-    /// Returns a page that starts at or after `start`.
-    pub(crate) async fn scan_from(&self, scan: &Scan, start: Option<&[u8]>) -> Result<Page> {
+    /// Returns a page that starts at or after `start`, and its id for a watch.
+    pub(crate) async fn scan_from(&self, scan: &Scan, start: Option<&[u8]>) -> Result<(Page, Option<String>)> {
         let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
         let mut path = format!("/v1/kv?prefix={}&values={}", encode(&scan.prefix), scan.values);
         if let Some(limit) = scan.limit {
@@ -253,7 +254,7 @@ impl Client {
             Message { method: Method::GET, path: path_of(path)?, headers: HeaderMap::new(), body: Bytes::new() };
         let reply = self.run(Target::AnyMember, message, Safety::Read, scan.deadline).await?;
         match reply.status {
-            StatusCode::OK => Page::read(&reply.body, scan.values).map_err(|reason| unexpected_read(&reason)),
+            StatusCode::OK => Page::read_with_id(&reply.body, scan.values).map_err(|reason| unexpected_read(&reason)),
             _ => Err(read_refusal(&reply)),
         }
     }
@@ -261,6 +262,11 @@ impl Client {
     /// Iterates over all keys with a prefix, page by page.
     pub fn pages(&self, scan: Scan) -> Pages {
         Pages::new(self.clone(), scan)
+    }
+
+    /// Starts building a watch, which receives every change of some keys or locks.
+    pub fn watch(&self) -> watch::Request {
+        watch::Request::new(self.clone())
     }
 
     /// Reads several keys atomically. Returns the values in the order of `keys`, with `None` for missing keys. The
@@ -311,7 +317,7 @@ impl Client {
 
     /// Returns one page of held locks, sorted by name. Use [`lock::Page::cursor`] to get the next page.
     pub async fn locks(&self, scan: &lock::Scan) -> Result<lock::Page> {
-        lock::page(self, scan).await
+        Ok(lock::page(self, scan).await?.0)
     }
 
     /// Iterates over all held locks with a prefix, page by page.

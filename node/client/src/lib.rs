@@ -13,6 +13,7 @@
 //!
 //! - [`Lock`](lock::Lock) holds and renews a lock until it is dropped. Protect writes with its [`Fence`](lock::Fence).
 //! - [`txn`] reads and changes several keys atomically.
+//! - [`watch`] receives every change of some keys or locks.
 //! - [`Admin`](admin::Admin) changes the members of a store. [`Nodes`](node::Nodes) queries individual nodes.
 //! - [`Sidecar`](sidecar::Sidecar) serves the store on localhost, for applications without a client library.
 //!
@@ -72,6 +73,7 @@ pub mod txn;
 #[cfg(not(feature = "sidecar"))]
 mod uncounted;
 mod verdict;
+pub mod watch;
 mod wire;
 
 #[cfg(feature = "admin")]

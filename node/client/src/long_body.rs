@@ -65,6 +65,11 @@ impl<B> LongBody<B> {
         Self { body, member, unwritten, slot: None }
     }
 
+    /// Returns the body and its member, for a caller that limits its memory itself.
+    pub(crate) fn into_parts(self) -> (B, Authority) {
+        (self.body, self.member)
+    }
+
     /// Holds the request's slot until the member has sent the whole body.
     pub(crate) fn keep(self, slot: Reservation) -> Self {
         Self { slot: Some(slot), ..self }

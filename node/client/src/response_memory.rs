@@ -14,7 +14,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 
 use crate::Error;
-use crate::long_body::{LONG_BODY_BYTES, LongBody};
+use crate::long_body::{LONG_BODY_BYTES, LongBody, READ_BUFFER_BYTES};
 
 /// Memory for the responses to a call.
 #[derive(Debug, Clone)]
@@ -43,6 +43,28 @@ pub(crate) enum ReadError<E> {
     Broken(E),
 }
 
+/// The memory for a buffer whose size changes: the incomplete event of a watch.
+#[derive(Debug)]
+pub(crate) struct GrowingBuffer {
+    memory: ResponseMemory,
+    reservation: Option<Reservation>,
+}
+
+impl GrowingBuffer {
+    /// Reserves memory for a buffer of this length. A small one needs none.
+    pub(crate) fn resize(&mut self, length: usize) -> Result<(), MemoryLimit> {
+        self.reservation = None;
+        if length > self.memory.max_bytes {
+            return Err(MemoryLimit::TooLong(self.memory.max_bytes));
+        }
+        if length > READ_BUFFER_BYTES {
+            // The buffer doubles when it is full.
+            self.reservation = self.memory.reserve((2 * length).min(self.memory.max_bytes))?;
+        }
+        Ok(())
+    }
+}
+
 impl MemoryLimit {
     /// Converts this into the error of a read-only call.
     pub(crate) fn error(self, attempts: u32) -> Error {
@@ -67,6 +89,11 @@ impl ResponseMemory {
     /// Enables streaming of large responses.
     pub(crate) fn streaming(self) -> Self {
         Self { allows_streaming: true, ..self }
+    }
+
+    /// Applies these limits to a buffer.
+    pub(crate) fn growing_buffer(self) -> GrowingBuffer {
+        GrowingBuffer { memory: self, reservation: None }
     }
 
     /// Returns whether to stream this body. Members send the length of all bodies except large ones.

@@ -52,11 +52,12 @@ pub struct Pages {
     scan: Option<Scan>,
     /// The first key of the first page.
     start: Option<Bytes>,
+    watch_id: Option<String>,
 }
 
 impl Pages {
     pub(crate) fn new(client: Client, scan: Scan) -> Self {
-        Self { client, scan: Some(scan), start: None }
+        Self { client, scan: Some(scan), start: None, watch_id: None }
     }
 
     /// Starts with this key, or the next one if it does not exist.
@@ -64,10 +65,17 @@ impl Pages {
         Self { start: Some(Bytes::copy_from_slice(key.as_ref())), ..self }
     }
 
+    /// Returns the id from which a [watch](crate::watch::Request::after) receives every change after the first page. `None` before
+    /// that page, and while members of an older release run.
+    pub fn watch_id(&self) -> Option<&str> {
+        self.watch_id.as_deref()
+    }
+
     /// Fetches the next page, or returns `None` after the last. After an error, the next call retries the same page.
     pub async fn next(&mut self) -> Result<Option<Page>> {
         let Some(scan) = &mut self.scan else { return Ok(None) };
-        let page = self.client.scan_from(scan, self.start.as_deref()).await?;
+        let (page, id) = self.client.scan_from(scan, self.start.as_deref()).await?;
+        self.watch_id = self.watch_id.take().or(id);
         match &page.cursor {
             Some(cursor) => scan.cursor = Some(cursor.clone()),
             None => self.scan = None,
@@ -81,6 +89,7 @@ struct WirePage {
     items: Vec<WireEntry>,
     #[serde(default)]
     cursor: Option<String>,
+    id: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -94,8 +103,8 @@ struct WireEntry {
 }
 
 impl Page {
-    /// Parses a page. If `values` is set, every key must have a value.
-    pub(crate) fn read(body: &[u8], values: bool) -> std::result::Result<Self, String> {
+    /// Parses a page and its id. If `values` is set, every key must have a value.
+    pub(crate) fn read_with_id(body: &[u8], values: bool) -> std::result::Result<(Self, Option<String>), String> {
         let wire: WirePage = serde_json::from_slice(body).map_err(|error| format!("not a page of keys: {error}"))?;
         let entry = |wire: WireEntry| {
             let key = text::read(wire.key, wire.key_base64).ok_or("a key is missing or invalid")?;
@@ -108,7 +117,7 @@ impl Page {
             Ok(Entry { key: Bytes::from(key), version: Version(wire.version), value, ttl })
         };
         let entries = wire.items.into_iter().map(entry).collect::<std::result::Result<_, _>>()?;
-        Ok(Self { entries, cursor: wire.cursor })
+        Ok((Self { entries, cursor: wire.cursor }, wire.id))
     }
 }
 
@@ -119,11 +128,11 @@ mod tests {
     #[test]
     fn parses_text_and_binary_entries() {
         let body = br#"{"items":[{"key":"a","version":3,"value":"x","ttl_ms":1500},{"key_base64":"/w==","version":4,"value_base64":"/wA="}],"cursor":"c"}"#;
-        let page = Page::read(body, true).unwrap();
+        let (page, _) = Page::read_with_id(body, true).unwrap();
         assert_eq!(page.cursor.as_deref(), Some("c"));
         assert_eq!((&page.entries[1].key[..], page.entries[1].value.as_deref()), (&[0xff][..], Some(&[0xff, 0][..])));
         assert_eq!([0, 1].map(|at: usize| page.entries[at].ttl), [Some(Duration::from_millis(1500)), None]);
-        assert!(Page::read(br#"{"items":[{"key":"a","version":3}],"cursor":null}"#, true).is_err());
-        assert!(Page::read(br#"{"items":[{"key":"a","version":3}]}"#, false).unwrap().cursor.is_none());
+        assert!(Page::read_with_id(br#"{"items":[{"key":"a","version":3}],"cursor":null}"#, true).is_err());
+        assert!(Page::read_with_id(br#"{"items":[{"key":"a","version":3}]}"#, false).unwrap().0.cursor.is_none());
     }
 }

@@ -130,6 +130,10 @@ impl<B> Download<B> {
     pub(crate) fn new(body: B, longest_pause: Duration) -> Self {
         Self { body, longest_pause, received: 0, timer: None }
     }
+
+    pub(crate) fn with_longest_pause(self, longest_pause: Duration) -> Self {
+        Self { longest_pause, ..self }
+    }
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Body for Download<B> {

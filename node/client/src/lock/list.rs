@@ -92,17 +92,24 @@ pub struct Pages {
     client: Client,
     /// The next page; `None` after the last.
     scan: Option<Scan>,
+    watch_id: Option<String>,
 }
 
 impl Pages {
     pub(crate) fn new(client: Client, scan: Scan) -> Self {
-        Self { client, scan: Some(scan) }
+        Self { client, scan: Some(scan), watch_id: None }
+    }
+
+    /// Like [`crate::Pages::watch_id`].
+    pub fn watch_id(&self) -> Option<&str> {
+        self.watch_id.as_deref()
     }
 
     /// Fetches the next page, or returns `None` after the last. After an error, the next call retries the same page.
     pub async fn next(&mut self) -> Result<Option<Page>> {
         let Some(scan) = &mut self.scan else { return Ok(None) };
-        let page = self.client.locks(scan).await?;
+        let (page, id) = page(&self.client, scan).await?;
+        self.watch_id = self.watch_id.take().or(id);
         match &page.cursor {
             Some(cursor) => scan.cursor = Some(cursor.clone()),
             None => self.scan = None,
@@ -123,7 +130,8 @@ pub(crate) async fn view(client: &Client, name: &[u8]) -> Result<Option<View>> {
     }
 }
 
-pub(crate) async fn page(client: &Client, scan: &Scan) -> Result<Page> {
+/// Returns a page, and its id for a watch.
+pub(crate) async fn page(client: &Client, scan: &Scan) -> Result<(Page, Option<String>)> {
     let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
     let mut path = format!("/v1/locks?prefix={}", encode(&scan.prefix));
     if let Some(limit) = scan.limit {
@@ -134,7 +142,7 @@ pub(crate) async fn page(client: &Client, scan: &Scan) -> Result<Page> {
     }
     let reply = client.run(Target::AnyMember, get(path_of(path)?), Safety::Read, scan.deadline).await?;
     match reply.status {
-        StatusCode::OK => Page::read(&reply.body).map_err(|reason| unexpected_read(&reason)),
+        StatusCode::OK => Page::read_with_id(&reply.body).map_err(|reason| unexpected_read(&reason)),
         _ => Err(read_refusal(&reply)),
     }
 }
@@ -148,6 +156,7 @@ struct WirePage {
     items: Vec<WireView>,
     #[serde(default)]
     cursor: Option<String>,
+    id: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -182,10 +191,10 @@ struct WirePlace {
 }
 
 impl Page {
-    fn read(body: &[u8]) -> std::result::Result<Self, String> {
+    fn read_with_id(body: &[u8]) -> std::result::Result<(Self, Option<String>), String> {
         let wire: WirePage = serde_json::from_slice(body).map_err(|error| format!("not a page of locks: {error}"))?;
         let locks = wire.items.into_iter().map(View::try_from).collect::<std::result::Result<_, _>>()?;
-        Ok(Self { locks, cursor: wire.cursor })
+        Ok((Self { locks, cursor: wire.cursor }, wire.id))
     }
 }
 

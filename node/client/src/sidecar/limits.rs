@@ -33,6 +33,8 @@ pub(super) struct Limits {
     pub(super) lists: usize,
     /// Maximum number of requests that wait for locks.
     pub(super) lock_waits: usize,
+    /// Maximum number of watches.
+    pub(super) watches: usize,
     /// Total memory for request and response bodies.
     pub(super) bytes: usize,
     /// Timeout for receiving a request body.
@@ -50,6 +52,7 @@ impl Default for Limits {
             in_flight: 512,
             lists: 16,
             lock_waits: 512,
+            watches: 256,
             bytes: default_memory(),
             body_timeout: Duration::from_secs(30),
             timeouts: Timeouts {
@@ -78,7 +81,8 @@ impl Limits {
         }
         let in_flight = self.in_flight.min(half / 2).max(1);
         let lock_waits = self.lock_waits.min(half / 2).max(1);
-        Self { connections, in_flight, lock_waits, ..self }
+        let watches = self.watches.min(half / 2).max(1);
+        Self { connections, in_flight, lock_waits, watches, ..self }
     }
 }
 
@@ -91,6 +95,7 @@ pub(super) struct Resources {
     pub(super) in_flight: Quota,
     pub(super) lists: Quota,
     pub(super) lock_waits: Quota,
+    pub(super) watches: Quota,
     pub(super) memory: Memory,
 }
 
@@ -103,6 +108,7 @@ impl Resources {
             in_flight: quota(limits.in_flight),
             lists: quota(limits.lists),
             lock_waits: quota(limits.lock_waits),
+            watches: quota(limits.watches),
             memory: Memory { quota: quota(limits.bytes), server: SERVER },
             limits,
         }
@@ -124,6 +130,15 @@ impl Resources {
     /// Reserves a slot for a request that waits for a lock.
     pub(super) fn admit_wait(&self) -> Result<Reservation, Problem> {
         take(&self.lock_waits, self.limits.lock_waits, "requests waiting for locks")
+    }
+
+    /// Reserves a slot for a watch.
+    pub(super) fn admit_watch(&self) -> Result<Reservation, Problem> {
+        self.watches.take(1).ok_or_else(|| {
+            let limit = self.limits.watches;
+            let detail = format!("the limit is {limit} watches for one sidecar; watch several prefixes at once");
+            Problem::temporary(Kind::TooManyWatches, detail).with("limit", limit)
+        })
     }
 
     /// Returns the memory limit for one response, charged to the shared quota.

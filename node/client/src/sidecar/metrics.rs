@@ -53,6 +53,7 @@ struct Sampled {
     in_flight: Gauge<i64, AtomicI64>,
     lock_waits: Gauge<i64, AtomicI64>,
     connections: Gauge<i64, AtomicI64>,
+    watches: Gauge<i64, AtomicI64>,
     locks: Gauge<i64, AtomicI64>,
     lost: Counter<u64, AtomicU64>,
     retries: Counter<u64, AtomicU64>,
@@ -64,6 +65,7 @@ pub(super) struct Counts {
     pub(super) in_flight: usize,
     pub(super) lock_waits: usize,
     pub(super) connections: usize,
+    pub(super) watches: usize,
     pub(super) locks: usize,
     pub(super) lost: u64,
     pub(super) retries: u64,
@@ -83,6 +85,7 @@ impl Metrics {
         registry.register("in_flight", "Requests in flight to the store", sampled.in_flight.clone());
         registry.register("lock_waits", "Requests waiting for a lock", sampled.lock_waits.clone());
         registry.register("connections", "Open connections from the application", sampled.connections.clone());
+        registry.register("watches_open", "Open watches", sampled.watches.clone());
         registry.register("connections_refused", "Connections rejected at the limit", connections_refused.clone());
         registry.register("retries", "Retries of requests to the store", sampled.retries.clone());
         registry.register("locks_held", "Locks currently held", sampled.locks.clone());
@@ -124,6 +127,7 @@ impl Metrics {
         gauge(&self.sampled.in_flight, counts.in_flight);
         gauge(&self.sampled.lock_waits, counts.lock_waits);
         gauge(&self.sampled.connections, counts.connections);
+        gauge(&self.sampled.watches, counts.watches);
         gauge(&self.sampled.locks, counts.locks);
         self.sampled.lost.inner().store(counts.lost, Ordering::Relaxed);
         self.sampled.retries.inner().store(counts.retries, Ordering::Relaxed);

@@ -64,6 +64,7 @@ mod problem;
 mod query;
 mod relay;
 mod txn;
+mod watch;
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -75,7 +76,7 @@ use annulus_http::Listener;
 use annulus_http::route::Port;
 use annulus_net::open_files;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::watch;
+use tokio::sync;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -192,7 +193,7 @@ impl Sidecar {
     ///
     /// Also stops if the endpoints now belong to a different store. The caller should then restart the sidecar.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Ended {
-        let (stop_sender, stop_receiver) = watch::channel(false);
+        let (stop_sender, stop_receiver) = sync::watch::channel(false);
         let mut serving = JoinSet::new();
         for (listener, port) in self.ports {
             serving.spawn(edge::serve(listener, port, Arc::clone(&self.edge), stop_receiver.clone()));

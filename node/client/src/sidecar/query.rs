@@ -44,7 +44,11 @@ pub(super) fn without(query: Option<&str>, name: &str) -> String {
 
 /// Parses the `timeout` parameter. Returns `None` unless it is valid for a member (1 ms to 1 minute).
 pub(super) fn timeout(query: Option<&str>) -> Option<Duration> {
-    let text = parameter(query, "timeout")?;
+    duration(parameter(query, "timeout")?)
+}
+
+/// Parses a duration from 1 ms to 1 minute.
+pub(super) fn duration(text: &str) -> Option<Duration> {
     let digits = text.find(|sign: char| !sign.is_ascii_digit())?;
     let number: u64 = text[..digits].parse().ok()?;
     let unit_ms = match &text[digits..] {

@@ -1,0 +1,127 @@
+//! Serves a watch to the application. The sidecar reconnects to the store by itself, so the application's connection stays open.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use annulus_http::response::{Response, content};
+use annulus_http::{Reservation, Sink};
+use bytes::Bytes;
+use http::header::HeaderValue;
+use http::request::Parts;
+use http::uri::PathAndQuery;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::edge::Edge;
+use super::problem::{Kind, Problem};
+use super::{query, relay};
+use crate::long_body::READ_BUFFER_BYTES;
+use crate::options::ttl_text;
+use crate::watch::reader::{LAST_EVENT_ID, OpenError, PROGRESS, Reader};
+
+/// The start of a stream: the delay in milliseconds after which an `EventSource` reconnects.
+const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
+/// A comment, which shows that the sidecar is alive while the store is unavailable.
+const KEEP_ALIVE: Bytes = Bytes::from_static(b":\n\n");
+/// The shortest interval of progress events that members accept.
+const MIN_PROGRESS: Duration = Duration::from_secs(1);
+
+/// Handles `GET /v1/watch`.
+pub(super) async fn start(edge: &Edge, parts: Parts) -> Result<Response, Problem> {
+    let slot = edge.resources.admit_watch()?;
+    let time = relay::time(edge, parts.uri.query());
+    let (path, progress) = upstream_path(parts.uri.path(), parts.uri.query());
+    let path = PathAndQuery::try_from(path).map_err(|_| Problem::new(Kind::HeadTooLarge, "the query is too long"))?;
+    let has_start = query::parameter(parts.uri.query(), "from").is_some();
+    let mut headers = relay::message(parts, Bytes::new())?.headers;
+
+    let last_id = headers.remove(LAST_EVENT_ID).filter(|id| !id.is_empty());
+    let reader = Reader::new(edge.client.clone(), path, headers, last_id, edge.resources.response_memory());
+    let reader = match reader.with_start_in_path(has_start).open(time).await {
+        Ok(reader) => reader,
+        Err(OpenError::Rejected(reply)) => return Ok(relay::response(*reply)),
+        Err(OpenError::Failed(error)) => return Err(error.into()),
+    };
+    let (sink, body) = Sink::new();
+    tokio::spawn(run(reader, sink, progress, edge.stopping(), slot));
+    let mut response = content("text/event-stream", body);
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    Ok(response)
+}
+
+/// Returns the request for members, and its interval of progress events. The sidecar needs frequent events to notice a frozen
+/// member. Invalid parameters are left for the member to reject.
+fn upstream_path(path: &str, query: Option<&str>) -> (String, Duration) {
+    let mut others = query::without(query, if query::is_timed(query) { "timeout" } else { "" });
+    let progress = match query::parameter(query, "progress").map(query::duration) {
+        None => PROGRESS,
+        Some(Some(progress)) if progress >= MIN_PROGRESS => progress.min(PROGRESS),
+        Some(_) => return (format!("{path}{others}"), PROGRESS),
+    };
+    others = query::without(others.strip_prefix('?'), "progress");
+    let sign = if others.is_empty() { '?' } else { '&' };
+    (format!("{path}{others}{sign}progress={}", ttl_text(progress)), progress)
+}
+
+/// Forwards events until the application is gone, the sidecar stops, or an error is permanent.
+async fn run(
+    mut reader: Reader,
+    sink: Sink,
+    progress: Duration,
+    mut stopping: watch::Receiver<bool>,
+    _slot: Reservation,
+) {
+    let serving = async {
+        let stopped = async { drop(stopping.wait_for(|stop| *stop).await) };
+        let problem = tokio::select! {
+            problem = forward(&mut reader, &sink, progress) => problem,
+            () = stopped => Problem::temporary(Kind::NotReady, "the sidecar is stopping; reconnect with the last id"),
+        };
+        sink.send([b"event: error\ndata: ", &problem.to_json()[..], b"\n\n"].concat().into()).await;
+    };
+    tokio::select! {
+        () = serving => {}
+        () = sink.closed() => {}
+    }
+}
+
+async fn forward(reader: &mut Reader, sink: &Sink, progress: Duration) -> Problem {
+    sink.send(OPENING).await;
+    loop {
+        // The previous event keeps its memory until it is written.
+        sink.ready().await;
+        let block = {
+            let mut next = pin!(reader.next());
+            loop {
+                match timeout(progress, &mut next).await {
+                    Ok(Ok(block)) => break block,
+                    Ok(Err(error)) => return error.into(),
+                    Err(_) => sink.send(KEEP_ALIVE).await,
+                }
+            }
+        };
+        if block.0.len() >= READ_BUFFER_BYTES {
+            sink.send(block.0).await;
+            continue;
+        }
+        let mut text = block.0.to_vec();
+        while let Some(block) = reader.next_buffered() {
+            text.extend_from_slice(&block.0);
+        }
+        sink.send(text.into()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_frequent_progress_and_leaves_invalid_parameters() {
+        let path = |query| upstream_path("/v1/watch", query).0;
+        assert_eq!(path(None), "/v1/watch?progress=2s");
+        assert_eq!(path(Some("prefix=a&timeout=3s&progress=1m")), "/v1/watch?prefix=a&progress=2s");
+        assert_eq!(path(Some("progress=1s")), "/v1/watch?progress=1s");
+        assert_eq!(path(Some("progress=5ms&timeout=x")), "/v1/watch?progress=5ms&timeout=x");
+    }
+}
