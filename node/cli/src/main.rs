@@ -49,6 +49,7 @@ mod staged_file;
 mod status;
 mod troubleshooting;
 mod txn;
+mod watch;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -81,6 +82,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Get(get) => block_on(data::get(get)),
         Command::Delete(delete) => block_on(data::delete(delete)),
         Command::Scan(scan) => block_on(data::scan(scan)),
+        Command::Watch(watch) => block_on(watch::run(watch)),
         Command::Touch(touch) => block_on(bulk::touch(touch)),
         Command::Export(export) => block_on(export::export(export)),
         Command::Import(import) => block_on(import::import(import)),

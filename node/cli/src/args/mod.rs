@@ -9,6 +9,7 @@ mod members;
 mod run;
 mod security;
 mod txn;
+mod watch;
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ pub(crate) use security::{
     Tokens,
 };
 pub(crate) use txn::{KeyValue, Steps, Txn, Txns};
+pub(crate) use watch::Watch;
 
 use crate::exit::Failure;
 use crate::input;
@@ -102,7 +104,7 @@ impl Cli {
 }
 
 /// Command names of other stores and shells, each with the command to suggest.
-const COMMAND_SUGGESTIONS: [(&str, &str); 9] = [
+const COMMAND_SUGGESTIONS: [(&str, &str); 10] = [
     ("set", "put"),
     ("list", "scan"),
     ("ls", "scan"),
@@ -110,6 +112,7 @@ const COMMAND_SUGGESTIONS: [(&str, &str); 9] = [
     ("del", "delete"),
     ("rm", "delete"),
     ("expire", "touch"),
+    ("subscribe", "watch"),
     ("dump", "export"),
     ("restore", "import"),
 ];
@@ -181,6 +184,8 @@ pub(crate) enum Command {
     Delete(Delete),
     /// List keys in order
     Scan(Scan),
+    /// Print each change of keys or locks, or run a command for it
+    Watch(Watch),
     /// Change when keys expire, without changing their values
     Touch(Touch),
     /// Export keys, values and remaining TTLs as JSON lines
@@ -286,6 +291,17 @@ impl Connect {
     /// Builds a client without that notice, for commands that report their own progress.
     pub(crate) fn silent_client(&self) -> Result<Client, Failure> {
         Ok(self.builder().build()?)
+    }
+
+    /// Makes a child process use the same store and credentials.
+    pub(crate) fn pass_to(&self, command: &mut tokio::process::Command) {
+        command.env("ANNULUS_ENDPOINT", self.endpoint.join(","));
+        for (name, path) in self.credentials.environment() {
+            match path {
+                Some(path) => command.env(name, path),
+                None => command.env_remove(name),
+            };
+        }
     }
 
     pub(crate) fn builder(&self) -> Builder {

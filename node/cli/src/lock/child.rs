@@ -53,13 +53,7 @@ impl Running {
             .env("ANNULUS_TOKEN", lock.token().to_string());
         command.env("ANNULUS_FENCE", lock.fence().to_string());
         // The command must use the store that holds the lock.
-        command.env("ANNULUS_ENDPOINT", arguments.connect.endpoint.join(","));
-        for (name, path) in arguments.connect.credentials.environment() {
-            match path {
-                Some(path) => command.env(name, path),
-                None => command.env_remove(name),
-            };
-        }
+        arguments.connect.pass_to(&mut command);
         if !arguments.foreground {
             command.process_group(0);
             // A background process group that reads from the terminal is silently stopped.

@@ -1,0 +1,149 @@
+//! `annulus watch`: prints the changes of keys and locks, and runs a command for each.
+
+use std::ffi::OsStr;
+use std::io::{self, Write};
+use std::process::Stdio;
+
+use annulus_client::Entry;
+use annulus_client::lock::Mode;
+use annulus_client::watch::{Event, Holder, Kind, Request};
+use serde_json::{Map, Value, json};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use crate::args::{Connect, Watch};
+use crate::data::{insert_ttl, print_status};
+use crate::exit::Failure;
+use crate::input;
+use crate::output::{self, Format, escape_line, insert_bytes};
+
+/// Runs `annulus watch`.
+pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
+    let until = arguments.until.as_deref().map(input::name);
+    let mut watch = request(&arguments)?.start().await?;
+    print_status(&arguments.write, "watching; press Ctrl-C to stop");
+    let (mut is_first, mut is_in_reset) = (true, false);
+    loop {
+        let event = watch.next().await?;
+        let (name, key) = name_and_key(&event.kind);
+        let is_progress = event.kind == Kind::Progress;
+        let is_reported = !is_progress || is_in_reset;
+        is_in_reset = matches!(event.kind, Kind::Reset { .. }) || is_in_reset && !is_progress;
+        match arguments.write.output {
+            Format::Text if is_reported => writeln!(io::stdout().lock(), "{}", text(&event.kind, arguments.values))?,
+            Format::Json if is_reported || is_first => {
+                writeln!(io::stdout().lock(), "{}", object(&event, arguments.values))?
+            }
+            Format::Text | Format::Json => {}
+        }
+        is_first = false;
+        if let Some(command) = arguments.exec.as_deref().filter(|_| is_reported) {
+            execute(command, name, &event, &arguments.connect).await?;
+        }
+        if key.is_some() && key == until.as_deref() {
+            return Ok(());
+        }
+    }
+}
+
+fn request(arguments: &Watch) -> Result<Request, Failure> {
+    let values = arguments.values || arguments.exec.is_some();
+    let mut request = arguments.connect.client()?.watch().values(values).current(arguments.current);
+    request = arguments.prefixes.iter().fold(request, |request, prefix| request.prefix(input::name(prefix)));
+    request = arguments.keys.iter().chain(&arguments.until).fold(request, |request, key| request.key(input::name(key)));
+    request = arguments.locks.iter().fold(request, |request, name| request.lock(input::name(name)));
+    Ok(arguments.from.iter().fold(request, Request::after))
+}
+
+/// Returns the name of an event, and the key of a put or delete.
+fn name_and_key(kind: &Kind) -> (&'static str, Option<&[u8]>) {
+    match kind {
+        Kind::Put(Entry { key, .. }) => ("put", Some(key)),
+        Kind::Delete { key, .. } => ("delete", Some(key)),
+        Kind::Lock { .. } => ("lock", None),
+        Kind::Reset { .. } => ("reset", None),
+        _ => ("progress", None),
+    }
+}
+
+fn text(kind: &Kind, values: bool) -> String {
+    let (name, key) = name_and_key(kind);
+    let mut fields: Vec<String> = [name.to_owned()].into_iter().chain(key.map(output::name)).collect();
+    match kind {
+        Kind::Put(entry) if values => fields.extend(entry.value.as_deref().map(escape_line)),
+        Kind::Delete { is_expired: true, .. } => fields.push("expired".to_owned()),
+        Kind::Lock { name, holders, .. } => {
+            fields.push(output::name(name));
+            fields.extend(holders.iter().map(|holder| format!("{}={}", escape_line(&holder.owner), holder.token)));
+        }
+        Kind::Reset { reason, .. } => fields.push(escape_line(reason.as_bytes())),
+        _ => {}
+    }
+    fields.join("\t")
+}
+
+/// Returns an event with the field names of the HTTP API.
+fn object(event: &Event, values: bool) -> Value {
+    let (name, key) = name_and_key(&event.kind);
+    let mut object = Map::from_iter([("event".to_owned(), json!(name)), ("id".to_owned(), json!(event.id))]);
+    key.inspect(|key| insert_bytes(&mut object, "key", key));
+    let fields = match &event.kind {
+        Kind::Put(Entry { version, value, ttl, .. }) => {
+            insert_ttl(&mut object, *ttl);
+            value.as_ref().filter(|_| values).inspect(|value| insert_bytes(&mut object, "value", value));
+            vec![("version", json!(version.0))]
+        }
+        Kind::Delete { version, is_expired, .. } => vec![("version", json!(version.0)), ("expired", json!(is_expired))],
+        Kind::Lock { name, holders, .. } => {
+            insert_bytes(&mut object, "name", name);
+            vec![("holders", holders.iter().map(holder).collect())]
+        }
+        Kind::Reset { reason, .. } => vec![("reason", json!(reason))],
+        _ => Vec::new(),
+    };
+    object.extend(fields.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    Value::Object(object)
+}
+
+fn holder(holder: &Holder) -> Value {
+    let mode = if holder.mode == Mode::Shared { "shared" } else { "exclusive" };
+    let mut object = Map::from_iter([("token".to_owned(), json!(holder.token)), ("mode".to_owned(), json!(mode))]);
+    insert_bytes(&mut object, "owner", &holder.owner);
+    insert_bytes(&mut object, "description", &holder.description);
+    Value::Object(object)
+}
+
+/// Runs the command of `--exec`, and waits for it. Data of the store reaches it only in variables and on stdin.
+async fn execute(script: &OsStr, name: &str, event: &Event, connect: &Connect) -> Result<(), Failure> {
+    let (key, lock, version, value) = match &event.kind {
+        Kind::Put(Entry { key, version, value, .. }) => (Some(key), None, Some(version), value.as_deref()),
+        Kind::Delete { key, version, .. } => (Some(key), None, Some(version), None),
+        Kind::Lock { name, .. } => (None, Some(name), None, None),
+        _ => (None, None, None, None),
+    };
+    let mut command = Command::new("sh");
+    command.arg("-c").arg(script).stdin(Stdio::piped());
+    command.env("ANNULUS_EVENT", name).env("ANNULUS_EVENT_ID", &event.id);
+    command.env("ANNULUS_KEY", key.map(|key| output::name(key)).unwrap_or_default());
+    command.env("ANNULUS_VERSION", version.map(ToString::to_string).unwrap_or_default());
+    // Under `annulus lock`, the variable already names the held lock.
+    command.envs(lock.map(|lock| ("ANNULUS_LOCK", output::name(lock))));
+    connect.pass_to(&mut command);
+    let failed = |error| Failure::system("the command of --exec can't be run", &error);
+    let mut child = command.spawn().map_err(failed)?;
+    let mut stdin = child.stdin.take().expect("stdin is piped");
+    let writing = async move {
+        // The command need not read the value.
+        let _ = stdin.write_all(value.unwrap_or_default()).await;
+        drop(stdin);
+        std::future::pending().await
+    };
+    let status = tokio::select! {
+        status = child.wait() => status.map_err(failed)?,
+        status = writing => status,
+    };
+    if !status.success() {
+        eprintln!("annulus: the command of --exec failed for a `{name}` event ({status}); the watch continues");
+    }
+    Ok(())
+}
