@@ -101,6 +101,7 @@ fn the_same_seed_gives_the_same_trace() {
         (8, Profile::Locks),
         (9, Profile::Transactions),
         (10, Profile::Releases),
+        (11, Profile::Watches),
     ];
     for (seed, profile) in twice {
         let (first, second) = (run(seed, profile), run(seed, profile));
@@ -292,6 +293,41 @@ fn a_finish_applied_twice_is_caught() {
 #[test]
 fn a_format_level_that_rises_too_early_is_caught() {
     is_caught(Bug::LevelRisesTooEarly, Profile::Releases);
+}
+
+#[test]
+fn a_change_that_a_leader_change_loses_is_caught() {
+    is_caught(Bug::ChangeLostInLeaderChange, Profile::Watches);
+}
+
+#[test]
+fn a_change_sent_twice_after_a_reconnect_is_caught() {
+    is_caught(Bug::ChangeSentTwiceAfterReconnect, Profile::Watches);
+}
+
+#[test]
+fn a_change_sent_before_its_commit_is_caught() {
+    is_caught(Bug::ChangeSentBeforeCommit, Profile::Watches);
+}
+
+#[test]
+fn a_delete_that_a_reset_misses_is_caught() {
+    is_caught(Bug::ResetMissesDelete, Profile::Watches);
+}
+
+#[test]
+fn an_accepted_id_of_another_store_is_caught() {
+    is_caught(Bug::IdOfOtherStoreAccepted, Profile::Watches);
+}
+
+#[test]
+fn a_watch_that_ignores_skipped_changes_is_caught() {
+    is_caught(Bug::SkippedChangesIgnored, Profile::Watches);
+}
+
+#[test]
+fn an_event_that_a_read_would_not_show_is_caught() {
+    is_caught(Bug::FollowerAppliesFirst, Profile::Watches);
 }
 
 #[test]

@@ -383,6 +383,7 @@ impl Client {
             Reply::Txn(_) | Reply::Many(_) | Reply::KnownTxn(_) | Reply::Txns(_) => {
                 return Err(RunError::BadResponse("a key-value client received a transaction response"));
             }
+            Reply::Watch(_) => return Err(RunError::BadResponse("a key-value client received a watch response")),
             Reply::Map(_)
             | Reply::Changed(_)
             | Reply::Plan(_)

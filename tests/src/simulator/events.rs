@@ -10,6 +10,8 @@ use bytes::Bytes;
 use super::admin::{AdminRequest, AdminResponse};
 use super::faults::FaultEvent;
 use super::txns::runner::{RunnerEvent, TxnRequest};
+use super::watches::serving::ServingEvent;
+use super::watches::watcher::WatcherEvent;
 
 /// An event in the simulation.
 #[derive(Debug)]
@@ -24,6 +26,10 @@ pub enum Event {
     Client {
         client: usize,
         what: ClientEvent,
+    },
+    Watcher {
+        watcher: usize,
+        what: WatcherEvent,
     },
     /// A response for the operator.
     Admin {
@@ -77,6 +83,7 @@ pub enum NodeEvent {
         attempt: u64,
     },
     Admin(AdminRequest),
+    Serving(ServingEvent),
 }
 
 /// A client's request on its way to a member.

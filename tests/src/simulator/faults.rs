@@ -81,6 +81,10 @@ pub enum Fault {
     LeasesExtended,
     /// A write with a token that is not the newest was refused.
     StaleFenceRefused,
+    /// A watch continued on a new connection without a reset.
+    WatchResumed,
+    /// A watch sent the current state.
+    WatchReset,
     /// A transaction committed in several partitions.
     TxnAcrossPartitions,
     /// A transaction committed in a single partition.
@@ -125,7 +129,7 @@ pub enum Fault {
 }
 
 /// All variants of [`Fault`].
-pub const ALL: [Fault; 60] = [
+pub const ALL: [Fault; 62] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
     Fault::CrashOfAll,
@@ -165,6 +169,8 @@ pub const ALL: [Fault; 60] = [
     Fault::LeaseOver,
     Fault::LeasesExtended,
     Fault::StaleFenceRefused,
+    Fault::WatchResumed,
+    Fault::WatchReset,
     Fault::TxnAcrossPartitions,
     Fault::TxnAlone,
     Fault::TxnWaited,

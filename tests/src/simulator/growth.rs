@@ -178,7 +178,12 @@ impl<'a> Store<'a> {
                 }
             },
             Event::Client { client, what: ClientEvent::Next } => self.send_request(client),
-            Event::Client { .. } | Event::Admin { .. } | Event::Fault(_) | Event::Probe | Event::Phase => {}
+            Event::Client { .. }
+            | Event::Admin { .. }
+            | Event::Watcher { .. }
+            | Event::Fault(_)
+            | Event::Probe
+            | Event::Phase => {}
         }
         Ok(())
     }

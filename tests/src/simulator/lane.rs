@@ -11,7 +11,7 @@
 //! These steps take no time. The member calls `*_done` after a simulated delay, so a crash before that loses the work.
 //! The order of steps is the same as in `annulus_node::runtime`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use annulus_core::time::Instant;
 use annulus_storage::{
     self as storage, Checkpointed, Checkpointer, Disk, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Wal,
 };
+use bytes::Bytes;
 
 /// Maximum number of rounds that are not yet durable. At this limit, the lane accepts no inputs.
 const ROUNDS_IN_FLIGHT: usize = 64;
@@ -83,6 +84,9 @@ pub struct LaneThreads {
     drained_at: Instant,
     drained_before_tick: Instant,
     extensions: u64,
+    /// If set, the index up to which the applied entries of each partition were collected.
+    collected: Option<BTreeMap<GroupId, u64>>,
+    applied_entries: Vec<(GroupId, u64, Bytes)>,
 }
 
 enum InboxMessage {
@@ -163,6 +167,8 @@ impl LaneThreads {
             drained_at: now,
             drained_before_tick: now,
             extensions: 0,
+            collected: None,
+            applied_entries: Vec::new(),
         }
     }
 
@@ -210,6 +216,26 @@ impl LaneThreads {
     /// Returns and resets the number of times that leaders in this lane extended all leases.
     pub fn take_extensions(&mut self) -> u64 {
         std::mem::take(&mut self.extensions)
+    }
+
+    /// Starts to collect the entries that partitions apply.
+    pub fn collect_applied_entries(&mut self) {
+        self.collected = Some(BTreeMap::new());
+    }
+
+    /// Removes the collected entries, each with its group and index.
+    pub fn take_applied_entries(&mut self) -> Vec<(GroupId, u64, Bytes)> {
+        std::mem::take(&mut self.applied_entries)
+    }
+
+    /// Collects the newly applied entries, before a checkpoint removes them from the logs.
+    fn collect(&mut self) {
+        let Some(collected) = &mut self.collected else { return };
+        for replica in self.lane.replicas().filter(|replica| replica.group() != GroupId::MAP) {
+            let (group, applied) = (replica.group(), replica.applied().index);
+            let indexes = collected.insert(group, applied).unwrap_or_default() + 1..=applied;
+            self.applied_entries.extend(indexes.filter_map(|index| Some((group, index, replica.log_entry(index)?))));
+        }
     }
 
     fn takes_inputs(&self) -> bool {
@@ -283,6 +309,7 @@ impl LaneThreads {
             self.extensions += self.count_extensions(&writes);
             self.wal_queue.push_back(WalCommand::Append(writes));
         }
+        self.collect();
         self.checkpoint_if_due(now);
         Ok(output)
     }

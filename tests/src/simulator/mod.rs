@@ -47,6 +47,7 @@ pub mod scenario;
 pub mod seeds;
 pub mod trace;
 pub mod txns;
+pub mod watches;
 pub mod work;
 pub mod world;
 

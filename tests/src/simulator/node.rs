@@ -41,6 +41,7 @@ use super::network::Delivery;
 use super::releases::Release;
 use super::scenario::Scenario;
 use super::txns::runner::TxnRunner;
+use super::watches::serving::Serving;
 use super::world::{Contents, Environment, Probed, members_index};
 
 /// Retry delay of the WAL thread when the disk is full.
@@ -132,6 +133,7 @@ pub struct Process {
     ticks: u64,
     /// The transactions that this process coordinates.
     pub runner: TxnRunner,
+    pub(super) serving: Serving,
 }
 
 /// A request that is pending in a lane.
@@ -172,6 +174,7 @@ pub(super) enum ReplyTo {
     TxnRunner { call_id: u64, attempt: usize },
     Member { peer: usize, ticket: Ticket },
     Probe { group: GroupId },
+    Watch { call: u64 },
 }
 
 /// The content of a frame, which determines whether it may be duplicated.
@@ -261,6 +264,7 @@ impl Member {
             let opened = storage::open_lane(&disk, number, mark, &options)?;
             identity.set_mark(number, opened.mark)?;
             let mut lane = Lane::recover(settings.clone(), opened.state, opened.replay, now)?;
+            lane.limit_history(scenario.watches.history_bytes);
             let mine = |group: GroupId| group.0 % scenario.lanes == number;
             match &self.map {
                 Some(map) if map.epoch == 1 => lane.bootstrap(map, mine, now)?,
@@ -269,6 +273,9 @@ impl Member {
             }
             let (threads, number) = ((opened.wal, opened.checkpointer), (number, scenario.lanes));
             lanes.push(LaneThreads::new(number, lane, threads, Arc::clone(&identity), scenario.limits, now));
+        }
+        if scenario.watches.watchers > 0 {
+            lanes.iter_mut().for_each(LaneThreads::collect_applied_entries);
         }
         let groups = first.partitions() as usize + 1;
         self.process = Some(Process::new(lanes, self.map.clone(), self.life, groups));
@@ -354,6 +361,7 @@ impl Member {
             }
             NodeEvent::Frame { from, bytes } => self.frame(now, from, bytes, env),
             NodeEvent::Request(request) => self.request(now, request, env),
+            NodeEvent::Serving(what) => self.serve_watches(what, &scenario.watches, env),
             NodeEvent::TxnRequest(request) => self.start_txn(request, env),
             NodeEvent::TxnRunner(what) => self.runner_event(what, env),
             NodeEvent::Disconnect { client, attempt } => self.on_disconnect(client, attempt, env),
@@ -499,6 +507,7 @@ impl Member {
                                 process.update_leader(forwarded, &reply);
                                 respond(client, attempt, reply, env);
                             }
+                            ReplyTo::Watch { call } => self.on_watch_reply(call, reply, env),
                             ReplyTo::Member { .. } | ReplyTo::Probe { .. } => {
                                 unreachable!("only local requests are forwarded")
                             }
@@ -565,6 +574,9 @@ impl Member {
     }
 
     fn dispatch(&mut self, number: usize, output: Output, env: &mut Environment) {
+        for (group, index, entry) in self.lanes()[number].take_applied_entries() {
+            env.truth.apply(group, index, entry);
+        }
         let mut frames: BTreeMap<usize, FrameWriter> = BTreeMap::new();
         let own = self.id();
         for (to, message) in output.sends {
@@ -613,6 +625,7 @@ impl Member {
         match waiting.reply_to {
             ReplyTo::Client { client, attempt } => respond(client, attempt, reply, env),
             ReplyTo::TxnRunner { call_id, attempt } => self.on_call_reply(call_id, attempt, reply, env),
+            ReplyTo::Watch { call } => self.on_watch_reply(call, reply, env),
             ReplyTo::Member { peer, ticket } => {
                 let mut writer = FrameWriter::default();
                 let reply = reply.for_level(|| self.map.as_ref().map_or(0, |map| map.level));
@@ -681,6 +694,7 @@ impl Process {
             seen: vec![Seen::default(); groups],
             ticks: 0,
             runner: TxnRunner::default(),
+            serving: Serving::default(),
         }
     }
 
@@ -752,6 +766,7 @@ fn show(message: &PeerMessage) -> String {
             format!("{group} chunk {} of {:?}, {} records", chunk.number, chunk.stream, chunk.records.len())
         }
         Body::ChunkAck { stream, next } => format!("{group} chunk {next} of {stream:?} is wanted"),
+        Body::Applied(position) => format!("{group} has applied {position:?}"),
         Body::Report(report) => {
             let groups: Vec<GroupId> = report.groups.iter().map(|group| group.group).collect();
             format!("report at map {} of {groups:?}", report.epoch)

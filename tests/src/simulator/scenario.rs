@@ -10,7 +10,7 @@ use annulus_core::lane::LogBudget;
 use super::lane::Limits;
 use super::locks::Plan;
 use super::rng::Rng;
-use super::txns;
+use super::{txns, watches};
 
 /// Biases a run towards one class of bugs. All profiles use the same checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +49,8 @@ pub enum Profile {
     Transactions,
     /// Members switch between two releases, while others join and leave.
     Releases,
+    /// Watches during all kinds of faults and changes of members.
+    Watches,
 }
 
 /// A kind of fault that is drawn.
@@ -197,6 +199,7 @@ pub struct Scenario {
     pub limits: Limits,
     pub locks: Plan,
     pub txns: txns::Plan,
+    pub watches: watches::Plan,
 }
 
 const MILLI: u64 = 1000;
@@ -251,12 +254,14 @@ impl Scenario {
             },
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
+            watches: watches::Plan::NONE,
         };
         scenario.draw_ring(rng);
         scenario.draw_log(rng);
         scenario.apply_profile(profile, rng);
         scenario.locks = Plan::draw(rng, profile);
         scenario.txns = txns::Plan::draw(rng, profile);
+        scenario.draw_watches(profile, rng);
         scenario
     }
 
@@ -284,6 +289,7 @@ impl Scenario {
             check_every: 8,
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
+            watches: watches::Plan::NONE,
             ..scenario
         }
     }
@@ -329,6 +335,7 @@ impl Scenario {
             limits: Limits { overlay_bytes: 64 << 20, overlay_age: Duration::from_secs(60) },
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
+            watches: watches::Plan::NONE,
         }
     }
 
@@ -350,6 +357,13 @@ impl Scenario {
         self.zones = *rng.pick(&[0, 0, 2, 3]);
         self.command_gap_us = Some(50 * MILLI..=*rng.pick(&[500, 2000, 5000]) * MILLI);
         self.faults.extend([(2, Kind::CrashMapLeader), (3, Kind::HitMovingLeader), (1, Kind::LoseVolume)]);
+    }
+
+    /// A third of the general runs have watches, because watches change the timing of followers.
+    fn draw_watches(&mut self, profile: Profile, rng: &mut Rng) {
+        if profile == Profile::Watches || profile == Profile::General && self.faulty_us.is_multiple_of(3) {
+            self.watches = watches::Plan::draw(rng);
+        }
     }
 
     /// Returns the maximum number of members in the run.
@@ -419,6 +433,7 @@ impl Scenario {
             }
             Profile::Elections | Profile::SlowDisks | Profile::Checkpoints => self.tune_disks(profile),
             Profile::Locks => self.tune_locks(rng),
+            Profile::Watches => self.tune_watches(rng),
             Profile::Transactions => self.tune_transactions(rng),
             _ => self.tune_rings(profile),
         }
@@ -465,6 +480,18 @@ impl Scenario {
             self.command_gap_us = Some(500 * MILLI..=3000 * MILLI);
             self.faults.extend([(1, Kind::CrashMapLeader), (2, Kind::HitMovingLeader)]);
         }
+    }
+
+    /// Enables all faults. With five members, some read partitions from others.
+    fn tune_watches(&mut self, rng: &mut Rng) {
+        self.tune_transactions(rng);
+        self.faulty_us = 15 * SECOND;
+        self.clients = 4;
+        self.keys = 12;
+        self.partitions = *rng.pick(&[1, 2, 4]);
+        self.think_us = MILLI..=30 * MILLI;
+        self.mix.delete += 15;
+        self.faults.push((3, Kind::SlowDisk));
     }
 
     fn tune_rings(&mut self, profile: Profile) {
@@ -625,7 +652,7 @@ impl Kind {
 
 impl Profile {
     /// All variants of [`Profile`].
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::General,
         Self::Crashes,
         Self::Leases,
@@ -643,5 +670,6 @@ impl Profile {
         Self::Locks,
         Self::Transactions,
         Self::Releases,
+        Self::Watches,
     ];
 }

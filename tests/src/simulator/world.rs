@@ -43,6 +43,8 @@ use super::trace::Trace;
 use super::txns;
 use super::txns::record::Record as TxnRecord;
 use super::txns::txn_client::{self, TxnClient};
+use super::watches::truth::Truth;
+use super::watches::watcher::{self, Watcher, WatcherEvent};
 use super::work::Work;
 
 /// Time limit for reading and writing every key after the last fault. Also the limit for replicas to converge.
@@ -82,6 +84,8 @@ pub struct Environment {
     /// Admin responses that the operator has not collected yet.
     pub responses: Vec<(u64, AdminResponse)>,
     pub work: Work,
+    /// The applied entries, in runs with watches.
+    pub truth: Truth,
 }
 
 impl Environment {
@@ -98,6 +102,7 @@ impl Environment {
             maps: Vec::new(),
             responses: Vec::new(),
             work: Work::default(),
+            truth: Truth::default(),
         }
     }
 }
@@ -130,6 +135,8 @@ pub enum RunError {
     Locks(#[from] locks::checks::Violation),
     #[error(transparent)]
     Txns(#[from] txns::checks::Violation),
+    #[error(transparent)]
+    Watches(#[from] watcher::Violation),
     #[error("the ring had not settled {0} s after the last fault: {1}")]
     RingNotSettled(u64, String),
     #[error("member {member} stopped: {}", chain(source))]
@@ -198,6 +205,9 @@ pub(super) struct World {
     operators: Vec<Operator>,
     lock_clients: Vec<LockClient>,
     pub(super) txn_clients: Vec<TxnClient>,
+    pub(super) watchers: Vec<Watcher>,
+    /// Number of connections that watchers have opened.
+    pub(super) watch_connections: u64,
     fences: Fences,
     ring: Ring,
     history: History,
@@ -285,6 +295,8 @@ impl World {
         let txn_clients =
             first..if scenario.txns.txn_clients == 0 { first } else { first + scenario.txns.txn_clients + 1 };
         let txn_clients = txn_clients.map(|number| TxnClient::new(number, &scenario, rng.fork())).collect();
+        let watchers =
+            (0..scenario.watches.watchers).map(|number| Watcher::new(number, scenario.keys, rng.fork())).collect();
         let txns = TxnRecord { accounts: scenario.txns.accounts, ..TxnRecord::default() };
         let mut env = Environment { trace: Trace::default(), ..Environment::new(&scenario, rng) };
         env.trace.record(0, format_args!("{title}: {scenario:?}"));
@@ -300,6 +312,8 @@ impl World {
             operators,
             lock_clients,
             txn_clients,
+            watchers,
+            watch_connections: 0,
             fences: Fences::default(),
             ring: Ring::default(),
             ring_ends: 0,
@@ -358,6 +372,9 @@ impl World {
         for client in first..first + self.lock_clients.len() + self.txn_clients.len() {
             self.env.events.after(300_000, Event::Client { client, what: ClientEvent::Next });
         }
+        for watcher in 0..self.watchers.len() {
+            self.env.events.after(300_000, Event::Watcher { watcher, what: WatcherEvent::Reconnect { after: 0 } });
+        }
         self.env.events.after(500_000, Event::Fault(FaultEvent::Draw));
         self.env.events.after(PROBE_EVERY_US, Event::Probe);
         self.env.events.after(PHASE_EVERY_US, Event::Phase);
@@ -392,6 +409,7 @@ impl World {
                 let world: (&Scenario, &Map) = (&self.scenario, &self.map);
                 self.clients[client].handle(what, world, &mut self.env, &mut self.history)?;
             }
+            Event::Watcher { watcher, what } => self.watcher_event(watcher, what)?,
             Event::Fault(fault) => self.fault_event(fault)?,
             Event::Probe => {
                 self.env.events.after(PROBE_EVERY_US, Event::Probe);
@@ -587,7 +605,10 @@ impl World {
                 self.enter(Phase::Converging);
             }
             Phase::Converging if self.are_idle() && self.differing().is_none() => {
-                return Ok(true);
+                return match self.check_watchers_are_current() {
+                    Err(_) if now < self.phase_ends => Ok(false),
+                    checked => Ok(checked.map(|()| true)?),
+                };
             }
             Phase::Faulty => {}
             _ if now < self.phase_ends => {}
