@@ -261,6 +261,11 @@ impl Store {
         drop(self.nodes[index].process.take().expect("the process runs"));
     }
 
+    /// Returns the process id of a running node.
+    pub fn pid(&self, index: usize) -> u32 {
+        self.nodes[index].process.as_ref().expect("the process runs").0.id()
+    }
+
     /// Pauses a node (SIGSTOP), or lets it continue.
     pub fn set_paused(&self, index: usize, is_paused: bool) {
         let process = self.nodes[index].process.as_ref().expect("the process runs");

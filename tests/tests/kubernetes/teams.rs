@@ -115,6 +115,8 @@ fn forbidden_requests(team: &Team<'_>, other: &Team<'_>) -> Vec<(String, Value)>
         (format!("DELETE /v1/kv?prefix={namespace}/"), Value::Null),
         (format!("DELETE /v1/kv?prefix={}", &namespace[..1]), Value::Null),
         ("POST /v1/touch".to_owned(), json!({"keys": [{"key": name, "ttl_ms": 1}]})),
+        (format!("GET /v1/watch?prefix={namespace}/"), Value::Null),
+        (format!("GET /v1/watch?locks={name}"), Value::Null),
         (format!("GET {lock}"), Value::Null),
         (format!("POST {lock}"), json!({"owner": namespace, "ttl_ms": 5000})),
         (format!("DELETE {lock}?token={token}"), Value::Null),

@@ -1,11 +1,12 @@
 //! One HTTP/1.1 connection, with or without TLS.
 
 use annulus_http::Stream;
-use annulus_tests::processes::HttpResponse;
+use annulus_tests::processes::{Events, HttpResponse};
 use annulus_tls::Connector;
 use bytes::Bytes;
-use http::Request;
+use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -31,7 +32,7 @@ impl Connection {
     }
 
     /// `head` is a method and a path, and one more line for each header.
-    pub async fn try_send(&mut self, head: &str, body: impl ToString) -> Result<HttpResponse> {
+    async fn request(&mut self, head: &str, body: impl ToString) -> Result<Response<Incoming>> {
         let mut lines = head.lines();
         let (method, path) = lines.next().and_then(|line| line.split_once(' ')).unwrap();
         let mut request = Request::builder().method(method).uri(path).header("host", "test");
@@ -40,12 +41,21 @@ impl Connection {
             request = request.header(name, value);
         }
         self.sender.ready().await?;
-        let (parts, body) = self.sender.send_request(request.body(body.to_string().into())?).await?.into_parts();
-        Ok(HttpResponse {
-            status: parts.status.as_u16(),
-            headers: parts.headers,
-            body: body.collect().await?.to_bytes(),
-        })
+        Ok(self.sender.send_request(request.body(body.to_string().into())?).await?)
+    }
+
+    pub async fn watch(mut self, head: &str) -> Events {
+        let response = self.request(head, "").await.unwrap();
+        assert_eq!(response.status(), 200, "{head}");
+        Events::new(response.into_body())
+    }
+
+    pub async fn try_send(&mut self, head: &str, body: impl ToString) -> Result<HttpResponse> {
+        let (parts, body) = self.request(head, body).await?.into_parts();
+        // The body of a watch never ends.
+        let is_watch = parts.headers.get("content-type").is_some_and(|kind| kind == "text/event-stream");
+        let body = if is_watch { Bytes::new() } else { body.collect().await?.to_bytes() };
+        Ok(HttpResponse { status: parts.status.as_u16(), headers: parts.headers, body })
     }
 
     pub async fn send(&mut self, head: &str, body: impl ToString) -> HttpResponse {

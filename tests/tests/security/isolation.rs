@@ -58,6 +58,10 @@ fn mask(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(mask),
         Value::Object(fields) => {
+            // Like a version, the id of a listing has positions of logs.
+            if fields.contains_key("cursor") {
+                fields.remove("id");
+            }
             for (name, value) in fields {
                 // A cursor has a checksum of the store's id.
                 if SHARED.contains(&name.as_str()) || name == "cursor" {

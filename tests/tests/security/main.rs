@@ -7,3 +7,4 @@ mod replication;
 mod routes;
 mod secured;
 mod transitions;
+mod watches;

@@ -32,6 +32,7 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         Route::Lock => one("/v1/locks/a", json!({"owner": "me", "ttl_ms": 1000})),
         Route::LockRenew => one("/v1/locks/a/renew", json!({"token": 1, "ttl_ms": 1000})),
         Route::Locks => one("/v1/locks?prefix=a", Value::Null),
+        Route::Watch => vec![("keys", "/v1/watch?prefix=a", Value::Null), ("locks", "/v1/watch?locks=a", Value::Null)],
         Route::Renewals => one(path, json!({"locks": [{"name": "a", "token": 1, "ttl_ms": 1000}]})),
         Route::NewTxn => {
             let (put, get) = (json!([{"put": {"key": "a", "value": "1"}}]), json!([{"get": {"key": "a"}}]));
