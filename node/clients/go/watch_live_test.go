@@ -13,23 +13,6 @@ import (
 	"time"
 )
 
-// startWatchedStore starts a store, and waits until each member serves watches. A new store reports update-unfinished for a moment.
-func startWatchedStore(t *testing.T, flags ...string) (*liveStore, context.Context) {
-	t.Helper()
-	store, ctx := startStore(t, flags...)
-	for _, endpoint := range store.endpoints {
-		member := must(NewWithCredentials(store.credentials, endpoint))(t)
-		until(ctx, t, "the member serves watches", func() bool {
-			watch, err := member.Watch(ctx)
-			if err == nil {
-				watch.Close()
-			}
-			return err == nil
-		})
-	}
-	return store, ctx
-}
-
 // nextChange skips progress events, and returns the next event, which must have the type E.
 func nextChange[E Event](t *testing.T, watch *Watch) E {
 	t.Helper()
@@ -45,7 +28,7 @@ func nextChange[E Event](t *testing.T, watch *Watch) E {
 }
 
 func TestWatchesOfARealStore(t *testing.T) {
-	store, ctx := startWatchedStore(t)
+	store, ctx := startStore(t)
 	for name, check := range map[string]func(context.Context, *testing.T, *Client){
 		"keys":             checkWatchedKeys,
 		"locks":            checkWatchedLocks,
@@ -187,7 +170,7 @@ func (c *watchedCounters) failMember(t *testing.T, store *liveStore, signal sysc
 }
 
 func TestAWatchIsExactWhileMembersFail(t *testing.T) {
-	store, ctx := startWatchedStore(t)
+	store, ctx := startStore(t)
 	watch := must(store.client(t).Watch(ctx, Prefix("watched/"), Values()))(t)
 	counters := &watchedCounters{watch: watch, received: make(map[string]int)}
 	writing, stop := context.WithCancel(ctx)
