@@ -4,9 +4,9 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::process::Stdio;
 
-use annulus_client::Entry;
 use annulus_client::lock::Mode;
 use annulus_client::watch::{Event, Holder, Kind, Request};
+use annulus_client::{Entry, Error};
 use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -20,7 +20,7 @@ use crate::output::{self, Format, escape_line, insert_bytes};
 /// Runs `annulus watch`.
 pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
     let until = arguments.until.as_deref().map(input::name);
-    let mut watch = request(&arguments)?.start().await?;
+    let mut watch = request(&arguments)?.start().await.map_err(start_failure)?;
     print_status(&arguments.write, "watching; press Ctrl-C to stop");
     let (mut is_first, mut is_in_reset) = (true, false);
     loop {
@@ -53,6 +53,16 @@ fn request(arguments: &Watch) -> Result<Request, Failure> {
     request = arguments.keys.iter().chain(&arguments.until).fold(request, |request, key| request.key(input::name(key)));
     request = arguments.locks.iter().fold(request, |request, name| request.lock(input::name(name)));
     Ok(arguments.from.iter().fold(request, Request::after))
+}
+
+fn start_failure(error: Error) -> Failure {
+    match error {
+        Error::Refused(problem) if problem.kind() == "invalid-header" => Failure::Usage(
+            "--from needs the whole id of an event, as `annulus watch -o json` prints it, or of a listing".to_owned(),
+        ),
+        Error::Refused(problem) if problem.kind() == "invalid-parameter" => Failure::Usage(problem.detail),
+        error => error.into(),
+    }
 }
 
 /// Returns the name of an event, and the key of a put or delete.

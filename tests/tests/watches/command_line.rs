@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// Starts a watch, and waits until it receives changes.
 fn start(shell: &Shell, arguments: &str) -> Child {
-    let (mut child, mut line) = (shell.start(&format!("watch {arguments}")), String::new());
+    let (mut child, mut line) = (shell.start(&format!("watch -v {arguments}")), String::new());
     BufReader::new(child.stderr.as_mut().unwrap()).read_line(&mut line).unwrap();
     assert!(line.contains("watching"), "{line}");
     child
@@ -66,5 +66,5 @@ async fn a_script_continues_after_the_id_of_an_event() {
         assert!(event["event"] == "put" && event["value"] == value, "{output}");
         id = event["id"].as_str().unwrap().to_owned();
     }
-    shell.check("watch --from 12", 2, "send the whole id");
+    shell.check("watch --from 12", 2, "--from needs the whole id");
 }

@@ -62,6 +62,8 @@ impl Workload {
                 record(&forwarded, event.text("key"), event.data["version"].as_u64().unwrap());
             }
         });
+        // A short deadline, so that a frozen leader does not block a writer for long.
+        let client = Client::builder(store.addresses(&[0, 1, 2])).deadline(Duration::from_secs(2)).build().unwrap();
         for first in 0..4 {
             tasks.spawn(write(client.clone(), first, Arc::clone(&acknowledged)));
         }

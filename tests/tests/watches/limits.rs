@@ -114,14 +114,15 @@ async fn a_thousand_watches_use_constant_memory() {
         client.put(format!("fill/{}", turn % 128), vec![0; 64 * 1024]).await.unwrap();
     }
     let (received, mut tasks) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
-    for connection in 0..10 {
+    for _ in 0..10 {
         let mut sender = connect(&address).await;
         for prefix in 0..100 {
             let (mut events, received) =
                 (watch(&mut sender, &format!("prefix={prefix}/")).await.unwrap(), Arc::clone(&received));
             tasks.spawn(async move {
                 loop {
-                    assert_eq!(events.change().await.name, "put", "connection {connection}");
+                    let event = events.change().await;
+                    assert_eq!(event.name, "put", "{event:?}");
                     received.fetch_add(1, Ordering::Relaxed);
                 }
             });
@@ -138,7 +139,10 @@ async fn a_thousand_watches_use_constant_memory() {
                 Events::open(&address, &format!("prefix=short/{writes}"), None).await.next().await;
             }
         }
-        let has_all = async || (received.load(Ordering::Relaxed) == 10 * writes).then_some(());
+        let has_all = async || {
+            assert!(tasks.try_join_next().is_none(), "a watch has failed");
+            (received.load(Ordering::Relaxed) == 10 * writes).then_some(())
+        };
         until("every watch has every write", WAIT_LIMIT, has_all).await;
         until_open(&store, 1000).await;
         samples.push(usage(&store));

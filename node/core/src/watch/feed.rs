@@ -60,6 +60,8 @@ struct Source {
     search: Search,
     /// Time of the last response from a current replica.
     current_at: Instant,
+    /// Whether the last request has had no reply.
+    is_pending: bool,
 }
 
 /// The merged changes of one member.
@@ -95,7 +97,9 @@ impl Feed {
             member,
             limits,
             positions: vec![Position::default(); partitions],
-            sources: (0..partitions).map(|_| Source { search: Search::default(), current_at: now }).collect(),
+            sources: (0..partitions)
+                .map(|_| Source { search: Search::default(), current_at: now, is_pending: false })
+                .collect(),
             filter: Arc::default(),
             may_narrow: false,
             subscribers: Subscribers::default(),
@@ -135,12 +139,14 @@ impl Feed {
         }
     }
 
-    /// Returns the next request for a partition. It waits for a change until its deadline.
+    /// Returns the next request for a partition. It waits for a change until its deadline, unless it replaces a request
+    /// without a reply. Otherwise frequent changes of the filter would make idle partitions look stalled.
     pub fn poll(&mut self, map: &Map, partition: PartitionId) -> Call {
         let (at, group) = (partition.0 as usize, partition.group());
         let to = self.sources[at].search.candidate(map, self.member, group);
         let (filter, after, max_bytes) = (Arc::clone(&self.filter), self.positions[at], self.limits.batch_bytes);
-        let query = ChangesQuery { filter, after, max_bytes, waiter: Some(self.member) };
+        let is_repeated = std::mem::replace(&mut self.sources[at].is_pending, true);
+        let query = ChangesQuery { filter, after, max_bytes, waiter: (!is_repeated).then_some(self.member) };
         Call { group, to: Some(to), request: Request::Changes(query) }
     }
 
@@ -153,6 +159,7 @@ impl Feed {
         if !Arc::ptr_eq(&query.filter, &self.filter) || query.after != self.positions[at] {
             return true;
         }
+        self.sources[at].is_pending = false;
         match reply {
             Reply::Watch(Response::Changes { batch, is_current }) => {
                 let has_advanced = batch.reached > query.after;

@@ -235,7 +235,7 @@ mod tests {
         let bookmark = Bookmark::new(CLUSTER, &[10, 12, 9, 10].map(Position::after));
         let positions = [Position::after(10), Position { index: 15, left: 2 }, Position::after(8), Position::after(10)];
         let texts = [id_at(CLUSTER, &positions), id_near(CLUSTER, Some(&bookmark), &positions), id_in_reset(CLUSTER)];
-        assert_eq!(texts, ["FIXTURE", "FIXTURE", "FIXTURE"]);
+        assert_eq!(texts, ["CYBlseShQUPIkwn8PE", "DYBlseX_-kA5Lyg8AaNaTS8y-", "BYBlseQ64kK"]);
         for text in &texts[..2] {
             assert_eq!(Id::parse(text).unwrap().positions(Some(&bookmark)).unwrap(), positions);
         }

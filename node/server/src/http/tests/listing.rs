@@ -75,6 +75,7 @@ fn an_item_shows_text_as_text_and_other_bytes_in_base64() {
                 {"key_base64": "//4=", "version": 18, "value_base64": "AP8="},
             ],
             "cursor": null,
+            "id": with.json()["id"].as_str().unwrap(),
         });
         assert_eq!(with.json(), expected);
         let without = server.get("/v1/kv?prefix=a").await;
