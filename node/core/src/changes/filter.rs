@@ -28,6 +28,10 @@ impl Selector {
             && if self.is_exact { self.name.bytes == bytes } else { bytes.starts_with(&self.name.bytes) }
     }
 
+    fn selects_all(&self, space: Space) -> bool {
+        self.name.space == space && self.name.bytes.is_empty() && !self.is_exact
+    }
+
     fn covers(&self, other: &Self) -> bool {
         self.matches(other.name.space, &other.name.bytes) && (other.is_exact || !self.is_exact)
     }
@@ -56,6 +60,10 @@ impl Filter {
 
     /// Whether it selects this name.
     pub fn matches(&self, name: &Name) -> bool {
+        // Watches of all keys are common, and `memcmp` is slow for the dangling pointer of an empty slice.
+        if self.selectors.first().is_some_and(|first| first.selects_all(name.space)) {
+            return true;
+        }
         self.candidate(name).is_some_and(|selector| selector.matches(name.space, &name.bytes))
     }
 

@@ -65,7 +65,10 @@ impl History {
             // A waiting request usually ends here.
             return Some((Vec::new(), read.applied.max(read.after)));
         }
-        let first = self.changes.partition_point(|(change, _)| change.position <= read.after);
+        let is_read = |(change, _): &(Change, u64)| change.position <= read.after;
+        // Usually only the last changes are new, and a binary search would miss the CPU's cache.
+        let new = self.changes.iter().rev().take(4).position(is_read);
+        let first = new.map_or_else(|| self.changes.partition_point(is_read), |new| self.changes.len() - new);
         let (mut found, mut bytes, mut reached) = (Vec::new(), 0, read.after);
         for (examined, (change, applied_ms)) in self.changes.range(first..).enumerate() {
             if examined > 0 && bytes >= read.max_bytes || examined >= MAX_EXAMINED {

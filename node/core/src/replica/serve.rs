@@ -575,8 +575,7 @@ impl Replica {
         let reads =
             self.pending.reads.drain().into_iter().map(|read| (read.request, Reply::Refused(Refusal::NoReplica)));
         round.replies.extend(reads);
-        let waiters = self.watchers.waiting.drain(..);
-        round.replies.extend(waiters.map(|waiter| (waiter.request, Reply::Refused(Refusal::NoReplica))));
+        self.release_waiters(round);
         let now = Instant(u64::MAX);
         round.replies.extend(self.expired_command(now).map(|request| (request, Reply::Refused(Refusal::NoReplica))));
     }

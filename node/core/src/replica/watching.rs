@@ -94,6 +94,15 @@ impl Replica {
         self.watchers.waiting = waiting;
     }
 
+    /// Ends all waits, because this replica is removed. The members get the position that they have reached. The histories of
+    /// newer replicas may begin after the position in their request.
+    pub(super) fn release_waiters(&mut self, round: &mut Round) {
+        for Waiter { request, query, .. } in self.watchers.waiting.drain(..) {
+            let batch = Batch { changes: Vec::new(), reached: query.after };
+            round.replies.push((request, Reply::Watch(Response::Changes { batch, is_current: false })));
+        }
+    }
+
     /// Returns whether the request has its response.
     fn respond_to_waiter(&self, now: Instant, waiter: &mut Waiter, must_end: bool, round: &mut Round) -> bool {
         let ChangesQuery { filter, after, max_bytes, waiter: member } = &mut waiter.query;

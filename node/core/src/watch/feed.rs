@@ -44,13 +44,19 @@ pub struct FeedLimits {
 pub struct Published {
     pub partition: PartitionId,
     pub change: Change,
+    /// Number of watches that send it.
+    pub watches: usize,
     /// The change as the runtime sends it, without and with its value. The first watch that needs a form stores it.
     pub encoded: [OnceLock<Bytes>; 2],
 }
 
 impl Published {
     pub(super) fn new(partition: PartitionId, change: Change) -> Arc<Self> {
-        Arc::new(Self { partition, change, encoded: Default::default() })
+        Self::shared(partition, change, 1)
+    }
+
+    fn shared(partition: PartitionId, change: Change, watches: usize) -> Arc<Self> {
+        Arc::new(Self { partition, change, watches, encoded: Default::default() })
     }
 }
 
@@ -203,8 +209,9 @@ impl Feed {
         self.moves += 1 + batch.changes.len() / 2;
         for change in batch.changes {
             self.positions[at] = change.position;
-            if self.subscribers.offer(&change.name, self.first + self.recent.len() as u64) {
-                let entry = (self.id(&self.positions), Published::new(partition, change));
+            let watches = self.subscribers.offer(&change.name, self.first + self.recent.len() as u64);
+            if watches > 0 {
+                let entry = (self.id(&self.positions), Published::shared(partition, change, watches));
                 self.recent_bytes += size(&entry);
                 self.recent.push_back(entry);
             }

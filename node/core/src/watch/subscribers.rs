@@ -86,12 +86,12 @@ impl Subscribers {
         &mut self.all[id.0].as_mut().expect("the watch has not ended").attachment
     }
 
-    /// Marks change `number` as unread for the attached watches that select its name. Returns whether there are any.
-    pub(super) fn offer(&mut self, name: &Name, number: u64) -> bool {
+    /// Marks change `number` as unread for the attached watches that select its name. Returns their number.
+    pub(super) fn offer(&mut self, name: &Name, number: u64) -> usize {
         let [prefixes, exact] = &self.by_name[name.space as usize];
         let lengths = self.lengths.range(..=name.bytes.len());
         let sets = lengths.filter_map(|(length, _)| prefixes.get(&name.bytes[..*length])).chain(exact.get(&name.bytes));
-        let mut is_selected = false;
+        let mut selected = 0;
         for id in sets.flatten() {
             if let Some(Subscriber { attachment: Attachment::Attached(unread), .. }) = &mut self.all[id.0] {
                 if unread.is_empty() {
@@ -99,10 +99,10 @@ impl Subscribers {
                     self.woken.push(*id);
                 }
                 unread.end = number + 1;
-                is_selected = true;
+                selected += 1;
             }
         }
-        is_selected
+        selected
     }
 
     /// Detaches and wakes the waiting watches. With `also_attached`, does the same to those that follow the feed.

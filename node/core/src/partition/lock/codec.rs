@@ -153,7 +153,7 @@ pub(super) fn read_lock(reader: &mut Reader) -> Result<Lock> {
 }
 
 /// Returns the holders in the record of a lock.
-pub(in crate::partition) fn read_holders(record: bytes::Bytes) -> Result<Vec<changes::Holder>> {
+pub(crate) fn read_holders(record: bytes::Bytes) -> Result<Vec<changes::Holder>> {
     Ok(read_lock(&mut Reader::new(record, "lock"))?.watched_holders())
 }
 

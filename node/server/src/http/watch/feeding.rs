@@ -102,7 +102,7 @@ impl<R: Router> Feeding<R> {
     }
 
     async fn save_bookmarks(&self) -> Infallible {
-        let (own, started) = (self.router.status().id, Instant::now());
+        let (own, started) = (self.shared.member, Instant::now());
         while !self.shared.lock().feed.knows_all_positions() && started.elapsed() < FIRST_BOOKMARK_WAIT {
             let _ = timeout(FIRST_BOOKMARK_WAIT / 4, self.shared.bookmark_due.notified()).await;
         }
@@ -161,7 +161,7 @@ impl<R: Router> Feeding<R> {
             if all_are_due {
                 announced = (entries, now);
             }
-            self.wake_due(all_are_due, policy != previous || self.resources.is_leaving());
+            self.wake_due(all_are_due, policy != previous || self.shared.is_leaving(&self.resources, &self.map()));
             let mut active = self.resources.watches.active.lock().unwrap_or_else(PoisonError::into_inner);
             // The hub and this task have the only other references.
             idle_ticks = if Arc::strong_count(&self.shared) > 2 { 0 } else { idle_ticks + 1 };

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use annulus_core::changes::{Filter, Position, Response};
-use annulus_core::id::PartitionId;
+use annulus_core::id::{MemberId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
 use annulus_core::watch::{Call, Feed, FeedLimits, Watch};
@@ -48,6 +48,7 @@ pub(in crate::http) struct Hub {
 #[derive(Debug)]
 pub(super) struct SharedFeed {
     state: Mutex<FeedState>,
+    pub(super) member: MemberId,
     pub(super) clock: Clock,
     /// Becomes true when the feed can issue short ids.
     pub(super) is_ready: watch::Sender<bool>,
@@ -90,11 +91,12 @@ impl Hub {
     pub(super) fn feed<R: Router>(&self, router: &Rc<R>, resources: &Arc<Resources>, map: &Map) -> Arc<SharedFeed> {
         let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(active.get_or_insert_with(|| {
-            let clock = Clock::default();
+            let (member, clock) = (router.status().id, Clock::default());
             let limits = FeedLimits { recent_bytes: resources.limits.watches.recent_bytes, batch_bytes: BATCH_BYTES };
-            let feed = Feed::new(map, router.status().id, limits, clock.now());
+            let feed = Feed::new(map, member, limits, clock.now());
             let shared = Arc::new(SharedFeed {
                 state: Mutex::new(FeedState { feed, sleepers: Vec::new(), stalled: Vec::new() }),
+                member,
                 clock,
                 is_ready: watch::Sender::new(false),
                 filter_changed: Notify::new(),
@@ -165,6 +167,11 @@ pub(super) async fn send(router: &impl Router, call: &Call, timeout: Duration) -
 impl SharedFeed {
     pub(super) fn lock(&self) -> MutexGuard<'_, FeedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this member is about to stop, or was removed from its store.
+    pub(super) fn is_leaving(&self, resources: &Resources, map: &Map) -> bool {
+        resources.is_leaving() || map.member(self.member).is_none()
     }
 
     /// Runs `change`, and restarts the polls if it has changed the feed's filter.

@@ -24,6 +24,12 @@ use crate::router::Router;
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// After a change that many watches send, each of them collects further changes for this time per watch. This limits the
+/// system calls of a member. The first change after a quiet time is not delayed.
+const REST_PER_WATCH: Duration = Duration::from_micros(200);
+const MIN_REST: Duration = Duration::from_millis(4);
+const MAX_REST: Duration = Duration::from_millis(20);
+
 /// A watch with its client.
 pub(super) struct Session<R> {
     router: Rc<R>,
@@ -35,6 +41,14 @@ pub(super) struct Session<R> {
     started: Instant,
     /// The id of the last event that was sent with the current scope.
     last_id: Bytes,
+}
+
+struct Step {
+    next: Next,
+    /// Whether the client expects an event now.
+    is_due: bool,
+    /// The reason why the watch must end after its events.
+    end: Option<Problem>,
 }
 
 /// A watch in the feed. Dropping it ends the watch.
@@ -103,7 +117,11 @@ impl<R: Router> Session<R> {
         loop {
             self.sink.ready().await;
             let mut events = Vec::new();
-            let (next, is_due) = self.step(&mut events)?;
+            let Step { next, is_due, end } = self.step(&mut events)?;
+            if let Some(problem) = end {
+                self.send(events).await?;
+                return Err(problem);
+            }
             if let Next::Call(call) = &next {
                 // Boxed, because an idle watch does not need this memory.
                 Box::pin(self.call(call, &mut events)).await;
@@ -111,44 +129,46 @@ impl<R: Router> Session<R> {
             if events.is_empty() && is_due {
                 self.sink.send(KEEP_ALIVE).await;
             }
+            let rest = rest_after(&events);
             self.send(events).await?;
             match next {
                 Next::Continue | Next::Call(_) => {}
                 Next::Pause => sleep(PAUSE).await,
+                Next::Idle if rest >= MIN_REST => sleep(rest).await,
                 Next::Idle => self.subscription.wake.notified().await,
             }
         }
     }
 
-    /// Checks that the watch may continue, and collects its events. Also returns whether the client expects an event now.
-    fn step(&mut self, events: &mut Vec<Event>) -> Result<(Next, bool), Problem> {
+    /// Checks that the watch may continue, and collects its events.
+    fn step(&mut self, events: &mut Vec<Event>) -> Result<Step, Problem> {
         let (now, map) = (Instant::now(), self.router.map().expect("the handler had a map"));
         if self.access.refresh(&self.resources.security, now)? {
             let (shared, start) = (Arc::clone(&self.subscription.shared), Start::Reset(ResetReason::AccessChanged));
             (self.subscription, self.last_id) = (Subscription::new(shared, &map, &self.access, start), Bytes::new());
         }
-        if self.resources.is_leaving() {
-            return Err(stopping());
-        }
+        let mut end = self.subscription.shared.is_leaving(&self.resources, &map).then(stopping);
         let Subscription { shared, watch, .. } = &mut self.subscription;
         let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
         // A new watch also gets this time, because its other partitions may work.
         let patience = self.resources.limits.watches.poll_timeout * STALLED_AFTER_POLLS;
         if let Some(partition) = stalled.iter().find(|partition| watch.needs(**partition))
             && now >= self.started + patience
+            && end.is_none()
         {
             let detail =
                 format!("this member can't reach a leader of {partition}; reconnect, if possible to another member");
-            return Err(Problem::temporary(Kind::NoLeader, detail));
+            end = Some(Problem::temporary(Kind::NoLeader, detail));
         }
         let sleeper = sleepers[watch.subscriber().0].as_mut().expect("the watch has not ended");
-        let is_due = sleeper.progress_at <= now;
+        // With an old id, the client could get a reset at the next member.
+        let is_due = sleeper.progress_at <= now || end.is_some();
         let next = watch.next(feed, &map, is_due, events);
         if is_due || !events.is_empty() {
             // The feed's next tick must not be too late.
             sleeper.progress_at = now + self.progress - TICK;
         }
-        Ok((next, is_due))
+        Ok(Step { next, is_due, end })
     }
 
     async fn call(&mut self, call: &Call, events: &mut Vec<Event>) {
@@ -186,6 +206,11 @@ impl<R: Router> Session<R> {
     }
 }
 
+fn rest_after(events: &[Event]) -> Duration {
+    let Some(Event { kind: EventKind::Change(published), .. }) = events.last() else { return Duration::ZERO };
+    REST_PER_WATCH.saturating_mul(u32::try_from(published.watches).unwrap_or(u32::MAX)).min(MAX_REST)
+}
+
 fn stopping() -> Problem {
-    Problem::temporary(Kind::NotReady, "this member is stopping; reconnect to another member")
+    Problem::temporary(Kind::NotReady, "this member is stopping or was removed; reconnect to another member")
 }
