@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::process::Stdio;
+use std::time::Duration;
 
 use annulus_client::lock::Mode;
 use annulus_client::watch::{Event, Holder, Kind, Request};
@@ -10,6 +11,7 @@ use annulus_client::{Entry, Error};
 use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
+use tokio::time::timeout;
 
 use crate::args::{Connect, Watch};
 use crate::data::{insert_ttl, print_status};
@@ -17,18 +19,31 @@ use crate::exit::Failure;
 use crate::input;
 use crate::output::{self, Format, escape_line, insert_bytes};
 
+/// A working store sends progress events more often than this.
+const SILENCE: Duration = Duration::from_secs(8);
+
 /// Runs `annulus watch`.
 pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
     let until = arguments.until.as_deref().map(input::name);
     let mut watch = request(&arguments)?.start().await.map_err(start_failure)?;
     print_status(&arguments.write, "watching; press Ctrl-C to stop");
-    let (mut is_first, mut is_in_reset) = (true, false);
+    let (mut is_first, mut reset, mut is_done, mut last_id) = (true, None, false, None);
     loop {
-        let event = watch.next().await?;
+        let event = match (next(&mut watch).await, &last_id) {
+            // A client never changes its store. A new one gets the reset `other-store`.
+            (Err(Error::TwoClusters { .. }), Some(id)) => {
+                watch = request(&arguments)?.after(id).start().await?;
+                continue;
+            }
+            (event, _) => event?,
+        };
         let (name, key) = name_and_key(&event.kind);
         let is_progress = event.kind == Kind::Progress;
-        let is_reported = !is_progress || is_in_reset;
-        is_in_reset = matches!(event.kind, Kind::Reset { .. }) || is_in_reset && !is_progress;
+        let is_reported = !is_progress || reset.is_some();
+        reset = match &event.kind {
+            Kind::Reset { reason, .. } => Some(reason.clone()),
+            _ => reset.filter(|_| !is_progress),
+        };
         match arguments.write.output {
             Format::Text if is_reported => writeln!(io::stdout().lock(), "{}", text(&event.kind, arguments.values))?,
             Format::Json if is_reported || is_first => {
@@ -38,12 +53,23 @@ pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
         }
         is_first = false;
         if let Some(command) = arguments.exec.as_deref().filter(|_| is_reported) {
-            execute(command, name, &event, &arguments.connect).await?;
+            execute(command, &event, reset.as_deref(), &arguments.connect).await?;
         }
-        if key.is_some() && key == until.as_deref() {
+        is_done |= key.is_some() && key == until.as_deref();
+        if is_done && reset.is_none() {
             return Ok(());
         }
+        last_id = Some(event.id);
     }
+}
+
+/// Waits for the next event, and reports a long silence.
+async fn next(watch: &mut annulus_client::watch::Watch) -> Result<Event, Error> {
+    if let Ok(event) = timeout(SILENCE, watch.next()).await {
+        return event;
+    }
+    eprintln!("annulus: the store has sent nothing for {SILENCE:?}; the watch waits for it (see `annulus status`)");
+    watch.next().await.inspect(|_| eprintln!("annulus: the store responds again"))
 }
 
 fn request(arguments: &Watch) -> Result<Request, Failure> {
@@ -52,6 +78,7 @@ fn request(arguments: &Watch) -> Result<Request, Failure> {
     request = arguments.prefixes.iter().fold(request, |request, prefix| request.prefix(input::name(prefix)));
     request = arguments.keys.iter().chain(&arguments.until).fold(request, |request, key| request.key(input::name(key)));
     request = arguments.locks.iter().fold(request, |request, name| request.lock(input::name(name)));
+    request = arguments.lock_prefixes.iter().fold(request, |request, prefix| request.lock_prefix(input::name(prefix)));
     Ok(arguments.from.iter().fold(request, Request::after))
 }
 
@@ -124,11 +151,12 @@ fn holder(holder: &Holder) -> Value {
 }
 
 /// Runs the command of `--exec`, and waits for it. Data of the store reaches it only in variables and on stdin.
-async fn execute(script: &OsStr, name: &str, event: &Event, connect: &Connect) -> Result<(), Failure> {
+async fn execute(script: &OsStr, event: &Event, reset: Option<&str>, connect: &Connect) -> Result<(), Failure> {
+    let (name, json) = (name_and_key(&event.kind).0, format!("{}\n", object(event, false)));
     let (key, lock, version, value) = match &event.kind {
         Kind::Put(Entry { key, version, value, .. }) => (Some(key), None, Some(version), value.as_deref()),
         Kind::Delete { key, version, .. } => (Some(key), None, Some(version), None),
-        Kind::Lock { name, .. } => (None, Some(name), None, None),
+        Kind::Lock { name, .. } => (None, Some(name), None, Some(json.as_bytes())),
         _ => (None, None, None, None),
     };
     let mut command = Command::new("sh");
@@ -136,6 +164,9 @@ async fn execute(script: &OsStr, name: &str, event: &Event, connect: &Connect) -
     command.env("ANNULUS_EVENT", name).env("ANNULUS_EVENT_ID", &event.id);
     command.env("ANNULUS_KEY", key.map(|key| output::name(key)).unwrap_or_default());
     command.env("ANNULUS_VERSION", version.map(ToString::to_string).unwrap_or_default());
+    command.env("ANNULUS_RESET", reset.unwrap_or_default());
+    command
+        .env("ANNULUS_EXPIRED", if matches!(event.kind, Kind::Delete { is_expired: true, .. }) { "true" } else { "" });
     // Under `annulus lock`, the variable already names the held lock.
     command.envs(lock.map(|lock| ("ANNULUS_LOCK", output::name(lock))));
     connect.pass_to(&mut command);
@@ -153,7 +184,7 @@ async fn execute(script: &OsStr, name: &str, event: &Event, connect: &Connect) -
         status = writing => status,
     };
     if !status.success() {
-        eprintln!("annulus: the command of --exec failed for a `{name}` event ({status}); the watch continues");
+        eprintln!("annulus: the command of --exec failed for a `{name}` event ({status}); it is not repeated");
     }
     Ok(())
 }

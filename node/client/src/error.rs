@@ -28,8 +28,7 @@ pub enum Error {
         reason: String,
     },
     /// The endpoints do not all belong to one store.
-    #[error("{} belongs to cluster {}, but {} to cluster {}: give the endpoints of one store only",
-        first.0, first.1, second.0, second.1)]
+    #[error("{}", two_clusters_text(.first, .second))]
     TwoClusters {
         /// An endpoint and its cluster.
         first: Box<(String, ClusterId)>,
@@ -163,6 +162,17 @@ pub(crate) const NO_LEADER: &str = " no leader";
 
 fn current_text(current: Option<Version>) -> String {
     current.map_or_else(|| "there is no such key".to_owned(), |version| format!("the key has version {version}"))
+}
+
+fn two_clusters_text((first, first_id): &(String, ClusterId), (second, second_id): &(String, ClusterId)) -> String {
+    if first == second {
+        return format!(
+            "the store at {first} was replaced: it was cluster {first_id}, and is now cluster {second_id}; restart the client"
+        );
+    }
+    format!(
+        "{first} belongs to cluster {first_id}, but {second} to cluster {second_id}: give the endpoints of one store only"
+    )
 }
 
 fn attempts_text(attempts: u32) -> String {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use annulus_core::map::level::SUPPORTED;
-use annulus_tests::processes::{Load, Store, print_note, until};
+use annulus_tests::processes::{Events, Http, Load, Store, print_note, until};
 
 /// Bytes before the map in a member's copy: magic and checksum (`docs/storage.md`).
 const MAP_HEADER_BYTES: usize = 12;
@@ -74,9 +74,16 @@ async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
     is_unchanged(&store);
     load.until_progress(100).await;
 
+    // A listing from before the update has an id, from which a watch continues or resets.
+    let (http, address) = (Http::default(), store.addresses(&[1]).remove(0));
+    let listing = http.get(&address, "/v1/kv?prefix=watched").await.expect("a response").json();
+    assert_eq!(http.put(&address, "watched", "1").await.expect("a response").status, 201);
+
     restart(&mut store, &load, 0, None).await;
     store.until_format_level(SUPPORTED).await;
     load.until_progress(100).await;
+    let mut events = Events::open(&address, "prefix=watched", listing["id"].as_str()).await;
+    while events.change().await.data["key"] != "watched" {}
 
     // The older release can't start on a volume of the higher level, and leaves it as it is.
     assert!(store.end(2).await.success());

@@ -36,7 +36,7 @@ async fn a_command_runs_for_each_event_although_a_member_is_killed() {
     shell.run("put config/$(id) $(id)", 0);
     let output = watch.wait_with_output().unwrap();
     assert!(
-        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("the watch continues"),
+        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("it is not repeated"),
         "{output:?}"
     );
     let lines = [
@@ -55,7 +55,8 @@ async fn a_script_continues_after_the_id_of_an_event() {
     let dev = Dev::ready().await;
     let shell = dev.shell();
     shell.run("put a 1", 0);
-    assert_eq!(shell.run("watch --current --until a", 0).0, "reset\trequested\nput\ta\n");
+    assert_eq!(shell.run("watch --current --until a", 0).0, "reset\trequested\nput\ta\nprogress\n");
+    assert!(shell.run("watch --current --until a --exec env", 0).0.contains("\nANNULUS_RESET=requested\n"));
     let listing = Http::default().get(&dev.address(0), "/v1/kv").await.unwrap().json();
     let mut id = listing["id"].as_str().unwrap().to_owned();
     shell.run("put a 2", 0);
@@ -67,4 +68,21 @@ async fn a_script_continues_after_the_id_of_an_event() {
         id = event["id"].as_str().unwrap().to_owned();
     }
     shell.check("watch --from 12", 2, "--from needs the whole id");
+}
+
+#[tokio::test]
+async fn a_watch_resets_when_its_store_is_replaced() {
+    let mut dev = Dev::ready().await;
+    let folder = tempfile::tempdir().unwrap();
+    let shell = Shell { folder: folder.path(), endpoint: dev.address(0), credentials: dev.credentials() };
+    let mut watch = start(&shell, "--until a -o json");
+    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains("progress"));
+    dev.interrupt(Duration::from_secs(30)).await;
+    std::fs::remove_dir_all(dev.data()).unwrap();
+    dev.start();
+    dev.until_ready().await;
+    shell.run("put a 1", 0);
+    assert!(lines.next().unwrap().contains("other-store"));
+    assert!(watch.wait().unwrap().success());
 }

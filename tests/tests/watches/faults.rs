@@ -134,3 +134,15 @@ async fn watches_continue_while_their_members_are_replaced() {
     }
     workload.check().await;
 }
+
+#[tokio::test]
+async fn a_watch_reports_no_progress_without_a_majority() {
+    let mut store = Store::of(3).await;
+    let address = store.addresses(&[0]).remove(0);
+    let mut events = Events::open(&address, "progress=1s", None).await;
+    store.kill(1);
+    store.kill(2);
+    let error = events.change().await;
+    assert!(error.name == "error" && error.text("type").ends_with("no-leader"), "{error:?}");
+    assert_eq!(Events::open(&address, "progress=1s", Some(&error.id)).await.next().await.name, "error");
+}

@@ -184,7 +184,7 @@ pub(crate) enum Command {
     Delete(Delete),
     /// List keys in order
     Scan(Scan),
-    /// Print each change of keys or locks, or run a command for it
+    /// Print each change of keys or locks, and optionally run a command for it
     Watch(Watch),
     /// Change when keys expire, without changing their values
     Touch(Touch),

@@ -15,11 +15,12 @@ Text output has one line for each event, with tabs between the fields:
   reset REASON                the current state follows; keys that do not appear no longer exist
   progress                    the reset is complete
 
-JSON output has one object for each line. It also reports the start of the watch as `progress`. The watch reconnects by itself, and \
-waits while the store is unavailable.
+JSON output has one object for each line. It also reports the start of the watch as `progress`. Once it has started, the watch \
+reconnects by itself, and waits while the store is unavailable. --timeout limits only the start.
 
---exec runs its command for each of these lines, one at a time. The command gets the value on stdin, and the variables ANNULUS_EVENT, \
-ANNULUS_EVENT_ID, ANNULUS_KEY, ANNULUS_VERSION and ANNULUS_LOCK. If the command fails, the watch prints a warning and continues.";
+--exec runs its command after each of these lines, one at a time. Its stdin has the value of a put, or the JSON of a lock event. It gets \
+the variables ANNULUS_EVENT, ANNULUS_EVENT_ID, ANNULUS_KEY, ANNULUS_VERSION, ANNULUS_EXPIRED, ANNULUS_LOCK and ANNULUS_RESET. If \
+the command fails, the watch prints a warning and continues.";
 
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
@@ -33,6 +34,9 @@ pub(crate) struct Watch {
     /// Watch the holders of this lock; can be repeated
     #[arg(long = "lock", value_name = "NAME")]
     pub(crate) locks: Vec<OsString>,
+    /// Watch the holders of the locks with this prefix; can be repeated
+    #[arg(long = "lock-prefix", value_name = "PREFIX")]
+    pub(crate) lock_prefixes: Vec<OsString>,
     /// Also print the values
     #[arg(long)]
     pub(crate) values: bool,
@@ -45,7 +49,7 @@ pub(crate) struct Watch {
     /// Run this shell command for each event
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<OsString>,
-    /// Watch this key, too, and exit after it is written or deleted. With --current, also exit if it exists
+    /// Watch this key, too, and exit after its first put or delete. --current and other resets report an existing key as a put
     #[arg(long, value_name = "KEY")]
     pub(crate) until: Option<OsString>,
     #[command(flatten)]

@@ -41,6 +41,8 @@ pub(super) struct Session<R> {
     started: Instant,
     /// The id of the last event that was sent with the current scope.
     last_id: Bytes,
+    /// Whether the client needs the next progress event: as its first id, or as the end of a reset.
+    needs_progress: bool,
 }
 
 struct Step {
@@ -89,8 +91,19 @@ impl<R: Router> Session<R> {
         progress: Duration,
         sink: Sink,
     ) -> Self {
+        let needs_progress = !matches!(start, Start::After(_));
         let subscription = Subscription::new(shared, &router.map().expect("the handler had a map"), &access, start);
-        Self { router, resources, subscription, access, progress, sink, started: Instant::now(), last_id: Bytes::new() }
+        Self {
+            router,
+            resources,
+            subscription,
+            access,
+            progress,
+            sink,
+            started: Instant::now(),
+            last_id: Bytes::new(),
+            needs_progress,
+        }
     }
 
     /// Sends events until the client is gone, the member stops, or the watch can't continue here.
@@ -152,7 +165,8 @@ impl<R: Router> Session<R> {
         let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
         // A new watch also gets this time, because its other partitions may work.
         let patience = self.resources.limits.watches.poll_timeout * STALLED_AFTER_POLLS;
-        if let Some(partition) = stalled.iter().find(|partition| watch.needs(**partition))
+        let stalled = stalled.iter().find(|partition| watch.needs(**partition));
+        if let Some(partition) = stalled
             && now >= self.started + patience
             && end.is_none()
         {
@@ -164,6 +178,10 @@ impl<R: Router> Session<R> {
         // With an old id, the client could get a reset at the next member.
         let is_due = sleeper.progress_at <= now || end.is_some();
         let next = watch.next(feed, &map, is_due, events);
+        if stalled.is_some() && !self.needs_progress {
+            // A client that reconnects during an outage must not conclude that the store works.
+            events.retain(|event| !matches!(event.kind, EventKind::Progress));
+        }
         if is_due || !events.is_empty() {
             // The feed's next tick must not be too late.
             sleeper.progress_at = now + self.progress - TICK;
@@ -186,7 +204,9 @@ impl<R: Router> Session<R> {
         metrics.events.inc_by(events.len() as u64);
         if let EventKind::Reset(reason) = events[0].kind {
             metrics.count_reset(reason_name(reason));
+            self.needs_progress = true;
         }
+        self.needs_progress &= !events.iter().any(|event| matches!(event.kind, EventKind::Progress));
         let parts = self.encoder().parts(&events)?;
         // The values must not stay in memory while a slow client reads.
         drop(events);
