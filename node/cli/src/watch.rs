@@ -37,7 +37,7 @@ pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
             }
             (event, _) => event?,
         };
-        let (name, key) = name_and_key(&event.kind);
+        let (_, key) = name_and_key(&event.kind);
         let is_progress = event.kind == Kind::Progress;
         let is_reported = !is_progress || reset.is_some();
         reset = match &event.kind {
