@@ -68,7 +68,7 @@ func until(ctx context.Context, t *testing.T, what string, holds func() bool) {
 }
 
 func TestExamplesWorkWhileMembersFail(t *testing.T) {
-	store, ctx := startStore(t)
+	store, ctx := startWatchedStore(t)
 	programs := t.TempDir()
 	if output, err := exec.CommandContext(ctx, "go", "build", "-o", programs, "./examples/...").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, output)

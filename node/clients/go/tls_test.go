@@ -25,7 +25,7 @@ type tlsStore struct {
 }
 
 func TestAStoreWithTLS(t *testing.T) {
-	store, ctx := startStore(t, "--tls")
+	store, ctx := startWatchedStore(t, "--tls")
 	s := tlsStore{store, ctx}
 	t.Setenv("ANNULUS_ENDPOINT", "https://"+s.endpoints[0])
 	t.Setenv("ANNULUS_CA", s.credentials.CA)

@@ -13,6 +13,23 @@ import (
 	"time"
 )
 
+// startWatchedStore starts a store, and waits until each member serves watches. No member may fail before that.
+func startWatchedStore(t *testing.T, flags ...string) (*liveStore, context.Context) {
+	t.Helper()
+	store, ctx := startStore(t, flags...)
+	for _, endpoint := range store.endpoints {
+		member := must(NewWithCredentials(store.credentials, endpoint))(t)
+		until(ctx, t, "the member serves watches", func() bool {
+			watch, err := member.Watch(ctx)
+			if err == nil {
+				watch.Close()
+			}
+			return err == nil
+		})
+	}
+	return store, ctx
+}
+
 // nextChange skips progress events, and returns the next event, which must have the type E.
 func nextChange[E Event](t *testing.T, watch *Watch) E {
 	t.Helper()
@@ -28,7 +45,7 @@ func nextChange[E Event](t *testing.T, watch *Watch) E {
 }
 
 func TestWatchesOfARealStore(t *testing.T) {
-	store, ctx := startStore(t)
+	store, ctx := startWatchedStore(t)
 	for name, check := range map[string]func(context.Context, *testing.T, *Client){
 		"keys":             checkWatchedKeys,
 		"locks":            checkWatchedLocks,
@@ -170,7 +187,7 @@ func (c *watchedCounters) failMember(t *testing.T, store *liveStore, signal sysc
 }
 
 func TestAWatchIsExactWhileMembersFail(t *testing.T) {
-	store, ctx := startStore(t)
+	store, ctx := startWatchedStore(t)
 	watch := must(store.client(t).Watch(ctx, Prefix("watched/"), Values()))(t)
 	counters := &watchedCounters{watch: watch, received: make(map[string]int)}
 	writing, stop := context.WithCancel(ctx)
