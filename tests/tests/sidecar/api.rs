@@ -230,7 +230,9 @@ async fn the_openapi_document_includes_sidecar_extensions() {
     assert!(ours.text().contains("Annulus-Lock") && described["paths"]["/admin/v1/status"].is_null());
     // Every documented path must exist.
     for (path, _) in described["paths"].as_object().expect("paths") {
-        let reply = http.get(&sidecar.address(), &path.replace(['{', '}'], "")).await.expect("a response");
+        // The response to a valid watch would never end.
+        let query = if path == "/v1/watch" { "?values=maybe" } else { "" };
+        let reply = http.get(&sidecar.address(), &(path.replace(['{', '}'], "") + query)).await.expect("a response");
         assert_ne!(problem(&reply), "unknown-path", "{path}");
     }
     let head = http.send(Method::HEAD, &sidecar.address(), "/openapi.json", &[], "").await.expect("a response");
