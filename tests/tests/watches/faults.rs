@@ -8,11 +8,13 @@ use annulus_client::Client;
 use annulus_client::watch::Kind;
 use annulus_tests::processes::{Events, Sidecar, Store, print_note, until};
 use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::client;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 const KEYS: u64 = 64;
+const WRITERS: usize = 4;
 
 /// Writes, as key and version.
 type Writes = Arc<Mutex<BTreeSet<(String, u64)>>>;
@@ -33,11 +35,14 @@ fn record(received: &Writes, key: &str, version: u64) {
 }
 
 async fn write(client: Client, first: u64, acknowledged: Writes) {
-    for key in (first..KEYS).step_by(4).cycle().map(|number| format!("k/{number}")) {
+    // The rate is limited, so that the histories cover every outage.
+    let mut rate = interval(Duration::from_millis(20));
+    rate.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for key in (first..KEYS).step_by(WRITERS).cycle().map(|number| format!("k/{number}")) {
         if let Ok(written) = client.put(&key, "value").await {
             acknowledged.lock().unwrap().insert((key, written.version.0));
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        rate.tick().await;
     }
 }
 
@@ -64,7 +69,7 @@ impl Workload {
         });
         // A short deadline, so that a frozen leader does not block a writer for long.
         let client = Client::builder(store.addresses(&[0, 1, 2])).deadline(Duration::from_secs(2)).build().unwrap();
-        for first in 0..4 {
+        for first in 0..WRITERS as u64 {
             tasks.spawn(write(client.clone(), first, Arc::clone(&acknowledged)));
         }
         Self { acknowledged, received, tasks, _sidecar: sidecar }
@@ -82,13 +87,13 @@ impl Workload {
         .await;
     }
 
-    /// Returns the time until both watches have another event.
+    /// Returns the time until both watches have the event of a write that began after this call.
     async fn time_to_next_event(&self) -> Duration {
         let (started, counts) = (Instant::now(), || self.received.each_ref().map(|all| all.lock().unwrap().len()));
-        // Events from before the fault can still be on their way.
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        let before = counts();
-        let have_more = async || counts().iter().zip(before).all(|(now, before)| *now > before).then_some(());
+        // Each writer can have one write in flight.
+        let acknowledged = self.acknowledged.lock().unwrap().len();
+        let earlier = counts().into_iter().fold(acknowledged, usize::max) + WRITERS;
+        let have_more = async || counts().iter().all(|count| *count > earlier).then_some(());
         until("the watches continue", WAIT_LIMIT, have_more).await;
         started.elapsed()
     }
