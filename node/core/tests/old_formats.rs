@@ -63,7 +63,7 @@ fn an_unsupported_format_level_is_reported_with_the_remedy() {
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 9, and this release supports levels up to 5; start this member with the release that \
+        "the store has format level 9, and this release supports levels up to 6; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -84,7 +84,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 5, 0],
+        [3, 7, 6, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
