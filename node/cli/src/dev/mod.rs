@@ -203,6 +203,9 @@ impl Dev<'_> {
             },
             failure = processes.first_exit() => return Err(failure),
         }
+        if !existed {
+            starting.format_level().await;
+        }
         if let Some(tls) = &self.tls {
             let rules = watcher.as_ref().map(|watcher| watcher.wanted().rules.clone()).unwrap_or_default();
             tls.store_policy(&self.client, &wanted, &rules).await?;

@@ -20,6 +20,8 @@ const POLL: Duration = Duration::from_millis(10);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of one plan request, which is then retried.
 const PLAN_DEADLINE: Duration = Duration::from_secs(2);
+/// Maximum wait for the format level of a new store. Members of the first release never set one.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A startup in progress.
 #[derive(Debug)]
@@ -121,6 +123,17 @@ impl<'a> Start<'a> {
             }
         }
         if late.len() < places.len() || places.is_empty() { Ok(late) } else { Err(late.swap_remove(0)) }
+    }
+
+    /// Waits until each member of a new store has the second map, which sets the format level. That needs all members, so a
+    /// member that is killed earlier would keep watches and other features unavailable.
+    pub(super) async fn format_level(&self) {
+        let deadline = Instant::now() + LEVEL_TIMEOUT;
+        for place in self.places {
+            while Instant::now() < deadline && matches!(self.status(place).await, Ok(Some(Status { epoch: ..2, .. }))) {
+                sleep(POLL).await;
+            }
+        }
     }
 
     fn compose(&self, members: &[Status]) -> Bootstrap {
