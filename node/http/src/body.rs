@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, stream};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use tokio::sync::mpsc;
 
 use crate::unread_parts::{PART_BYTES, UnreadParts};
 
@@ -23,6 +24,8 @@ pub struct Body {
 enum Inner {
     Whole(Bytes),
     Parts(Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>),
+    /// The parts of a [`crate::Sink`].
+    Sink(mpsc::Receiver<Bytes>),
 }
 
 impl Default for Inner {
@@ -42,6 +45,24 @@ impl Body {
         Self { inner: Inner::Parts(Box::pin(parts)), unread: None }
     }
 
+    pub(crate) fn of_sink(parts: mpsc::Receiver<Bytes>) -> Self {
+        Self { inner: Inner::Sink(parts), unread: None }
+    }
+
+    /// If this is the body of a sink, returns its parts. The body then never sends anything, and never ends.
+    pub(crate) fn take_sink(&mut self) -> Option<mpsc::Receiver<Bytes>> {
+        match std::mem::take(&mut self.inner) {
+            Inner::Sink(parts) => {
+                *self = Self::stream(stream::pending());
+                Some(parts)
+            }
+            other => {
+                self.inner = other;
+                None
+            }
+        }
+    }
+
     /// The same body, whose parts count as unread until they are sent.
     pub(crate) fn counted(self, unread: Arc<UnreadParts>) -> Self {
         Self { unread: Some(unread), ..self }
@@ -58,7 +79,7 @@ impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.inner {
             Inner::Whole(bytes) => write!(f, "Body({} bytes)", bytes.len()),
-            Inner::Parts(_) => f.write_str("Body(stream)"),
+            Inner::Parts(_) | Inner::Sink(_) => f.write_str("Body(stream)"),
         }
     }
 }
@@ -74,6 +95,7 @@ impl HttpBody for Body {
             Inner::Whole(bytes) if unread.is_some() => Some(Ok(bytes.split_to(bytes.len().min(PART_BYTES)))),
             Inner::Whole(bytes) => Some(Ok(std::mem::take(bytes))),
             Inner::Parts(parts) => ready!(parts.as_mut().poll_next(cx)),
+            Inner::Sink(parts) => ready!(parts.poll_recv(cx)).map(Ok),
         };
         let count = |part| match unread {
             Some(unread) => unread.add(part),
@@ -89,7 +111,7 @@ impl HttpBody for Body {
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
             Inner::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Inner::Parts(_) => SizeHint::default(),
+            Inner::Parts(_) | Inner::Sink(_) => SizeHint::default(),
         }
     }
 }

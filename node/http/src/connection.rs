@@ -23,9 +23,11 @@ use std::time::Duration;
 use http::header::CACHE_CONTROL;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::framing::{Fault, Framing};
+use crate::handover::Handover;
 use crate::quota::Reservation;
 use crate::response::Response;
 use crate::unread_parts::UnreadParts;
@@ -81,6 +83,8 @@ pub struct Connection {
     source: Option<SocketAddr>,
     /// `None` for HTTP/1, where a client that does not read blocks the writes.
     unread: Option<Arc<UnreadParts>>,
+    /// Notified when hyper has sent the head of a [`Handover`].
+    head_sent: Notify,
 }
 
 #[derive(Debug)]
@@ -99,6 +103,7 @@ struct State {
     returned: Option<Returned>,
     /// Its place in a quota of connections.
     place: Option<Reservation>,
+    handover: Option<Handover>,
 }
 
 /// A stream that hyper has dropped.
@@ -124,8 +129,10 @@ impl Connection {
                 lingers: false,
                 returned: None,
                 place: None,
+                handover: None,
             }),
             unread: (!is_http1).then(UnreadParts::new),
+            head_sent: Notify::new(),
         })
     }
 
@@ -163,6 +170,17 @@ impl Connection {
             Some(unread) => response.map(|body| body.counted(Arc::clone(unread))),
             None => response,
         }
+    }
+
+    /// Makes the server send the body of the current response itself.
+    pub(crate) fn hand_over(&self, handover: Handover) {
+        self.state().handover = Some(handover);
+    }
+
+    /// Waits until hyper has sent everything before the body of a handover.
+    pub(crate) async fn handed_over(&self) -> Option<Handover> {
+        self.head_sent.notified().await;
+        self.state().handover.take()
     }
 
     /// After the connection has ended, lets the client finish sending, so that it can read its response.
@@ -348,6 +366,10 @@ impl AsyncWrite for TimedStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let result = self.stream().poll_flush(cx);
+        // hyper flushes the stream only when its own buffer is empty.
+        if matches!(result, Poll::Ready(Ok(()))) && self.connection.state().handover.is_some() {
+            self.connection.head_sent.notify_one();
+        }
         self.time_flush(cx, result)
     }
 

@@ -6,6 +6,7 @@ use hyper::body::{Body as _, Incoming};
 
 use crate::connection::Connection;
 use crate::framing::{Fault, MAX_HEAD_BYTES};
+use crate::handover::Handover;
 use crate::problem::Problem;
 use crate::response::Response;
 
@@ -49,12 +50,18 @@ impl<'a> Exchange<'a> {
         });
         // A value can change at any time, so a cached response could be stale.
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        // HTTP/2 has a frame for this.
-        if closes && self.version < Version::HTTP_2 {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
         if self.is_head {
             remove_body(&mut response);
+        }
+        if self.version < Version::HTTP_2 {
+            if let Some(parts) = response.body_mut().take_sink() {
+                self.connection.hand_over(Handover { parts, is_chunked: self.version == Version::HTTP_11 });
+                closes = true;
+            }
+            // HTTP/2 has a frame for this.
+            if closes {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
         }
         self.connection.count_unread(response)
     }

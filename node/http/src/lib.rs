@@ -17,6 +17,7 @@ mod bounded_list;
 pub mod connection;
 mod exchange;
 mod framing;
+mod handover;
 pub mod listener;
 mod malformed;
 mod memory_limit;

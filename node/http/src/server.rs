@@ -5,6 +5,7 @@ use std::fmt;
 use std::future::Future;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::body::Body;
 use crate::connection::{Connection, Returned, Stream, TimedStream, Timeouts};
 use crate::framing::{Fault, MAX_HEAD_BYTES};
+use crate::handover::Handover;
 use crate::listener::Listener;
 use crate::malformed;
 use crate::problem::{Kind, Problem};
@@ -200,7 +202,7 @@ impl Accepted {
         handler: impl Fn(Arc<Connection>, Request<Incoming>) -> F,
     ) where
         F: Future<Output = Result<Response, Infallible>> + 'static,
-        E: Http2ServerConnExec<F, Body>,
+        E: Http2ServerConnExec<Pin<Box<F>>, Body>,
     {
         let opening = tokio::select! {
             biased;
@@ -218,17 +220,25 @@ impl Accepted {
             connection.replace_place(place);
         }
         let stream = TokioIo::new(TimedStream::new(self.stream, opening, Arc::clone(&connection), timeouts));
-        let service = service_fn(|request| handler(Arc::clone(&connection), request));
+        // hyper keeps the space of a handler until the response has ended. With boxes, a watch needs neither that nor hyper's state.
+        let service = service_fn(|request| Box::pin(handler(Arc::clone(&connection), request)));
         // hyper's auto builder cannot limit the size of heads.
         let ended = match is_http1 {
-            true => serve_http1(stream, service, stop).await,
-            false => serve_http2(stream, service, executor, stop).await,
+            true => Box::pin(serve_http1(stream, service, &connection, stop)).await,
+            false => Box::pin(serve_http2(stream, service, executor, stop)).await.map(|()| None),
         };
         if let Err(error) = &ended {
             tracing::debug!(%error, "a connection ended with an error");
         }
         let Some(Returned { mut stream, mut held_back, mut lingers }) = connection.returned() else { return };
-        if let Some(error) = ended.err().filter(|error| error.is_parse() && !held_back.is_empty()) {
+        let error = match ended {
+            Ok(Some(handover)) => {
+                let Err(error) = handover.send(&mut stream, timeouts.write).await else { return };
+                return tracing::debug!(%error, "a connection ended with an error");
+            }
+            ended => ended.err(),
+        };
+        if let Some(error) = error.filter(|error| error.is_parse() && !held_back.is_empty()) {
             let problem = unparsable(&connection, &error);
             (self.on_rejected.0)(&problem);
             (held_back, lingers) = (last_response(problem), true);
@@ -246,11 +256,13 @@ impl Accepted {
     }
 }
 
+/// Serves requests until the connection ends, or until only the body of a handover is left.
 async fn serve_http1<F>(
     stream: TokioIo<TimedStream>,
     service: impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future = F>,
+    connection: &Connection,
     mut stop: watch::Receiver<bool>,
-) -> hyper::Result<()>
+) -> hyper::Result<Option<Handover>>
 where
     F: Future<Output = Result<Response, Infallible>> + 'static,
 {
@@ -258,12 +270,16 @@ where
     // The stream has a timeout for heads. hyper's would also close idle connections.
     http.max_header_size(MAX_HEAD_BYTES).timer(TokioTimer::new()).header_read_timeout(None);
     let mut serving = std::pin::pin!(http.serve_connection(stream, service));
-    tokio::select! {
-        biased;
-        ended = &mut serving => ended,
-        () = stopped(&mut stop) => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
+    let mut is_stopping = false;
+    loop {
+        tokio::select! {
+            biased;
+            ended = &mut serving => return ended.map(|()| None),
+            handover = connection.handed_over() => return Ok(handover),
+            () = stopped(&mut stop), if !is_stopping => {
+                is_stopping = true;
+                serving.as_mut().graceful_shutdown();
+            }
         }
     }
 }
@@ -331,8 +347,6 @@ pub struct LocalExecutor;
 
 impl<F: Future + 'static> Executor<F> for LocalExecutor {
     fn execute(&self, future: F) {
-        tokio::task::spawn_local(async move {
-            future.await;
-        });
+        tokio::task::spawn_local(future);
     }
 }

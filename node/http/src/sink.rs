@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::stream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::body::Body;
@@ -29,11 +28,10 @@ impl AsRef<[u8]> for Unsent {
 }
 
 impl Sink {
-    /// Creates a sink, and a body that ends when the sink is dropped.
+    /// Creates a sink, and a body that ends when the sink is dropped. With HTTP/1, the connection ends with the body.
     pub fn new() -> (Self, Body) {
-        let (parts, mut receiver) = mpsc::channel(1);
-        let body = Body::stream(stream::poll_fn(move |cx| receiver.poll_recv(cx).map(|part| part.map(Ok))));
-        (Self { parts, window: Arc::new(Semaphore::new(1)) }, body)
+        let (parts, receiver) = mpsc::channel(1);
+        (Self { parts, window: Arc::new(Semaphore::new(1)) }, Body::of_sink(receiver))
     }
 
     /// Waits until the previous part is written to the socket.

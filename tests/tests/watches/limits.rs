@@ -10,6 +10,7 @@ use http::Request;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -101,6 +102,38 @@ fn usage(store: &Store) -> (u64, usize) {
     let kib =
         status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
     (kib.unwrap() / 1024, std::fs::read_dir(format!("{folder}/fd")).unwrap().count())
+}
+
+#[tokio::test]
+async fn an_idle_watch_needs_less_than_ten_kilobytes() {
+    const WATCHES: u32 = 2000;
+    /// For the feed, and for the rounding of the allocator.
+    const FIXED_MIB: u64 = 4;
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    for is_http2 in [false, true] {
+        let store = Store::of(1).await;
+        let address = store.addresses(&[0]).remove(0);
+        Events::open(&address, "", None).await.next().await;
+        let (before_mib, _) = usage(&store);
+        let (mut sender, mut watches) = (connect(&address).await, Vec::new());
+        for number in 0..WATCHES {
+            let query = format!("key={number}");
+            if number % 200 == 0 {
+                sender = connect(&address).await;
+            }
+            let mut events = if is_http2 {
+                watch(&mut sender, &query).await.unwrap()
+            } else {
+                Events::open(&address, &query, None).await
+            };
+            events.next().await;
+            watches.push(events);
+        }
+        let added_mib = usage(&store).0.saturating_sub(before_mib);
+        print_note(format!("{WATCHES} idle watches, HTTP/2 {is_http2}: {added_mib} MiB"));
+        assert!(added_mib <= FIXED_MIB + u64::from(WATCHES) * 10_000 / (1 << 20), "{added_mib} MiB");
+    }
 }
 
 /// `ANNULUS_WATCH_SECONDS=600` runs it for ten minutes.

@@ -189,7 +189,8 @@ impl<R: Router + 'static> Edge<R> {
         let (timeouts, source) = (self.resources.limits.timeouts(), accepted.source());
         let handshake = async |stream| self.resources.security.accept(stream, self.port.name(), source).await;
         let opened = tokio::select! {
-            opened = timeout(timeouts.header, accepted.after_handshake(handshake)) => opened,
+            // Boxed, because an open connection does not need the memory of a TLS handshake.
+            opened = Box::pin(timeout(timeouts.header, accepted.after_handshake(handshake))) => opened,
             () = self.stopped() => return,
         };
         let Ok(Ok((accepted, transport))) = opened else { return };

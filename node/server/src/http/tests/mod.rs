@@ -18,6 +18,7 @@ mod renewals;
 mod txn_machine;
 mod txns;
 mod txns_malformed;
+mod watches;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

@@ -27,7 +27,7 @@ use annulus_core::watch::{ResetReason, Start};
 use annulus_http::response::content;
 use annulus_http::{Connection, Quota, Reservation, Sink};
 use http::Version;
-use http::header::{CONNECTION, HeaderValue};
+use http::header::HeaderValue;
 use http::request::Parts;
 
 use self::access::Access;
@@ -80,7 +80,6 @@ pub(super) async fn handle<R: Router>(
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     if let Some(socket) = socket {
         connection.replace_place(socket);
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response)
 }
