@@ -18,7 +18,8 @@ use crate::router::Router;
 /// The parameters that select names. They can be repeated.
 const SELECTORS: [&str; 4] = ["prefix", "key", "locks", "lock_prefix"];
 const MAX_SELECTORS: usize = 64;
-const DEFAULT_PROGRESS: Duration = Duration::from_secs(15);
+/// Progress events are almost all the work of idle watches. Many proxies close a connection after 60 s of silence.
+const DEFAULT_PROGRESS: Duration = Duration::from_secs(45);
 const MIN_PROGRESS: Duration = Duration::from_secs(1);
 /// Below the idle timeout of connections.
 const MAX_PROGRESS: Duration = Duration::from_secs(60);
