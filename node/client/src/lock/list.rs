@@ -169,7 +169,7 @@ struct WireView {
 }
 
 #[derive(Deserialize)]
-struct WireHolder {
+pub(crate) struct WireHolder {
     token: u64,
     owner: Option<String>,
     owner_base64: Option<String>,

@@ -62,6 +62,7 @@ pub use fence::{Fence, ParseFenceError};
 use lease::Lease;
 pub use lease::Loss;
 pub(crate) use lease::ends;
+pub(crate) use list::WireHolder;
 pub use list::{Held, Holder, Page, Pages, Place, Scan, View, mode_text};
 pub(crate) use list::{mode_of, page, view};
 

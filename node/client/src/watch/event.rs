@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::reader::Block;
 use crate::client::unexpected_read;
-use crate::{Entry, Result, Version, text};
+use crate::{Entry, Result, Version, lock, text};
 
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,17 +63,14 @@ struct WireData {
     value_base64: Option<String>,
     ttl_ms: Option<u64>,
     expired: bool,
-    holders: Vec<WireHolder>,
+    holders: Vec<WirePlace>,
     reason: String,
 }
 
 #[derive(Deserialize)]
-struct WireHolder {
-    token: u64,
-    owner: Option<String>,
-    owner_base64: Option<String>,
-    description: Option<String>,
-    description_base64: Option<String>,
+struct WirePlace {
+    #[serde(flatten)]
+    who: lock::WireHolder,
     mode: String,
 }
 
@@ -106,11 +103,7 @@ fn kind(name: &[u8], data: WireData) -> Option<Kind> {
     })
 }
 
-fn holder(wire: WireHolder) -> Option<Holder> {
-    Some(Holder {
-        token: wire.token,
-        owner: text::read(wire.owner, wire.owner_base64)?.into(),
-        description: text::read(wire.description, wire.description_base64).unwrap_or_default().into(),
-        mode: if wire.mode == "shared" { Mode::Shared } else { Mode::Exclusive },
-    })
+fn holder(wire: WirePlace) -> Option<Holder> {
+    let lock::Holder { token, owner, description } = wire.who.try_into().ok()?;
+    Some(Holder { token, owner, description, mode: if wire.mode == "shared" { Mode::Shared } else { Mode::Exclusive } })
 }

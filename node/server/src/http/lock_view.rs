@@ -80,12 +80,26 @@ pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Opti
     page.respond(|part, _, view| write_fields(part, &lock_json(view)).map(|()| None))
 }
 
+/// The name of a lock in a view or an event.
 #[derive(Serialize)]
-struct LockJson<'a> {
+pub(super) struct NameJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     name_base64: Option<String>,
+}
+
+impl<'a> NameJson<'a> {
+    pub(super) fn new(name: &'a [u8]) -> Self {
+        let (name, name_base64) = text_or_base64(name);
+        Self { name, name_base64 }
+    }
+}
+
+#[derive(Serialize)]
+struct LockJson<'a> {
+    #[serde(flatten)]
+    name: NameJson<'a>,
     holders: Vec<HeldPlace<'a>>,
     waiting: Vec<WaitingPlace<'a>>,
     waiting_count: u32,
@@ -131,12 +145,10 @@ pub(super) struct ClientJson<'a> {
 }
 
 fn lock_json(view: &View) -> LockJson<'_> {
-    let (name, name_base64) = text_or_base64(view.name.bytes());
     let held = |place| HeldPlace { place: self::place(place), held_ms: place.since_ms, left_ms: place.left_ms };
     let waiting = |place| WaitingPlace { place: self::place(place), waited_ms: place.since_ms, left_ms: place.left_ms };
     LockJson {
-        name,
-        name_base64,
+        name: NameJson::new(view.name.bytes()),
         holders: view.holders.iter().map(held).collect(),
         waiting: view.waiting.iter().map(waiting).collect(),
         waiting_count: view.waiting_count,

@@ -47,8 +47,9 @@ pub(super) const KEYS: ListKind<Item> = ListKind {
     bytes: |item| item.value.len(),
 };
 
+/// A key in a listing or an event, without its value.
 #[derive(Serialize)]
-struct KeyJson<'a> {
+pub(super) struct KeyJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,6 +58,13 @@ struct KeyJson<'a> {
     /// Remaining time of the key, if it expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
+}
+
+impl<'a> KeyJson<'a> {
+    pub(super) fn new(key: &'a [u8], version: u64, ttl_ms: Option<u64>) -> Self {
+        let (key, key_base64) = text_or_base64(key);
+        Self { key, key_base64, version, ttl_ms }
+    }
 }
 
 /// Returns a page of keys, or 304 if it has not changed.
@@ -126,6 +134,5 @@ fn is_known(known: &GetAll<'_, HeaderValue>, tag: &str) -> bool {
 }
 
 fn key_json<'a>(key: &'a [u8], item: &Item) -> KeyJson<'a> {
-    let (key, key_base64) = text_or_base64(key);
-    KeyJson { key, key_base64, version: item.version, ttl_ms: item.ttl_ms }
+    KeyJson::new(key, item.version, item.ttl_ms)
 }

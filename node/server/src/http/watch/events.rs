@@ -7,8 +7,9 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::http::edge::text_or_base64;
-use crate::http::lock_view::{self, ClientJson};
+use crate::http::lock_view::{self, ClientJson, NameJson};
 use crate::http::problem::{Kind, Problem};
+use crate::http::scan::KeyJson;
 
 /// The start of a stream: the delay in milliseconds after which an `EventSource` reconnects.
 pub(super) const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
@@ -17,17 +18,10 @@ pub(super) const KEEP_ALIVE: Bytes = Bytes::from_static(b":\n\n");
 /// An event of this size needs a reservation, and is not copied for each watch.
 const LARGE_BYTES: usize = 16 * 1024;
 
-#[derive(Serialize, Default)]
-struct KeyJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    version: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expired: Option<bool>,
+#[derive(Serialize)]
+struct PutJson<'a> {
+    #[serde(flatten)]
+    key: KeyJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,11 +29,16 @@ struct KeyJson<'a> {
 }
 
 #[derive(Serialize)]
-struct LockJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name_base64: Option<String>,
+struct DeleteJson<'a> {
+    #[serde(flatten)]
+    key: KeyJson<'a>,
+    expired: bool,
+}
+
+#[derive(Serialize)]
+struct HoldersJson<'a> {
+    #[serde(flatten)]
+    name: NameJson<'a>,
     holders: Vec<HolderJson<'a>>,
 }
 
@@ -126,21 +125,18 @@ impl Encoder<'_> {
 
 /// Returns the lines `event` and `data` of a change.
 fn change_text(change: &Change, values: bool) -> Box<[u8]> {
-    let (key, key_base64) = text_or_base64(&change.name.bytes);
+    let name = &change.name.bytes;
     match &change.effect {
         Effect::Put { version, value, ttl_ms } => {
             let (value, value_base64) = if values { text_or_base64(value) } else { (None, None) };
-            let (version, ttl_ms) = (*version, *ttl_ms);
-            lines("put", &KeyJson { key, key_base64, version, ttl_ms, expired: None, value, value_base64 })
+            lines("put", &PutJson { key: KeyJson::new(name, *version, *ttl_ms), value, value_base64 })
         }
         Effect::Delete { version, is_expired } => {
-            let (version, expired) = (*version, Some(*is_expired));
-            lines("delete", &KeyJson { key, key_base64, version, expired, ..KeyJson::default() })
+            lines("delete", &DeleteJson { key: KeyJson::new(name, *version, None), expired: *is_expired })
         }
-        Effect::Holders(holders) => lines(
-            "lock",
-            &LockJson { name: key, name_base64: key_base64, holders: holders.iter().map(holder).collect() },
-        ),
+        Effect::Holders(holders) => {
+            lines("lock", &HoldersJson { name: NameJson::new(name), holders: holders.iter().map(holder).collect() })
+        }
     }
 }
 
