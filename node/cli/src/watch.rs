@@ -22,8 +22,13 @@ use crate::output::{self, Format, escape_line, insert_bytes};
 /// A working store sends progress events more often than this.
 const SILENCE: Duration = Duration::from_secs(8);
 
+const INVALID_ID: &str = "--from needs the whole id of an event, as `annulus watch -o json` prints it, or of a listing";
+
 /// Runs `annulus watch`.
 pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
+    if arguments.from.as_deref() == Some("") {
+        return Err(Failure::Usage(INVALID_ID.to_owned()));
+    }
     let until = arguments.until.as_deref().map(input::name);
     let mut watch = request(&arguments)?.start().await.map_err(start_failure)?;
     print_status(&arguments.write, "watching; press Ctrl-C to stop");
@@ -84,9 +89,7 @@ fn request(arguments: &Watch) -> Result<Request, Failure> {
 
 fn start_failure(error: Error) -> Failure {
     match error {
-        Error::Refused(problem) if problem.kind() == "invalid-header" => Failure::Usage(
-            "--from needs the whole id of an event, as `annulus watch -o json` prints it, or of a listing".to_owned(),
-        ),
+        Error::Refused(problem) if problem.kind() == "invalid-header" => Failure::Usage(INVALID_ID.to_owned()),
         Error::Refused(problem) if problem.kind() == "invalid-parameter" => Failure::Usage(problem.detail),
         error => error.into(),
     }

@@ -10,14 +10,14 @@ use http::header::HeaderValue;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::edge::Edge;
 use super::problem::{Kind, Problem};
 use super::{query, relay};
 use crate::long_body::READ_BUFFER_BYTES;
 use crate::options::ttl_text;
-use crate::watch::reader::{LAST_EVENT_ID, OpenError, PROGRESS, Reader};
+use crate::watch::reader::{Block, LAST_EVENT_ID, OpenError, PROGRESS, Reader};
 
 /// The start of a stream: the delay in milliseconds after which an `EventSource` reconnects.
 const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
@@ -25,6 +25,9 @@ const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
 const KEEP_ALIVE: Bytes = Bytes::from_static(b":\n\n");
 /// The shortest interval of progress events that members accept.
 const MIN_PROGRESS: Duration = Duration::from_secs(1);
+
+/// A working store sends progress events more often than this.
+const LOGGED_SILENCE: Duration = Duration::from_secs(8);
 
 /// Handles `GET /v1/watch`.
 pub(super) async fn start(edge: &Edge, parts: Parts) -> Result<Response, Problem> {
@@ -90,15 +93,9 @@ async fn forward(reader: &mut Reader, sink: &Sink, progress: Duration) -> Proble
     loop {
         // The previous event keeps its memory until it is written.
         sink.ready().await;
-        let block = {
-            let mut next = pin!(reader.next());
-            loop {
-                match timeout(progress, &mut next).await {
-                    Ok(Ok(block)) => break block,
-                    Ok(Err(error)) => return error.into(),
-                    Err(_) => sink.send(KEEP_ALIVE).await,
-                }
-            }
+        let block = match next_block(reader, sink, progress).await {
+            Ok(block) => block,
+            Err(error) => return error.into(),
         };
         if block.0.len() >= READ_BUFFER_BYTES {
             sink.send(block.0).await;
@@ -109,6 +106,24 @@ async fn forward(reader: &mut Reader, sink: &Sink, progress: Duration) -> Proble
             text.extend_from_slice(&block.0);
         }
         sink.send(text.into()).await;
+    }
+}
+
+/// Waits for the next block. Meanwhile keeps the application's connection alive, and logs a long silence once.
+async fn next_block(reader: &mut Reader, sink: &Sink, progress: Duration) -> crate::Result<Block> {
+    let (mut next, since, mut is_logged) = (pin!(reader.next()), Instant::now(), false);
+    loop {
+        if let Ok(block) = timeout(progress, &mut next).await {
+            if is_logged && block.is_ok() {
+                tracing::info!(waited = ?since.elapsed(), "a watch receives events again");
+            }
+            return block;
+        }
+        if !is_logged && since.elapsed() >= LOGGED_SILENCE {
+            is_logged = true;
+            tracing::warn!("a watch has received nothing for {LOGGED_SILENCE:?}; it waits for the store");
+        }
+        sink.send(KEEP_ALIVE).await;
     }
 }
 

@@ -148,7 +148,7 @@ async fn read_positions(
     while let Some((partition, reply)) = replies.next().await {
         match reply {
             Reply::Watch(Response::Current { batch, .. }) => positions[partition.0 as usize] = batch.reached,
-            reply => return Err(kv::failure_problem(&reply)),
+            reply => return Err(kv::partition_problem(&reply, "watched keys", "start the watch again")),
         }
     }
     Ok(positions)
