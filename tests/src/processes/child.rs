@@ -16,7 +16,8 @@ pub(super) static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
 const TAIL_LINES: usize = 30;
 
 /// A child process that is killed and reaped on drop.
-pub(super) struct ChildGuard(pub(super) Child);
+#[derive(Debug)]
+pub struct ChildGuard(pub Child);
 
 impl ChildGuard {
     /// Returns the exit status, or `None` if the process is still running.

@@ -41,7 +41,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::http::{Failure, Http, HttpResponse};
 pub use bank::Bank;
-pub use child::{annulus, free_ports};
+pub use child::{ChildGuard, annulus, free_ports};
 pub use counter::{Count, Counter};
 pub use credentials::Credentials;
 pub use dataset::Dataset;
