@@ -6,11 +6,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::connection::Stream;
 use crate::framing::MAX_HEAD_BYTES;
 
 /// The rest of a connection's last response.
@@ -23,7 +22,11 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// Sends all parts and closes the stream. Fails if the client is gone, or reads nothing for `write_timeout`.
-    pub(crate) async fn send(mut self, stream: &mut Stream, write_timeout: Duration) -> io::Result<()> {
+    pub(crate) async fn send(
+        mut self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        write_timeout: Duration,
+    ) -> io::Result<()> {
         let (mut ignored, mut ignored_bytes) = ([0; 64], 0);
         loop {
             let part = tokio::select! {
@@ -56,7 +59,7 @@ impl Handover {
 }
 
 /// Writes and flushes. Each byte that the client reads restarts the timeout.
-async fn write(stream: &mut Stream, mut bytes: impl Buf, limit: Duration) -> io::Result<()> {
+async fn write(stream: &mut (impl AsyncWrite + Unpin), mut bytes: impl Buf, limit: Duration) -> io::Result<()> {
     while bytes.has_remaining() {
         if timeout(limit, stream.write_buf(&mut bytes)).await?? == 0 {
             return Err(io::ErrorKind::WriteZero.into());
@@ -73,11 +76,11 @@ mod tests {
 
     /// Returns the error that ends a handover of one part, after the client has sent these bytes and reads nothing.
     async fn error_after(part: Vec<u8>, sent: &[u8]) -> io::ErrorKind {
-        let (server, mut client) = UnixStream::pair().unwrap();
+        let (mut server, mut client) = UnixStream::pair().unwrap();
         let (sender, parts) = mpsc::channel(1);
         sender.try_send(part.into()).unwrap();
-        let mut stream = Stream::Unix(server);
-        let sending = Handover { parts, is_chunked: true }.send(&mut stream, Duration::from_millis(50));
+
+        let sending = Handover { parts, is_chunked: true }.send(&mut server, Duration::from_millis(50));
         let (result, written) = tokio::join!(sending, client.write_all(sent));
         written.unwrap();
         result.unwrap_err().kind()
