@@ -76,6 +76,11 @@ func startStore(t *testing.T, flags ...string) (*liveStore, context.Context) {
 			t.Logf("the store has printed:\n%s", text)
 		}
 	})
+	// Until then, `annulus dev` ends if a member is killed.
+	until(ctx, t, "the store is up", func() bool {
+		text, err := os.ReadFile(log.Name())
+		return err == nil && strings.Contains(string(text), "Annulus is up")
+	})
 	store.await(ctx, t)
 	return store, ctx
 }

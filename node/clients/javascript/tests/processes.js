@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, existsSync, openSync } from 'node:fs';
+import { closeSync, openSync } from 'node:fs';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
@@ -10,7 +10,7 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { AnnulusError, Client } from 'annulus-client';
+import { Client } from 'annulus-client';
 
 export const binary = process.env.ANNULUS_BIN ?? '';
 /** Options of a test that needs a real store. */
@@ -55,12 +55,11 @@ export class Store {
     test.after(() => store.#stop());
     try {
       const dev = join(store.#folder, 'dev.json');
-      await waitFor(async () => existsSync(dev));
+      // Until then, `annulus dev` ends if a member is killed.
+      await waitFor(async () => (await readFile(join(store.#folder, 'output'), 'utf8')).includes('Annulus is up'));
       const { ca = '', token_file: tokenFile = '' } = JSON.parse(await readFile(dev, 'utf8'));
       store.credentials = { ca, tokenFile };
       await new Client(...store.endpoints, { ...store.credentials, timeoutMs: TEST_TIMEOUT_MS }).get('a');
-      await waitFor(async () => (await store.#pids()).length === MEMBERS);
-      for (const endpoint of store.endpoints) await waitFor(() => acceptsWatches(new Client(endpoint, store.credentials)));
     } catch (error) {
       const output = await readFile(join(store.#folder, 'output'), 'utf8');
       throw new Error(`the store did not start: ${output}`, { cause: error });
@@ -127,20 +126,6 @@ export async function fill(client, keys) {
     const transaction = client.transaction();
     for (const key of keys.slice(first, first + 100)) transaction.put(key, '1');
     await transaction.run();
-  }
-}
-
-/**
- * Returns whether a member accepts watches. A new store needs all members for that once, so no fault may come first.
- * @param {Client} client
- */
-async function acceptsWatches(client) {
-  try {
-    (await client.watch({ timeoutMs: TEST_TIMEOUT_MS })).close();
-    return true;
-  } catch (error) {
-    if (error instanceof AnnulusError && error.problem === 'update-unfinished') return false;
-    throw error;
   }
 }
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
 
-from annulus import Client, InvalidRequest
+from annulus import Client
 
 BINARY = os.environ.get("ANNULUS_BIN", "")
 needs_binary = unittest.skipUnless(BINARY, "ANNULUS_BIN does not name the program `annulus`")
@@ -44,14 +44,13 @@ class Store:
                 ["sh", "-c", STOP_WITH_STDIN, "sh", *command], stdin=subprocess.PIPE, stdout=output, stderr=output
             )
         try:
-            self._wait_for((self._data / "dev.json").exists)
+            # Until then, `annulus dev` ends if a member is killed.
+            self._wait_for(lambda: b"Annulus is up" in (self._data / "output").read_bytes())
             dev = json.loads((self._data / "dev.json").read_text())
             self.ca: str = dev.get("ca") or ""
             self.token_file: str = dev.get("token_file") or ""
             with Client(*self.endpoints, timeout=TEST_TIMEOUT, ca=self.ca, token_file=self.token_file) as client:
                 client.get("a")
-                self._wait_for(lambda: _accepts_watches(client))
-            self._wait_for(lambda: len(self._pids()) == MEMBERS)
         except BaseException as error:
             output_text = (self._data / "output").read_text()
             self._stop()
@@ -113,15 +112,6 @@ def fill(client: Client, keys: list[str]) -> None:
         for key in keys[first : first + 100]:
             transaction.put(key, "1")
         transaction.run()
-
-
-def _accepts_watches(client: Client) -> bool:
-    """A new store needs all members once before it accepts watches, so no fault may come first."""
-    try:
-        client.watch().close()
-    except InvalidRequest:
-        return False
-    return True
 
 
 def _free_port() -> int:
