@@ -152,6 +152,9 @@ async fn a_member_whose_data_was_deleted_rejoins_with_a_new_id() {
     assert!(dev.interrupt(STOP_TIMEOUT).await.success());
     fs::remove_dir_all(&old.data).expect("delete the directory");
     dev.start();
+    // The new member is ready only after its moves, which take longer than a start.
+    let has_settled = async || dev.output().contains("The ring has settled").then_some(());
+    until("dev reports that the ring has settled", WAIT_LIMIT, has_settled).await;
     dev.until_ready().await;
     let plan = until_settled(&dev, 3).await;
     let new = dev.members().swap_remove(1);
