@@ -1,6 +1,6 @@
 //! Writes the body of a watch to an HTTP/1 connection, after hyper has sent the head and is dropped.
 //!
-//! hyper keeps more than 16 KiB of buffers for a connection, which is twice the budget of an idle watch.
+//! hyper keeps 16 KiB of buffers for a connection, and an idle watch may use only 10 KB in total.
 
 use std::io;
 use std::time::Duration;

@@ -220,7 +220,7 @@ impl Accepted {
             connection.replace_place(place);
         }
         let stream = TokioIo::new(TimedStream::new(self.stream, opening, Arc::clone(&connection), timeouts));
-        // hyper keeps the space of a handler until the response has ended. With boxes, a watch needs neither that nor hyper's state.
+        // The boxes are freed early: the handler's when the response starts, and hyper's at a handover. This keeps watches small.
         let service = service_fn(|request| Box::pin(handler(Arc::clone(&connection), request)));
         // hyper's auto builder cannot limit the size of heads.
         let ended = match is_http1 {

@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader, read_to_string};
 use std::os::unix::fs::PermissionsExt;
-
 use std::time::Duration;
 
 use annulus_tests::processes::{ChildGuard, Dev, Http, Shell, until};

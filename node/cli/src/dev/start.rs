@@ -125,8 +125,8 @@ impl<'a> Start<'a> {
         if late.len() < places.len() || places.is_empty() { Ok(late) } else { Err(late.swap_remove(0)) }
     }
 
-    /// Waits until each member of a new store has the second map, which sets the format level. That needs all members, so a
-    /// member that is killed earlier would keep watches and other features unavailable.
+    /// Waits until each member of a new store has the second map, which sets the format level. If a member is killed before
+    /// that, watches and other new features are unavailable until it returns.
     pub(super) async fn format_level(&self) {
         let deadline = Instant::now() + LEVEL_TIMEOUT;
         for place in self.places {
