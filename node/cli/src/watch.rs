@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
-use annulus_client::lock::Mode;
+use annulus_client::lock::mode_text;
 use annulus_client::watch::{Event, Holder, Kind, Request};
 use annulus_client::{Entry, Error};
 use serde_json::{Map, Value, json};
@@ -146,7 +146,7 @@ fn object(event: &Event, values: bool) -> Value {
 }
 
 fn holder(holder: &Holder) -> Value {
-    let mode = if holder.mode == Mode::Shared { "shared" } else { "exclusive" };
+    let mode = mode_text(holder.mode);
     let mut object = Map::from_iter([("token".to_owned(), json!(holder.token)), ("mode".to_owned(), json!(mode))]);
     insert_bytes(&mut object, "owner", &holder.owner);
     insert_bytes(&mut object, "description", &holder.description);

@@ -105,5 +105,5 @@ fn kind(name: &[u8], data: WireData) -> Option<Kind> {
 
 fn holder(wire: WirePlace) -> Option<Holder> {
     let lock::Holder { token, owner, description } = wire.who.try_into().ok()?;
-    Some(Holder { token, owner, description, mode: if wire.mode == "shared" { Mode::Shared } else { Mode::Exclusive } })
+    Some(Holder { token, owner, description, mode: lock::mode_of(&wire.mode).unwrap_or(Mode::Exclusive) })
 }
