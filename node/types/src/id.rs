@@ -21,6 +21,10 @@ pub struct ClusterId(pub [u8; 16]);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MemberId(pub NonZeroU64);
 
+/// Identity of a moment: a snapshot of the whole store. Written as 16 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct MomentId(pub u64);
+
 /// A Raft group: 0 is the map group, partition `p` is group `p + 1`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupId(pub u32);
@@ -99,11 +103,28 @@ impl FromStr for MemberId {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         let error = || ParseError { text: text.to_owned(), what: "a member id (16 hexadecimal digits, not all 0)" };
-        if text.len() != 16 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(error());
-        }
-        u64::from_str_radix(text, 16).ok().and_then(Self::new).ok_or_else(error)
+        sixteen_digits(text).and_then(Self::new).ok_or_else(error)
     }
+}
+
+impl fmt::Display for MomentId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for MomentId {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        let error = || ParseError { text: text.to_owned(), what: "the id of a moment (16 hexadecimal digits)" };
+        sixteen_digits(text).map(Self).ok_or_else(error)
+    }
+}
+
+fn sixteen_digits(text: &str) -> Option<u64> {
+    let is_valid = text.len() == 16 && text.bytes().all(|b| b.is_ascii_hexdigit());
+    u64::from_str_radix(text, 16).ok().filter(|_| is_valid)
 }
 
 impl fmt::Display for GroupId {
@@ -131,7 +152,7 @@ macro_rules! debug_as_display {
     )*};
 }
 
-debug_as_display!(ClusterId, MemberId, GroupId, PartitionId);
+debug_as_display!(ClusterId, MemberId, MomentId, GroupId, PartitionId);
 
 #[cfg(test)]
 mod tests {

@@ -1,11 +1,12 @@
 //! Ids, names and limits that members, clients, sidecars and the operator share.
 //!
-//! Types with limits check them when a value is created. This crate has no I/O and no binary encodings.
+//! Types with limits check them when a value is created. This crate has no I/O and one binary encoding, [`record`].
 
 pub mod id;
 pub mod key;
 pub mod lock;
 pub mod member;
+pub mod record;
 pub mod ring;
 pub mod txn;
 mod unknown;
