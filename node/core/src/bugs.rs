@@ -106,10 +106,16 @@ pub enum Bug {
     SkippedChangesIgnored,
     /// A follower can apply an entry before its leader.
     FollowerAppliesFirst,
+    /// A leader proposes the mark of a moment although it has proposed writes since its pause.
+    MarkAfterWrites,
+    /// A moment lacks the writes of a transaction that was prepared at its mark.
+    MomentMissesPrepared,
+    /// A moment includes a transaction that some partitions prepared only after their marks.
+    MomentIncludesUnprepared,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 38] = [
+pub const ALL: [(&str, Bug); 41] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -148,6 +154,9 @@ pub const ALL: [(&str, Bug); 38] = [
     ("id-of-other-store-accepted", Bug::IdOfOtherStoreAccepted),
     ("skipped-changes-ignored", Bug::SkippedChangesIgnored),
     ("follower-applies-first", Bug::FollowerAppliesFirst),
+    ("mark-after-writes", Bug::MarkAfterWrites),
+    ("moment-misses-prepared", Bug::MomentMissesPrepared),
+    ("moment-includes-unprepared", Bug::MomentIncludesUnprepared),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -4,7 +4,7 @@
 //!  codec ◀─ group ◀─┬─ map ───────┬◀─ request, message, recovery ◀─ replica ◀─ lane        a ◀─ b: b imports a
 //!                   └─ partition ─┘
 //!  below partition: changes (for watches)
-//!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch
+//!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment
 //! ```
 //!
 //! Everything here is synchronous and pure: time and bytes are arguments, and results are values. Nothing here opens a file or a socket,
@@ -28,6 +28,7 @@ pub mod id;
 pub mod lane;
 pub mod map;
 pub mod message;
+pub mod moment;
 pub mod partition;
 pub mod recovery;
 pub mod replica;

@@ -123,6 +123,8 @@ pub struct Lane<S> {
     tombstones: BTreeMap<GroupId, GroupRecord>,
     /// Whether this member declines leadership.
     evicted: bool,
+    /// Whether partitions reject clients until they have finished a restore.
+    awaits_restore: bool,
     /// Members that were found to have an older map.
     outdated: Vec<MemberId>,
     /// Whether a snapshot chunk is ready to be sent as soon as the rate limit allows.
@@ -175,6 +177,7 @@ impl<S: State> Lane<S> {
             map: None,
             tombstones: BTreeMap::new(),
             evicted: false,
+            awaits_restore: false,
             outdated: Vec::new(),
             has_chunks: false,
             watches: Watches::default(),
@@ -192,6 +195,7 @@ impl<S: State> Lane<S> {
     fn add(&mut self, recovered: Recovering, life: Life, now: Instant) -> Result<(), Error> {
         let mut replica = Replica::new(self.settings.clone(), recovered, life, &self.state, now)?;
         replica.evict(self.evicted);
+        replica.await_restore(self.awaits_restore);
         replica.set_disk(self.disk.0, self.disk.1);
         let group = replica.group();
         *slot(&mut self.replicas, group) = Some(replica);
@@ -293,6 +297,12 @@ impl<S: State> Lane<S> {
             replica.evict(evicted);
             mark(&mut self.dirty, &mut self.is_dirty, replica.group());
         }
+    }
+
+    /// Makes each partition reject clients until it has finished a restore.
+    pub fn await_restore(&mut self, awaits: bool) {
+        self.awaits_restore = awaits;
+        self.replicas.iter_mut().flatten().for_each(|replica| replica.await_restore(awaits));
     }
 
     /// Sets the Unix time in milliseconds. It timestamps map changes and never affects a decision.

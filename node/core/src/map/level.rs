@@ -17,6 +17,7 @@
 //! | 4 | rebased groups in the WAL, and epochs that count [recoveries](crate::recovery) |
 //! | 5 | the [policy](super::policy) in the map group; names of transactions with a scope; the handover of a link in frames |
 //! | 6 | requests for [watches](crate::changes); the applied position for watched followers; the position in a page of locks |
+//! | 7 | [moments](crate::moment) and [restores](crate::partition::restore) |
 
 pub use super::codec::SUPPORTED;
 

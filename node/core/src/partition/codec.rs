@@ -3,6 +3,7 @@
 
 use annulus_types::key::{Consistency, Key, MAX_IDEMPOTENCY_KEY_BYTES, MAX_SCAN_KEYS, MAX_TTL_MS, MAX_VALUE_BYTES};
 
+use annulus_types::record::{self, Record};
 use bytes::Bytes;
 
 use crate::codec::{Reader, Result, Writer};
@@ -289,4 +290,14 @@ pub fn read_txn_report(reader: &mut Reader) -> Result<TxnReport> {
 pub fn read_page(reader: &mut Reader, item: fn(&mut Reader) -> Result<Item>) -> Result<Page> {
     let items = reader.list(|reader| Ok((reader.bytes()?, item(reader)?)))?;
     Ok(Page { items, more: reader.bool()?, txns: None })
+}
+
+/// Writes a list of records.
+pub fn write_records(writer: &mut Writer, records: &[Record]) {
+    writer.bytes(&record::encode(records));
+}
+
+/// Reads a list of records.
+pub fn read_records(reader: &mut Reader) -> Result<Vec<Record>> {
+    record::decode(reader.bytes()?).map_err(|_| reader.out_of_range())
 }

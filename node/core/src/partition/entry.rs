@@ -7,7 +7,7 @@ use crate::group::Configure;
 use crate::partition::codec::{read_fenced, read_write, write_fenced, write_write};
 use crate::partition::command::{Change, Write};
 use crate::partition::lock::codec::{read_command, write_command};
-use crate::partition::{lock, txn};
+use crate::partition::{lock, moment, restore, txn};
 
 /// The payload of a log entry: `version:u8 clock_ms:u64 kind:u8 body`. The version names the [`Rules`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +51,23 @@ pub enum Command {
     ExtendLeases,
     /// Change the group's configuration. The replica handles this, not the state machine.
     Configure(Configure),
+    /// Mark, keep or end a moment. Requires format level 7.
+    Moment(moment::Command),
+    /// Load a backup. Requires format level 7.
+    Restore(restore::Command),
+}
+
+impl Command {
+    /// Whether a partition rejects the command during a restore.
+    pub(super) fn waits_for_restore(&self) -> bool {
+        matches!(
+            self,
+            Self::Write(_)
+                | Self::Lock(lock::Command::Acquire(_))
+                | Self::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_))
+                | Self::Moment(moment::Command::Mark { .. })
+        )
+    }
 }
 
 const VERSION: u8 = 2;
@@ -61,6 +78,8 @@ const FENCED_WRITE: u8 = 4;
 const LOCK: u8 = 5;
 const EXTEND_LEASES: u8 = 6;
 const TXN: u8 = 7;
+const MOMENT: u8 = 8;
+const RESTORE: u8 = 9;
 
 impl Entry {
     /// Encodes the entry in the version of its rules.
@@ -72,7 +91,7 @@ impl Entry {
             Command::Write(write) => write.key.bytes().len(),
             Command::Txn(txn::Command::Alone(txn::Alone { part, .. })) => part.bytes(),
             Command::Txn(txn::Command::Prepare(prepare)) => prepare.part.bytes(),
-            Command::Txn(_) | Command::Lock(_) | Command::Expire | Command::ExtendLeases | Command::Configure(_) => 0,
+            _ => 0,
         };
         let mut writer = Writer::with_capacity(64 + size);
         writer.u8(match self.rules {
@@ -99,6 +118,14 @@ impl Entry {
                 writer.u8(TXN);
                 txn::codec::write_command(&mut writer, command);
             }
+            Command::Moment(command) => {
+                writer.u8(MOMENT);
+                moment::codec::write_command(&mut writer, command);
+            }
+            Command::Restore(command) => {
+                writer.u8(RESTORE);
+                restore::codec::write_command(&mut writer, command);
+            }
             Command::ExtendLeases => writer.u8(EXTEND_LEASES),
             Command::Expire => writer.u8(EXPIRE),
             Command::Configure(configure) => {
@@ -121,6 +148,8 @@ impl Entry {
             TXN => Command::Txn(txn::codec::read_command(&mut reader)?),
             EXTEND_LEASES => Command::ExtendLeases,
             EXPIRE => Command::Expire,
+            MOMENT => Command::Moment(moment::codec::read_command(&mut reader)?),
+            RESTORE => Command::Restore(restore::codec::read_command(&mut reader)?),
             CONFIGURE => Command::Configure(Configure::read(&mut reader)?),
             id => return Err(reader.unknown(id)),
         };

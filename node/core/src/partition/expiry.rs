@@ -42,6 +42,7 @@ impl Partition {
                         continue;
                     }
                     VALUE_EXPIRY => {
+                        self.save_for_moments(state, &record)?;
                         self.meta.bytes -= self.size_of(state, &record)?;
                         self.meta.deletions += 1;
                         self.note_change(Space::Keys, &record, Effect::Delete { version: index, is_expired: true });
@@ -56,6 +57,7 @@ impl Partition {
                 state.delete(self.table, record);
             }
         }
+        self.remove_ended_moment(state)?;
         self.find_next_expiry(state)?;
         Ok(ended)
     }
@@ -70,6 +72,7 @@ impl Partition {
     fn postpone_expiry(&mut self, state: &mut dyn State, record_key: Bytes) -> Result<(), Error> {
         let record = state.get(self.table, &record_key)?.map(Value::decode).transpose();
         let Some(Value { item, .. }) = record.map_err(|source| self.damaged(source))? else { return Ok(()) };
+        self.save_for_moments(state, &record_key)?;
         let deadline_ms = self.meta.clock_ms + HELD_RETRY_MS;
         state.put(self.table, expiry_key(VALUE_EXPIRY, deadline_ms, &record_key), Bytes::new());
         state.put(self.table, record_key, Value::encode(item.version, Some(deadline_ms), &item.value));
@@ -128,7 +131,7 @@ impl Partition {
     }
 
     pub(super) fn find_next_expiry(&mut self, state: &dyn State) -> Result<(), Error> {
-        self.next_expiry_ms = u64::MAX;
+        self.next_expiry_ms = self.moments.iter().map(|moment| moment.deadline_ms).min().unwrap_or(u64::MAX);
         for kind in EXPIRIES {
             let next = &mut self.next_expiry_ms;
             state.range(self.table, &[kind], Some(&[kind + 1]), &mut |key, _| {

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use annulus_types::id::MomentId;
 use annulus_types::key::Key;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -16,8 +17,8 @@ use crate::partition::record::{
     EXPIRIES, IDEMPOTENCY_EXPIRY, Idempotency, META, Meta, VALUE, VALUE_EXPIRY, Value, expiry_key, idempotency_key,
     split_expiry_key, value_key,
 };
-use crate::partition::{lock, txn};
-use crate::state::{State, TableId};
+use crate::partition::{lock, moment, restore, txn};
+use crate::state::{State, TableId, Visit};
 use crate::{codec, state};
 
 /// Retention of a write's outcome under its idempotency key, on the partition clock.
@@ -28,6 +29,8 @@ pub const MAX_IDEMPOTENCY_RECORDS: u64 = 16 * 1024;
 pub const MAX_PAGE_BYTES: usize = 1024 * 1024;
 /// In a keys-only scan, the size of a skipped value is divided by this before it counts toward the page limit.
 const SKIPPED_VALUE_DIVISOR: usize = 32;
+/// Maximum number of keys that a page of a moment skips because they are newer.
+const MAX_SKIPPED_KEYS: usize = 4096;
 
 /// A fatal error while applying a committed entry. It stops the lane.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -56,6 +59,10 @@ pub enum Applied {
     Expired(Vec<lock::WaitEnd>),
     /// The replica must apply this configuration step.
     Configure(Configure),
+    Moment(moment::Response),
+    Restore(restore::Status),
+    /// The entry had no effect, because the partition is being restored.
+    Restoring,
 }
 
 /// State machine of one partition. Its records are in the `State` that is passed to each call.
@@ -76,6 +83,11 @@ pub struct Partition {
     pub(super) oldest_finished: Bytes,
     /// Changes of the entry that was applied last.
     pub(super) changes: Vec<(Name, Effect)>,
+    /// All moments that have records, in the order of their ids.
+    pub(super) moments: Vec<moment::Moment>,
+    /// An ended moment, and the key before which its records are removed.
+    pub(super) removed_until: Option<(MomentId, Bytes)>,
+    pub(super) restore: restore::Progress,
 }
 
 impl Partition {
@@ -95,7 +107,12 @@ impl Partition {
             deadlines: txn::Deadlines::default(),
             oldest_finished: Bytes::new(),
             changes: Vec::new(),
+            moments: Vec::new(),
+            removed_until: None,
+            restore: restore::Progress::default(),
         };
+        partition.moments = partition.load_moments(state)?;
+        partition.restore = partition.load_restore(state)?;
         partition.holds = partition.load_holds(state)?;
         (partition.deadlines, _) = partition.load_deadlines(state)?;
         if !is_counted {
@@ -137,7 +154,10 @@ impl Partition {
         self.changes.clear();
         self.meta.clock_ms = self.meta.clock_ms.max(entry.clock_ms);
         self.rules = entry.rules;
+        // The commands use the index only as a version or a token.
+        let index = self.version_at(index);
         let outcome = match entry.command {
+            command if self.restore.is_unfinished() && command.waits_for_restore() => Applied::Restoring,
             Command::Write(write) => Applied::Write(self.write(state, index, &write)?),
             Command::Lock(command) => Applied::Lock(self.lock(state, index, &command)?),
             Command::Txn(command) => Applied::Txn(self.txn(state, index, command)?),
@@ -147,6 +167,8 @@ impl Partition {
                 Applied::Nothing
             }
             Command::Configure(configure) => Applied::Configure(configure),
+            Command::Moment(command) => Applied::Moment(self.moment(state, index, command)?),
+            Command::Restore(command) => Applied::Restore(self.restore(state, index, command)?),
         };
         if self.meta != before {
             state.put(self.table, Bytes::from_static(&[META]), self.meta.encode());
@@ -180,21 +202,41 @@ impl Partition {
 
     /// Returns one page of keys in order, with their remaining TTLs at `clock_ms`.
     pub fn scan(&self, state: &dyn State, scan: &Scan, clock_ms: u64) -> Result<Page, Error> {
+        self.page_of(scan, clock_ms, |from, visit| {
+            let visit = &mut |record_key: &[u8], record: &[u8]| visit(&record_key[1..], record);
+            Ok(state.range(self.table, &value_key(from), Some(&[VALUE + 1]), visit)?)
+        })
+    }
+
+    /// Builds a page. `values` visits the keys from a start on, with their value records. An empty record is a key that a
+    /// moment does not have.
+    pub(super) fn page_of(
+        &self,
+        scan: &Scan,
+        clock_ms: u64,
+        values: impl FnOnce(&[u8], Visit<'_>) -> Result<(), Error>,
+    ) -> Result<Page, Error> {
         let from = scan.after.as_ref().filter(|after| after[..] > scan.prefix[..]);
-        let from = value_key(from.unwrap_or(&scan.prefix));
         let mut page = Page::default();
-        let (mut bytes, mut damaged) = (0, None);
-        state.range(self.table, &from, Some(&[VALUE + 1]), &mut |record_key, record| {
-            let key = &record_key[1..];
+        let (mut bytes, mut skipped, mut damaged) = (0, 0, None);
+        values(from.unwrap_or(&scan.prefix), &mut |key, record| {
             if !key.starts_with(&scan.prefix) {
                 return ControlFlow::Break(());
             }
             if scan.after.as_ref().is_some_and(|after| key <= &after[..]) {
                 return ControlFlow::Continue(());
             }
-            if page.items.len() >= scan.limit as usize || bytes >= MAX_PAGE_BYTES {
+            if page.items.len() >= scan.limit as usize || bytes >= MAX_PAGE_BYTES || skipped >= MAX_SKIPPED_KEYS {
                 page.more = true;
                 return ControlFlow::Break(());
+            }
+            if record.is_empty() {
+                skipped += 1;
+                if skipped == MAX_SKIPPED_KEYS {
+                    let item = Item { version: moment::SKIPPED_VERSION, value: Bytes::new(), ttl_ms: None };
+                    page.items.push((Bytes::copy_from_slice(key), item));
+                }
+                return ControlFlow::Continue(());
             }
             let wanted = if scan.values { record } else { Value::head(record) };
             match Value::decode(Bytes::copy_from_slice(wanted)) {
@@ -246,6 +288,7 @@ impl Partition {
         assert_eq!(fences, self.meta.fences, "fences are counted");
         self.check_locks(state)?;
         self.check_txns(state)?;
+        self.check_moments(state)?;
         assert_eq!(self.count_bytes(state)?, self.meta.bytes, "bytes are counted");
         assert!(self.next_expiry_ms <= first_expiry, "no expiry is before next_expiry_ms");
         Ok(())
@@ -330,7 +373,7 @@ impl Partition {
         if !holds {
             return Ok(Outcome::ConditionFailed { current: version });
         }
-        Ok(self.change_from(state, index, current, &write.key, &write.change))
+        self.change_from(state, index, current, &write.key, &write.change)
     }
 
     /// Changes a key, which gets this index as its version.
@@ -342,7 +385,7 @@ impl Partition {
         change: &Change,
     ) -> Result<Outcome, Error> {
         let current = self.value(state, key)?;
-        Ok(self.change_from(state, index, current, key, change))
+        self.change_from(state, index, current, key, change)
     }
 
     fn change_from(
@@ -352,8 +395,9 @@ impl Partition {
         current: Option<Value>,
         key: &Key,
         change: &Change,
-    ) -> Outcome {
+    ) -> Result<Outcome, Error> {
         let record_key = value_key(key.bytes());
+        self.save_for_moments(state, &record_key)?;
         let size = |value: &Bytes| (key.bytes().len() + value.len()) as u64;
         self.meta.bytes -= current.as_ref().map_or(0, |value| size(&value.item.value));
         let earlier_ms = current.as_ref().and_then(|value| value.deadline_ms);
@@ -362,7 +406,7 @@ impl Partition {
             (Change::Put { value, ttl_ms }, _) => (Some(value), after(ttl_ms), index),
             (Change::Update { value }, _) => (Some(value), earlier_ms, index),
             (Change::Touch { ttl_ms }, Some(Value { item, .. })) => (Some(&item.value), after(ttl_ms), item.version),
-            (Change::Touch { .. }, None) => return Outcome::NotFound,
+            (Change::Touch { .. }, None) => return Ok(Outcome::NotFound),
             (Change::Delete, _) => (None, None, index),
         };
         if let Some(earlier_ms) = earlier_ms.filter(|_| earlier_ms != deadline_ms) {
@@ -372,7 +416,7 @@ impl Partition {
             state.put(self.table, expiry_key(VALUE_EXPIRY, deadline_ms, &record_key), Bytes::new());
             self.next_expiry_ms = self.next_expiry_ms.min(deadline_ms);
         }
-        match value {
+        Ok(match value {
             Some(value) => {
                 self.meta.bytes += size(value);
                 let record = Value::encode(version, deadline_ms, value);
@@ -391,7 +435,7 @@ impl Partition {
                 state.delete(self.table, record_key);
                 Outcome::Deleted
             }
-        }
+        })
     }
 
     fn count_bytes(&self, state: &dyn State) -> Result<u64, Error> {

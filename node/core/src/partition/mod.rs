@@ -9,7 +9,8 @@
 //! ```
 //!
 //! `command` defines the operations on keys, `lock` the locks and `txn` the transactions. `entry` is the log format and
-//! `record` the stored format. `fencing` rejects writes of former lock holders.
+//! `record` the stored format. `fencing` rejects writes of former lock holders. `moment` keeps earlier states readable,
+//! and `restore` loads a backup.
 //!
 //! # Invariants
 //!
@@ -36,8 +37,10 @@ mod fence;
 mod fencing;
 pub mod lock;
 mod machine;
+pub mod moment;
 mod record;
 mod released;
+pub mod restore;
 pub mod txn;
 
 pub use annulus_types::key::*;

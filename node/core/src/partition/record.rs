@@ -14,6 +14,10 @@
 //! 0x0a length:u8 name coordinator:u64be attempt:u32be  finished transaction  see `txn::record`
 //! 0x0b deadline_ms:u64be record_key     expiry of a finished transaction  (empty; with a generated name, the value of 0x0a)
 //! 0x0c token:u64be                   released lock             version:u8 released_ms:u64 name[..]
+//! 0x0d id:u64be                      moment       see `moment::codec`
+//! 0x0e id:u64be 0x00 key             saved value  the value record in the moment, or empty
+//! 0x0e id:u64be 0x01 key             result       prepared:u64, then the value record after that transaction, or nothing
+//! 0x0f                               restore      see `restore::codec`
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -36,6 +40,9 @@ pub(super) const OPEN_TXN: u8 = 9;
 pub(super) const FINISHED_TXN: u8 = 10;
 pub(super) const FINISHED_TXN_EXPIRY: u8 = 11;
 pub(super) const RELEASED: u8 = 12;
+pub(super) const MOMENT: u8 = 13;
+pub(super) const MOMENT_CONTENT: u8 = 14;
+pub(super) const RESTORE: u8 = 15;
 /// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;

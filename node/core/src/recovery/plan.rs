@@ -102,11 +102,13 @@ impl Plan {
         map.check();
 
         // The epoch is a lower limit, because lost members may have finished a recovery that the others did not finish.
-        let above = |part: fn(LogPosition) -> u64| {
-            let ends = surveys.values().flat_map(|survey| survey.copies.values()).map(|copy| part(copy.last));
+        let above = |part: fn(&GroupCopy) -> u64| {
+            let ends = surveys.values().flat_map(|survey| survey.copies.values()).map(part);
             ends.max().unwrap_or_default().saturating_add(JUMP).max(epoch)
         };
-        let position = LogPosition { index: above(|end| end.index), term: above(|end| end.term) };
+        // A partition that has lost all copies has no version base, so its index must exceed the earlier versions.
+        let index = above(|copy| copy.last.index.saturating_add(copy.version_base));
+        let position = LogPosition { index, term: above(|copy| copy.last.term) };
         let lost: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
         let without = if lost.is_empty() { String::new() } else { format!(" without {}", lost.join(", ")) };
         Self { map: Arc::new(map), position, at_ms, message: format!("the store was recovered{without}") }

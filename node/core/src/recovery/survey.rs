@@ -10,7 +10,8 @@ use crate::group::{LogPosition, read_position, write_position};
 use crate::map::Map;
 use crate::recovery::phase::Phase;
 
-const VERSION: u8 = 1;
+/// Version 2 adds the version base. Only restored stores write it, because their members all know it.
+const VERSION: u8 = 2;
 
 /// Surveys of all members that are left.
 pub type Surveys = BTreeMap<MemberId, Survey>;
@@ -37,13 +38,16 @@ pub struct GroupCopy {
     pub age_ms: Option<u64>,
     /// Approximate size of its keys and values.
     pub bytes: u64,
+    /// Distance between its versions and its log indexes, after a restore.
+    pub version_base: u64,
 }
 
 impl Survey {
     /// Encodes the survey with a version byte.
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::default();
-        writer.u8(VERSION);
+        let is_restored = self.copies.values().any(|copy| copy.version_base > 0);
+        writer.u8(if is_restored { VERSION } else { 1 });
         self.phase.write(&mut writer);
         writer.bytes(&self.map.encode());
         writer.list(&self.copies.iter().collect::<Vec<_>>(), |writer, (group, copy)| {
@@ -52,6 +56,9 @@ impl Survey {
             writer.list(&copy.voter_sets, |writer, voters| writer.list(voters, |writer, id| writer.u64(id.get())));
             writer.option(copy.age_ms, Writer::u64);
             writer.u64(copy.bytes);
+            if is_restored {
+                writer.u64(copy.version_base);
+            }
         });
         writer.finish()
     }
@@ -59,12 +66,14 @@ impl Survey {
     /// Decodes the output of [`Self::encode`].
     pub fn decode(bytes: Bytes) -> Result<Self> {
         let mut reader = Reader::new(bytes, "survey");
-        reader.version(VERSION)?;
+        let is_restored = reader.version(VERSION)? > 1;
         let (phase, map) = (Phase::read(&mut reader)?, Map::decode(reader.bytes()?)?);
         let copies = reader.list(|reader| {
             let (group, last) = (GroupId(reader.u32()?), read_position(reader)?);
             let voter_sets = reader.list(|reader| reader.list(read_member))?;
-            Ok((group, GroupCopy { last, voter_sets, age_ms: reader.option(Reader::u64)?, bytes: reader.u64()? }))
+            let (age_ms, bytes) = (reader.option(Reader::u64)?, reader.u64()?);
+            let version_base = if is_restored { reader.u64()? } else { 0 };
+            Ok((group, GroupCopy { last, voter_sets, age_ms, bytes, version_base }))
         })?;
         reader.end()?;
         Ok(Self { phase, map, copies: copies.into_iter().collect() })

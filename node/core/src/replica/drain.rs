@@ -44,6 +44,7 @@ impl Replica {
             self.propose_map_change(now, round);
             self.advance_reads(now, state, round)?;
             self.leave_places(now, state)?;
+            self.resume_writes(now, state, round)?;
             self.retry_blocked(now, state, round)?;
             self.propose_finish_steps(now, round);
             if !self.node.has_ready() {
@@ -183,6 +184,7 @@ impl Replica {
                 }
                 Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => round.pace.record_write(),
                 Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
+                Applied::Moment(_) | Applied::Restore(_) | Applied::Restoring => {}
             }
             self.entry_applied(now, position, &applied, round);
         }

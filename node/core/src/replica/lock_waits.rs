@@ -13,7 +13,6 @@ use annulus_types::id::RequestId;
 use annulus_types::lock::{Name, PLACE_KEPT_MS};
 use bytes::Bytes;
 
-use crate::group::LogPosition;
 use crate::partition::lock::{Applied, Command, Outcome, WaitEnd, WaitingPlace};
 use crate::request::{Refusal, Reply};
 use crate::time::Instant;
@@ -121,16 +120,10 @@ impl LockWaits {
         !self.leaving.is_empty() || self.search.as_ref().is_some_and(|search| search.is_due)
     }
 
-    /// Returns the reply to a request whose entry was applied; `None` if it waits.
-    pub fn proposed(
-        &mut self,
-        request: RequestId,
-        deadline: Instant,
-        position: LogPosition,
-        applied: &Applied,
-    ) -> Option<Reply> {
+    /// Returns the reply to a request whose entry was applied with the version `asked`; `None` if it waits.
+    pub fn proposed(&mut self, request: RequestId, deadline: Instant, asked: u64, applied: &Applied) -> Option<Reply> {
         let cancelled = self.cancelled.remove(&request);
-        let (name, asked) = (applied.name.clone(), position.index);
+        let name = applied.name.clone();
         match applied.outcome {
             Outcome::Queued { token, .. } if cancelled && self.places.contains_key(&token) => {
                 // Other requests with the same idempotency key still wait for this place. Give them the index of this

@@ -7,7 +7,7 @@ use crate::group::Configure;
 use crate::map;
 use crate::map::change;
 use crate::map::change::Changed;
-use crate::partition::{Applied as Done, Outcome, Partition, lock, txn};
+use crate::partition::{Applied as Done, Outcome, Partition, lock, moment, restore, txn};
 use crate::replica::error::Error;
 use crate::state::{State, TableId};
 
@@ -33,6 +33,10 @@ pub enum Applied {
     Policy(map::policy::Outcome),
     /// The replica must apply this configuration step.
     Configure(Configure),
+    Moment(moment::Response),
+    Restore(restore::Status),
+    /// The entry had no effect, because the partition is being restored.
+    Restoring,
 }
 
 impl Machine {
@@ -62,6 +66,9 @@ impl Machine {
                 Done::Txn(applied) => Applied::Txn(applied),
                 Done::Expired(ended) => Applied::Expired(ended),
                 Done::Configure(configure) => Applied::Configure(configure),
+                Done::Moment(response) => Applied::Moment(response),
+                Done::Restore(status) => Applied::Restore(status),
+                Done::Restoring => Applied::Restoring,
             }),
         }
     }

@@ -12,6 +12,7 @@
 //! all messages, writes and replies to the [`Round`].
 
 mod admit;
+mod backups;
 mod blocked;
 mod candidacy;
 mod configure;
@@ -45,6 +46,7 @@ mod txn_queues;
 mod watchers;
 mod watching;
 mod write;
+mod write_pause;
 
 use std::collections::BTreeMap;
 
@@ -66,6 +68,7 @@ use crate::replica::settings::{ELECTION_TICKS, FIRST_CANDIDACY_TICK, HEARTBEAT_T
 use crate::replica::stream::{Receiving, Sending};
 use crate::replica::txn_queues::TxnQueues;
 use crate::replica::watchers::Watchers;
+use crate::replica::write_pause::WritePause;
 use crate::request::Reply;
 use crate::state::{State, TableId};
 use crate::time::Instant;
@@ -95,6 +98,9 @@ pub struct Replica {
     pending: Pending,
     txns: TxnQueues,
     watchers: Watchers,
+    write_pause: WritePause,
+    /// Whether clients are rejected until the partition has finished a restore.
+    awaits_restore: bool,
     sending: BTreeMap<MemberId, Sending>,
     sent_streams: u32,
     receiving: Option<Receiving>,
@@ -187,6 +193,8 @@ impl Replica {
             pending: Pending::default(),
             txns: TxnQueues::default(),
             watchers: Watchers::new(applied),
+            write_pause: WritePause::default(),
+            awaits_restore: false,
             sending: BTreeMap::new(),
             sent_streams: 0,
             receiving: None,
@@ -250,7 +258,7 @@ impl Replica {
 
     /// Returns the number of pending requests.
     pub fn waiting(&self) -> usize {
-        self.pending.len() + self.txns.len() + self.commands_waiting()
+        self.pending.len() + self.txns.len() + self.commands_waiting() + self.write_pause.len()
     }
 
     /// Returns the number of held locks and the number of waiters.
@@ -386,6 +394,7 @@ impl Replica {
             || self.commands_waiting() > 0
             || self.pending.lock_waits.has_leaving()
             || self.txns.finish_queue.is_due()
+            || self.write_pause.len() > 0
     }
 
     /// Returns whether the whole log is durable, including entries that no round has taken yet.

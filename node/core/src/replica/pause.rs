@@ -44,7 +44,7 @@ impl Replica {
         let age_ms = contact.map(|at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX));
         // After a restart without a leader, the log can have much that is not applied.
         let bytes = self.machine.bytes() + log.unapplied().map(|entry| entry.data.len() as u64).sum::<u64>();
-        Some(GroupCopy { last: log.last(), voter_sets, age_ms, bytes })
+        Some(GroupCopy { last: log.last(), voter_sets, age_ms, bytes, version_base: self.version_at(0) })
     }
 
     fn configuration_step(&self, entry: Bytes) -> Option<Step> {

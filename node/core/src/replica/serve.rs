@@ -10,12 +10,13 @@ use crate::bugs::{Bug, planted};
 use crate::changes;
 use crate::group::LogPosition;
 use crate::map::policy::POLICY_LEVEL;
-use crate::partition::{Command, Entry, Outcome, Page, Rules, lock, txn};
+use crate::partition::{Command, Entry, Outcome, Page, Rules, lock, moment, txn};
 use crate::replica::blocked::{Admission, admission_of};
 use crate::replica::error::Error;
 use crate::replica::finish_queue::{Waiting, may_wait};
 use crate::replica::lock_waits::MAX_WAITS;
 use crate::replica::machine::{Applied, Machine};
+use crate::replica::pace::Pace;
 use crate::replica::pending::{Proposal, ProposalOutcome, Read, reply_for};
 use crate::replica::round::Round;
 use crate::replica::{Replica, finish_queue};
@@ -51,7 +52,7 @@ impl Replica {
             return Ok(());
         }
         if consistency == Some(Consistency::Stale) {
-            let reply = self.read(now, &request.operation, state)?;
+            let reply = self.read(now, &request.operation, state, &mut round.pace)?;
             round.replies.push((id, reply));
             return Ok(());
         }
@@ -63,6 +64,10 @@ impl Replica {
             let is_for_space = refusal == Refusal::DiskFull;
             let known = if is_for_space { self.reply_to_retry(now, &request.operation, state)? } else { None };
             round.replies.push((id, known.unwrap_or(Reply::Refused(refusal))));
+            return Ok(());
+        }
+        if self.waits_for_pause(now, &request.operation) {
+            self.write_pause.push(request);
             return Ok(());
         }
         if self.fails_at_once(now, &request.operation, state)? {
@@ -82,6 +87,18 @@ impl Replica {
             round.replies.push((id, Reply::Txn(outcome)));
             return Ok(());
         }
+        self.admit_request(now, request, state, round)
+    }
+
+    /// Serves a request, unless a transaction blocks it.
+    fn admit_request(
+        &mut self,
+        now: Instant,
+        request: Request,
+        state: &dyn State,
+        round: &mut Round,
+    ) -> Result<(), Error> {
+        let id = request.id;
         if let Machine::Partition(partition) = &self.machine {
             match admission_of(partition, &self.txns.proposed_holds, &request.operation) {
                 Admission::Free => {}
@@ -110,12 +127,17 @@ impl Replica {
         let fits = match (&self.machine, operation) {
             (Machine::Partition(_), Operation::Write(_) | Operation::Lock(_) | Operation::Txn(_))
             | (Machine::Map(_), Operation::ChangeMap(_)) => true,
+            (Machine::Partition(_), Operation::Moment(_) | Operation::Restore(_)) => true,
             (_, Operation::ReplacePolicy(_)) => self.map().is_some_and(|map| map.level >= POLICY_LEVEL),
             _ => operation.consistency().is_some(),
         };
         if !fits {
             // An entry that the group can't apply would stop all its replicas permanently.
             return Some(Refusal::NoReplica);
+        }
+        // A new leader may not have applied the end of the restore yet. Reads are checked when they are served.
+        if operation.is_write() && self.is_rejected_by_restore(operation) {
+            return Some(if self.holds_own_term() { Refusal::Restoring } else { Refusal::NotLeader { leader: None } });
         }
         if operation.added_bytes().is_some_and(|bytes| !self.has_space(bytes)) {
             return Some(Refusal::DiskFull);
@@ -206,6 +228,10 @@ impl Replica {
             (Operation::Lock(command), _) => {
                 self.propose_command(now, id, request.deadline, Command::Lock(command), round);
             }
+            (Operation::Moment(operation), None) => self.change_moment(now, (id, request.deadline), operation, round),
+            (Operation::Restore(command), _) => {
+                self.propose_command(now, id, request.deadline, Command::Restore(command), round);
+            }
             (Operation::ChangeMap(intent), _) => self.take_command(id, request.deadline, intent, round),
             (Operation::ReplacePolicy(replace), _) => self.propose_policy(now, id, request.deadline, replace, round),
             (Operation::ReadPlan, _) => {
@@ -213,7 +239,7 @@ impl Replica {
                 round.replies.push((id, self.plan(now).map_or(refused, Reply::Plan)));
             }
             (operation, Some(Consistency::Linearizable)) if self.may_read(now) => {
-                let reply = self.read(now, &operation, state)?;
+                let reply = self.read(now, &operation, state, &mut round.pace)?;
                 round.replies.push((id, reply));
             }
             (operation, _) => {
@@ -244,14 +270,23 @@ impl Replica {
         self.applied().term == self.term()
     }
 
-    fn propose_command(&mut self, now: Instant, id: RequestId, deadline: Instant, command: Command, round: &mut Round) {
+    pub(super) fn propose_command(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        deadline: Instant,
+        command: Command,
+        round: &mut Round,
+    ) {
         let is_write = matches!(command, Command::Write(_));
         let lock_wait = match &command {
             Command::Lock(lock::Command::Acquire(acquire)) => Duration::from_millis(acquire.wait_ms),
             _ => Duration::ZERO,
         };
+        if !matches!(command, Command::Moment(_) | Command::Restore(_)) {
+            round.pace.record_write();
+        }
         let entry = self.entry(now, command);
-        round.pace.record_write();
         self.txns.finish_queue.mark_due();
         let proposed = self.propose(entry.encode());
         if let (Some(position), Command::Txn(txn::Command::Prepare(prepare))) = (proposed, &entry.command) {
@@ -288,7 +323,7 @@ impl Replica {
 
     /// Proposes the finish steps that are due, in shared entries.
     pub(super) fn propose_finish_steps(&mut self, now: Instant, round: &mut Round) {
-        while self.leads() && self.txns.finish_queue.is_due() {
+        while self.leads() && self.txns.finish_queue.is_due() && !self.write_pause.is_active(now) {
             let due = self.txns.finish_queue.due();
             let steps = due.iter().flat_map(|waiting| waiting.steps.iter().cloned()).collect();
             let command = Command::Txn(txn::Command::Finish(steps));
@@ -349,6 +384,9 @@ impl Replica {
         if !self.leads() || !self.holds_own_term() || self.last_expiry_index > self.applied().index {
             return;
         }
+        if self.write_pause.is_active(now) {
+            return;
+        }
         let extends = self.leases_extended_in_term != self.term() && self.machine.has_leases();
         let next = self.machine.next_expiry_ms();
         if !extends {
@@ -372,6 +410,9 @@ impl Replica {
     pub(super) fn leave_places(&mut self, now: Instant, state: &dyn State) -> Result<(), Error> {
         if !self.leads() {
             self.pending.lock_waits.end_search();
+            return Ok(());
+        }
+        if self.write_pause.is_active(now) {
             return Ok(());
         }
         if let (Machine::Partition(partition), Some(after)) = (&self.machine, self.pending.lock_waits.search_after()) {
@@ -442,7 +483,7 @@ impl Replica {
 
     /// Cancels the lock wait of a request whose client has disconnected.
     pub fn cancel(&mut self, request: RequestId, round: &mut Round) {
-        if self.pending.lock_waits.cancel(request) {
+        if self.write_pause.cancel(request) || self.pending.lock_waits.cancel(request) {
             round.replies.push((request, Reply::Refused(Refusal::TimedOut)));
         }
     }
@@ -452,7 +493,9 @@ impl Replica {
         let not_leader = self.not_leader();
         let mut proposed = Vec::new();
         self.pending.proposals.applied(position, |proposal, fate| {
-            round.pace.answered(now.since(proposal.since));
+            if !matches!(applied, Applied::Moment(_) | Applied::Restore(_)) {
+                round.pace.answered(now.since(proposal.since));
+            }
             let until = proposal.deadline + proposal.lock_wait;
             proposed.push((proposal.request, until, proposal.share, fate));
         });
@@ -460,7 +503,7 @@ impl Replica {
             let reply = match (fate, applied) {
                 (ProposalOutcome::Committed, Applied::Write(outcome)) => Reply::Write(*outcome),
                 (ProposalOutcome::Committed, Applied::Lock(applied)) => {
-                    match self.pending.lock_waits.proposed(request, until, position, applied) {
+                    match self.pending.lock_waits.proposed(request, until, self.version_at(position.index), applied) {
                         Some(reply) => reply,
                         None => continue,
                     }
@@ -474,6 +517,9 @@ impl Replica {
                 }
                 (ProposalOutcome::Committed, Applied::Map(Some(changed))) => Reply::Changed(Ok(changed.clone())),
                 (ProposalOutcome::Committed, Applied::Policy(outcome)) => Reply::PolicyReplaced(*outcome),
+                (ProposalOutcome::Committed, Applied::Moment(response)) => self.moment_reply(response.clone()),
+                (ProposalOutcome::Committed, Applied::Restore(status)) => Reply::Restore(*status),
+                (ProposalOutcome::Committed, Applied::Restoring) => Reply::Refused(Refusal::Restoring),
                 (ProposalOutcome::Committed, Applied::Map(None)) => not_leader.clone(),
                 _ => reply_for(fate, not_leader.clone()),
             };
@@ -528,7 +574,7 @@ impl Replica {
                 self.txns.blocked.push(Request { id, group: self.group, deadline, operation }, resource);
                 continue;
             }
-            let reply = self.read(now, &read.operation, state)?;
+            let reply = self.read(now, &read.operation, state, &mut round.pace)?;
             round.replies.push((read.request, reply));
         }
         Ok(())
@@ -575,12 +621,17 @@ impl Replica {
         let reads =
             self.pending.reads.drain().into_iter().map(|read| (read.request, Reply::Refused(Refusal::NoReplica)));
         round.replies.extend(reads);
+        let paused = self.write_pause.drain().into_iter();
+        round.replies.extend(paused.map(|request| (request.id, Reply::Refused(Refusal::NoReplica))));
         self.release_waiters(round);
         let now = Instant(u64::MAX);
         round.replies.extend(self.expired_command(now).map(|request| (request, Reply::Refused(Refusal::NoReplica))));
     }
 
-    fn read(&self, now: Instant, operation: &Operation, state: &dyn State) -> Result<Reply, Error> {
+    fn read(&self, now: Instant, operation: &Operation, state: &dyn State, pace: &mut Pace) -> Result<Reply, Error> {
+        if self.is_rejected_by_restore(operation) {
+            return Ok(Reply::Refused(Refusal::Restoring));
+        }
         let clock_ms = self.clock_ms(now);
         Ok(match (&self.machine, operation) {
             (Machine::Partition(partition), Operation::Get { key, .. }) => {
@@ -611,6 +662,10 @@ impl Replica {
                 let (locks, more) = partition.list_locks(state, scan, clock_ms)?;
                 Reply::Locks { locks, more, index: Some(self.applied().index) }
             }
+            (Machine::Partition(partition), Operation::Moment(moment::Request::Read(read))) => {
+                self.read_moment(now, (partition, state), read, pace)?
+            }
+            (Machine::Partition(partition), Operation::ReadRestore) => Reply::Restore(partition.restore_status()),
             (_, Operation::Watch(changes::Request::Current(query))) => self.read_current(now, query, state)?,
             (Machine::Map(machine), Operation::ReadMap { .. }) => match machine.map() {
                 Some(map) => Reply::Map(map.encode()),

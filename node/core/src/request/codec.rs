@@ -17,6 +17,8 @@ use crate::partition::codec::{
     write_page, write_scan, write_timed_item, write_txn_query, write_txn_report, write_write,
 };
 use crate::partition::lock::codec as lock;
+use crate::partition::moment::codec as moment;
+use crate::partition::restore::codec as restore;
 use crate::partition::txn::codec as txn;
 use crate::partition::{Many, Outcome, Page, Scan};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
@@ -43,6 +45,10 @@ const OP_READ_POLICY: u8 = 17;
 const OP_REPLACE_POLICY: u8 = 18;
 /// Only from format level 6.
 const OP_WATCH: u8 = 19;
+/// Only from format level 7.
+const OP_MOMENT: u8 = 20;
+const OP_RESTORE: u8 = 21;
+const OP_READ_RESTORE: u8 = 22;
 
 fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     match &scan.txns {
@@ -119,6 +125,24 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
         | Operation::ReadHistory { .. }
         | Operation::ReadPolicy { .. }
         | Operation::ReplacePolicy(_) => write_map_operation(writer, operation),
+        Operation::Moment(_) | Operation::Restore(_) | Operation::ReadRestore => {
+            write_backup_operation(writer, operation)
+        }
+    }
+}
+
+fn write_backup_operation(writer: &mut Writer, operation: &Operation) {
+    match operation {
+        Operation::Moment(request) => {
+            writer.u8(OP_MOMENT);
+            moment::write_request(writer, request);
+        }
+        Operation::Restore(command) => {
+            writer.u8(OP_RESTORE);
+            restore::write_command(writer, command);
+        }
+        Operation::ReadRestore => writer.u8(OP_READ_RESTORE),
+        _ => unreachable!("the operation is not for backups"),
     }
 }
 
@@ -182,6 +206,9 @@ pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
         }
         OP_REPLACE_POLICY => Operation::ReplacePolicy(policy::Replace::read(reader)?),
         OP_READ_PLAN => Operation::ReadPlan,
+        OP_MOMENT => Operation::Moment(moment::read_request(reader)?),
+        OP_RESTORE => Operation::Restore(restore::read_command(reader)?),
+        OP_READ_RESTORE => Operation::ReadRestore,
         OP_WATCH => Operation::Watch(changes::read_request(reader)?),
         OP_READ_HISTORY => Operation::ReadHistory { epoch: reader.option(Reader::u64)? },
         id => return Err(reader.unknown(id)),
@@ -219,6 +246,9 @@ const REPLY_POLICY_REPLACED: u8 = 24;
 /// Only from format level 6.
 const REPLY_WATCH: u8 = 25;
 const REPLY_LOCKS_WITH_INDEX: u8 = 26;
+/// Only from format level 7.
+const REPLY_MOMENT: u8 = 27;
+const REPLY_RESTORE: u8 = 28;
 
 /// Writes the reply to a forwarded request.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
@@ -249,6 +279,14 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
             writer.list(locks, lock::write_view);
             writer.bool(*more);
             index.iter().for_each(|index| writer.u64(*index));
+        }
+        Reply::Moment(response) => {
+            writer.u8(REPLY_MOMENT);
+            moment::write_response(writer, response);
+        }
+        Reply::Restore(status) => {
+            writer.u8(REPLY_RESTORE);
+            restore::write_status(writer, status);
         }
         Reply::Watch(response) => {
             writer.u8(REPLY_WATCH);
@@ -362,6 +400,8 @@ pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
             index: (id == REPLY_LOCKS_WITH_INDEX).then(|| reader.u64()).transpose()?,
         },
         REPLY_WATCH => Reply::Watch(changes::read_response(reader)?),
+        REPLY_MOMENT => Reply::Moment(moment::read_response(reader)?),
+        REPLY_RESTORE => Reply::Restore(restore::read_status(reader)?),
         REPLY_TXN => Reply::Txn(txn::read_outcome(reader)?),
         REPLY_MANY => {
             Reply::Many(Many { items: reader.list(|reader| reader.option(read_item))?, deletions: reader.u64()? })
@@ -434,6 +474,7 @@ fn write_refusal(writer: &mut Writer, refusal: Refusal) {
         Refusal::Busy => writer.u8(3),
         Refusal::DiskFull => writer.u8(4),
         Refusal::TimedOut => writer.u8(5),
+        Refusal::Restoring => writer.u8(6),
     }
 }
 
@@ -444,6 +485,7 @@ fn read_refusal(reader: &mut Reader) -> Result<Refusal> {
         3 => Refusal::Busy,
         4 => Refusal::DiskFull,
         5 => Refusal::TimedOut,
+        6 => Refusal::Restoring,
         id => return Err(reader.unknown(id)),
     })
 }

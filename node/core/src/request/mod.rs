@@ -5,6 +5,7 @@ pub mod codec;
 pub use annulus_types::UnknownCause;
 use annulus_types::id::{GroupId, MemberId, RequestId};
 use annulus_types::key::{Consistency, Key};
+use annulus_types::record::Record;
 use bytes::Bytes;
 
 use crate::changes;
@@ -14,7 +15,7 @@ use crate::map::command::Intent;
 use crate::map::history::Event;
 use crate::map::plan::Plan;
 use crate::map::policy;
-use crate::partition::{Change, Item, Many, Outcome, Page, Scan, Write, lock, txn};
+use crate::partition::{Change, Item, Many, Outcome, Page, Scan, Write, lock, moment, restore, txn};
 use crate::time::Instant;
 
 /// Maximum number of open transactions that one partition lists.
@@ -73,6 +74,12 @@ pub enum Operation {
     ReplacePolicy(policy::Replace),
     /// Read changes, the current state or a bookmark for watches. Requires format level 6.
     Watch(changes::Request),
+    /// Create, read or end a partition's part of a moment. Requires format level 7.
+    Moment(moment::Request),
+    /// Run a command of a restore. Requires format level 7.
+    Restore(restore::Command),
+    /// Read the state of a partition's latest restore. Requires format level 7.
+    ReadRestore,
 }
 
 impl Operation {
@@ -90,6 +97,8 @@ impl Operation {
             | Self::ReadMap { consistency } => Some(*consistency),
             Self::ReadPlan | Self::ReadHistory { .. } | Self::ReadPolicy { .. } => Some(Consistency::Linearizable),
             Self::Watch(request) => Some(request.consistency()),
+            Self::Moment(moment::Request::Read(_)) | Self::ReadRestore => Some(Consistency::Linearizable),
+            Self::Moment(_) | Self::Restore(_) => None,
         }
     }
 
@@ -106,6 +115,7 @@ impl Operation {
                 matches!(write.change, Change::Put { .. } | Change::Update { .. }).then(|| write.size())
             }
             Self::Lock(lock::Command::Acquire(_)) => Some(0),
+            Self::Restore(restore::Command::Load { records, .. }) => Some(records.iter().map(Record::bytes).sum()),
             Self::Txn(
                 txn::Command::Alone(txn::Alone { part, .. }) | txn::Command::Prepare(txn::Prepare { part, .. }),
             ) => part.puts().then(|| part.bytes()),
@@ -124,6 +134,7 @@ impl Operation {
             Self::Lock(command) => matches!(command, lock::Command::Acquire(_) | lock::Command::Renew { .. }),
             // Attempt ids are unique, and a retry returns the recorded outcome.
             Self::Txn(_) => true,
+            Self::Moment(_) | Self::Restore(_) => true,
             _ => !self.is_write(),
         }
     }
@@ -171,6 +182,8 @@ pub enum Reply {
     Policy(Option<policy::Record>),
     PolicyReplaced(policy::Outcome),
     Watch(changes::Response),
+    Moment(moment::Response),
+    Restore(restore::Status),
     /// Nothing was done.
     Refused(Refusal),
     /// The write may or may not happen.
@@ -227,4 +240,6 @@ pub enum Refusal {
     DiskFull,
     /// The deadline passed before the request could be served.
     TimedOut,
+    /// The partition is being restored, or waits for a restore. Only from format level 7.
+    Restoring,
 }

@@ -12,6 +12,7 @@ use crate::codec::Writer;
 use crate::partition::command::{Item, PreparedKey, Write};
 use crate::partition::fence::FenceCheck;
 use crate::partition::machine::{Error, Partition};
+use crate::partition::moment::Attempt;
 use crate::partition::record::{OPEN_TXN, split_txn_key, txn_key};
 use crate::partition::txn::codec::write_dones;
 use crate::partition::txn::command::{
@@ -399,6 +400,21 @@ impl Partition {
         ids.sort_unstable();
         ids.truncate(most);
         ids.into_iter().map(|(_, id)| self.view_of(state, id, clock_ms)).collect()
+    }
+
+    /// Returns all open attempts, for the mark of a moment.
+    pub(in crate::partition) fn open_attempts(&self, state: &dyn State) -> Result<Vec<Attempt>, Error> {
+        let attempt = |(id, _): (&Id, &Open)| {
+            let record = self.read_open(state, id)?;
+            let prepared = match record.state {
+                Stage::Prepared { index, .. } => Some(index),
+                Stage::Decided { .. } => None,
+            };
+            let is_anchor = record.anchor.group() == self.table.group;
+            let participants = if is_anchor { record.participants.clone() } else { Vec::new() };
+            Ok(Attempt { id: id.clone(), prepared, participants })
+        };
+        self.holds.iter().map(attempt).collect()
     }
 
     /// Returns the open transactions that were prepared or decided at least `older_than_ms` ago.

@@ -199,6 +199,6 @@ impl Partition {
                 Action::Get { .. } => {}
             }
         }
-        Ok(())
+        self.keep_results(state, index, actions)
     }
 }

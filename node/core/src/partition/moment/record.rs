@@ -1,0 +1,60 @@
+//! The keys of a moment's records, and reads of the saved ones. `partition/record.rs` has the formats.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+
+use annulus_types::id::MomentId;
+use bytes::Bytes;
+
+use crate::partition::record::{MOMENT, MOMENT_CONTENT};
+use crate::state::{Error, State, TableId};
+
+/// The state of a key in the moment.
+pub(super) const SAVED: u8 = 0;
+/// The state of a key after a transaction that was prepared at the mark.
+pub(super) const RESULT: u8 = 1;
+/// A batch ends with the record that reaches this size.
+const BATCH_BYTES: usize = 1024 * 1024;
+
+/// Consecutive records of a moment.
+pub(super) struct Batch {
+    /// Keys without their prefix, and values.
+    pub(super) records: VecDeque<(Bytes, Bytes)>,
+    /// The key after the last one here, without its prefix.
+    pub(super) next: Option<Bytes>,
+}
+
+pub(super) fn moment_key(id: MomentId) -> Bytes {
+    [&[MOMENT][..], &id.0.to_be_bytes()].concat().into()
+}
+
+/// Returns the prefix of all saved records and results of a moment.
+pub(super) fn content_prefix(id: MomentId) -> Vec<u8> {
+    [&[MOMENT_CONTENT][..], &id.0.to_be_bytes()].concat()
+}
+
+/// `kind` is [`SAVED`] or [`RESULT`].
+pub(super) fn content_key(id: MomentId, kind: u8, key: &[u8]) -> Bytes {
+    [&[MOMENT_CONTENT][..], &id.0.to_be_bytes(), &[kind], key].concat().into()
+}
+
+/// Reads up to `limit` records whose keys are `prefix` followed by at least `from`.
+pub(super) fn read_batch(
+    state: &dyn State,
+    table: TableId,
+    (prefix, from): (&[u8], &[u8]),
+    limit: usize,
+) -> Result<Batch, Error> {
+    let (mut batch, mut bytes) = (Batch { records: VecDeque::new(), next: None }, 0);
+    state.range(table, &[prefix, from].concat(), Some(&[MOMENT_CONTENT + 1]), &mut |key, value| {
+        let Some(key) = key.strip_prefix(prefix).map(Bytes::copy_from_slice) else { return ControlFlow::Break(()) };
+        if batch.records.len() >= limit || bytes >= BATCH_BYTES {
+            batch.next = Some(key);
+            return ControlFlow::Break(());
+        }
+        bytes += key.len() + value.len();
+        batch.records.push_back((key, Bytes::copy_from_slice(value)));
+        ControlFlow::Continue(())
+    })?;
+    Ok(batch)
+}
