@@ -1,0 +1,102 @@
+//! The faults of a server, and the choice of the fault for each request.
+
+use std::sync::{Mutex, MutexGuard};
+
+use tokio::sync::Notify;
+
+/// Faults of a server. The default has none.
+///
+/// Requests and bytes are counted from the call of `set_faults`. The first request after it has the number 1.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Faults {
+    /// Every n-th request gets 500 InternalError.
+    pub error_every: Option<u64>,
+    /// Every n-th request gets 503 SlowDown.
+    pub slow_down_every: Option<u64>,
+    /// The connection of every n-th request is closed. The request has no effect.
+    pub close_every: Option<u64>,
+    /// Every n-th request has its effect, but its connection is closed in the middle of the response.
+    pub close_in_response_every: Option<u64>,
+    /// Uploads beyond this total size get 507.
+    pub full_after_bytes: Option<u64>,
+    /// Maximum number of objects in one page of a listing.
+    pub page_objects: Option<i32>,
+    /// The times of responses and of new objects are ten minutes late. S3 accepts requests with this difference.
+    pub clock_is_off: bool,
+    /// All requests get 403 RequestTimeTooSkewed. S3 does this if the clocks differ by more than 15 minutes.
+    pub rejects_request_time: bool,
+    /// The requests after this number get 400 ExpiredToken.
+    pub expire_after_requests: Option<u64>,
+    /// The request with this number and all later ones have no effect and get no response.
+    pub stall_from_request: Option<u64>,
+}
+
+/// The handling of one request.
+pub(crate) enum Action {
+    Serve,
+    Reject { status: u16, code: &'static str },
+    Close,
+    CloseInResponse,
+    Stall,
+}
+
+/// The current faults, and the traffic that they depend on.
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub faults: Faults,
+    pub total_requests: u64,
+    pub total_bytes: u64,
+    pub stalled: u64,
+    requests: u64,
+    uploaded_bytes: u64,
+}
+
+/// The state that a test shares with the server's thread.
+#[derive(Default)]
+pub(crate) struct State {
+    counts: Mutex<Counts>,
+    pub faults_changed: Notify,
+}
+
+impl State {
+    pub fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().expect("no thread panics with this lock")
+    }
+
+    pub fn set_faults(&self, faults: Faults) {
+        let mut counts = self.counts();
+        *counts = Counts { faults, stalled: 0, requests: 0, uploaded_bytes: 0, ..*counts };
+        self.faults_changed.notify_waiters();
+    }
+
+    /// Counts a request, and chooses its fault.
+    pub fn admit(&self, is_upload: bool, bytes: u64) -> Action {
+        let mut counts = self.counts();
+        counts.total_requests += 1;
+        counts.total_bytes += bytes;
+        counts.requests += 1;
+        counts.uploaded_bytes += if is_upload { bytes } else { 0 };
+        let (faults, number) = (counts.faults, counts.requests);
+        let is_due = |every: Option<u64>| every.is_some_and(|every| number.is_multiple_of(every));
+        if faults.stall_from_request.is_some_and(|first| number >= first) {
+            counts.stalled += 1;
+            Action::Stall
+        } else if faults.rejects_request_time {
+            Action::Reject { status: 403, code: "RequestTimeTooSkewed" }
+        } else if faults.expire_after_requests.is_some_and(|last| number > last) {
+            Action::Reject { status: 400, code: "ExpiredToken" }
+        } else if is_upload && faults.full_after_bytes.is_some_and(|limit| counts.uploaded_bytes > limit) {
+            Action::Reject { status: 507, code: "XMinioStorageFull" }
+        } else if is_due(faults.error_every) {
+            Action::Reject { status: 500, code: "InternalError" }
+        } else if is_due(faults.slow_down_every) {
+            Action::Reject { status: 503, code: "SlowDown" }
+        } else if is_due(faults.close_every) {
+            Action::Close
+        } else if is_due(faults.close_in_response_every) {
+            Action::CloseInResponse
+        } else {
+            Action::Serve
+        }
+    }
+}
