@@ -1,1 +1,50 @@
-//! Backups.
+//! Stores backups in buckets and folders. This crate does not use the network API of a store.
+//!
+//! A [`Location`] names a [`Repository`], which has the backups and marks of any number of stores.
+//! `docs/backup-format.md` describes its objects.
+//!
+//! ```text
+//! backup    begin ─▶ write_part for each partition ─▶ finish
+//! archive   write_mark 1, 2, 3 … after a backup of the same chain
+//! restore   resolve ─▶ read_step 0, 1, 2 …, or read_prefix
+//! ```
+//!
+//! The futures need a Tokio runtime and are not `Send`. They hash and compress on the caller's thread.
+//!
+//! # Invariants
+//!
+//! - An object appears completely or not at all. A backup is complete when its manifest exists.
+//! - No record reaches the caller before its hash is checked.
+//! - No decision depends on the storage's clock, or on the order of a listing.
+
+mod catalog;
+mod chain;
+mod chunks;
+mod connect;
+mod delete;
+mod error;
+mod failure;
+mod folder;
+mod frame;
+mod header;
+mod index;
+mod location;
+mod mark;
+mod model;
+mod names;
+mod part;
+mod repository;
+mod resolve;
+mod restore;
+mod storage;
+mod upload;
+mod verify;
+
+pub use crate::error::Error;
+pub use crate::location::{Location, MIN_KEY_BYTES};
+pub use crate::model::{
+    Backup, Chain, ChainPosition, Damaged, Deleted, Found, Listing, Mark, Moment, Parent, Part, PartitionState, Point,
+    Started, Target, Verified,
+};
+pub use crate::names::check_name;
+pub use crate::repository::Repository;

@@ -1,0 +1,91 @@
+//! Lists the backups of a repository.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
+
+use crate::chain::{self, Timeline};
+use crate::error::Error;
+use crate::model::{Backup, Damaged, Listing, Started};
+use crate::names::{self, BACKUPS, MARKS};
+use crate::repository::Repository;
+use crate::storage::PARALLEL_REQUESTS;
+
+/// All backups, oldest first.
+#[derive(Default)]
+pub(crate) struct Catalog {
+    pub complete: Vec<Backup>,
+    pub incomplete: Vec<Started>,
+    pub unreadable: Vec<Unreadable>,
+}
+
+/// A backup with a damaged start or manifest.
+pub(crate) struct Unreadable {
+    pub name: String,
+    /// Known if only the manifest is damaged.
+    pub time_ms: Option<u64>,
+    pub error: Error,
+}
+
+enum Entry {
+    Complete(Backup),
+    Incomplete(Started),
+    Unreadable(Unreadable),
+    Removed,
+}
+
+impl Repository {
+    /// Lists the backups, and the periods that can be restored.
+    pub async fn list(&self) -> Result<Listing, Error> {
+        let catalog = self.catalog().await?;
+        let marks = chain::marks(&self.storage.list(MARKS).await?);
+        let mut chains: Vec<_> = chain::timelines(&catalog.complete, &marks).iter().map(Timeline::period).collect();
+        chains.sort_by_key(|chain| chain.first_time_ms);
+        let damaged = catalog.unreadable.into_iter().map(|it| Damaged { name: it.name, message: it.error.to_string() });
+        Ok(Listing { complete: catalog.complete, incomplete: catalog.incomplete, chains, damaged: damaged.collect() })
+    }
+
+    pub(crate) async fn catalog(&self) -> Result<Catalog, Error> {
+        let objects = self.storage.list(BACKUPS).await?;
+        let mut backups = BTreeMap::new();
+        for object in &objects {
+            if let Some(name) = names::parse_backup(&object.name) {
+                backups.entry(name).or_insert(object.name.as_str());
+            }
+        }
+        let entries = stream::iter(backups).map(|(name, object)| self.entry(name, object));
+        let mut entries = entries.buffered(PARALLEL_REQUESTS);
+        let mut catalog = Catalog::default();
+        while let Some(entry) = entries.next().await {
+            match entry? {
+                Entry::Complete(backup) => catalog.complete.push(backup),
+                Entry::Incomplete(started) => catalog.incomplete.push(started),
+                Entry::Unreadable(unreadable) => catalog.unreadable.push(unreadable),
+                Entry::Removed => {}
+            }
+        }
+        catalog.complete.sort_by_key(|backup| backup.moment.time_ms);
+        catalog.incomplete.sort_by_key(|started| started.moment.time_ms);
+        Ok(catalog)
+    }
+
+    /// Reads a backup. `object` is its listed manifest, or else its start.
+    async fn entry(&self, name: &str, object: &str) -> Result<Entry, Error> {
+        let (time_ms, error) = match self.read_started(name).await {
+            Ok(Some(started)) => match self.read_manifest(&started).await {
+                Ok(backup) => return Ok(backup.map_or(Entry::Incomplete(started), Entry::Complete)),
+                Err(error) => (Some(started.moment.time_ms), error),
+            },
+            // A deletion removes the manifest first, so a manifest without a start is damage.
+            Ok(None) if object.ends_with(".manifest") && self.storage.size(object).await != Ok(None) => {
+                (None, self.storage.missing(&names::started(name)))
+            }
+            Ok(None) => return Ok(Entry::Removed),
+            Err(error) => (None, error),
+        };
+        if !error.is_damage() {
+            return Err(error);
+        }
+        Ok(Entry::Unreadable(Unreadable { name: name.to_owned(), time_ms, error }))
+    }
+}

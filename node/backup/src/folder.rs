@@ -1,0 +1,57 @@
+//! Lists and removes the files of a repository in a folder.
+//!
+//! `object_store` hides the temporary files of killed writers and cannot remove them, so this module uses the disk
+//! directly. Its functions block.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use crate::storage::Object;
+
+/// Creates the folder of a repository.
+pub(crate) fn create(root: &Path) -> io::Result<()> {
+    if root.is_dir() {
+        return Ok(());
+    }
+    fs::create_dir_all(root)?;
+    File::open(root.join(".."))?.sync_all()
+}
+
+/// Appends the files below `root/folder`, up to the depth that a repository has.
+pub(crate) fn list(root: &Path, folder: &str, objects: &mut Vec<Object>) -> io::Result<()> {
+    let Some(entries) = if_exists(fs::read_dir(root.join(folder)))? else { return Ok(()) };
+    for entry in entries {
+        let Some(entry) = if_exists(entry)? else { continue };
+        let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
+        match if_exists(fs::metadata(entry.path()))? {
+            Some(metadata) if metadata.is_file() => objects.push(Object { name, bytes: metadata.len() }),
+            Some(metadata) if metadata.is_dir() && !folder.contains('/') => list(root, &name, objects)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Removes files durably, and their folders if these are then empty.
+pub(crate) fn remove(root: &Path, names: &[String]) -> io::Result<()> {
+    let mut folders = BTreeSet::new();
+    for name in names {
+        let file = root.join(name);
+        if_exists(fs::remove_file(&file))?;
+        folders.extend(file.parent().map(Path::to_owned));
+    }
+    for folder in folders {
+        if_exists(File::open(&folder).and_then(|folder| folder.sync_all()))?;
+        let _ = fs::remove_dir(folder);
+    }
+    Ok(())
+}
+
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,221 @@
+//! The URL of a repository, with the options and the key that are needed to open it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3ConfigKey;
+use object_store::azure::AzureConfigKey;
+use object_store::gcp::GoogleConfigKey;
+use object_store::path::Path;
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+
+/// Minimum length of an encryption key.
+pub const MIN_KEY_BYTES: usize = 32;
+const DEFAULT_RETRY_LIMIT_MS: u64 = 60_000;
+
+const AZURE_CREDENTIALS: &str = "STORAGE_ACCOUNT_KEY STORAGE_ACCESS_KEY STORAGE_MASTER_KEY STORAGE_SAS_KEY \
+    STORAGE_SAS_TOKEN STORAGE_TOKEN";
+const GOOGLE_CREDENTIALS: &str = "SERVICE_ACCOUNT_KEY BEARER_TOKEN";
+/// The other options that use no file and no identity of the process. The lists omit the provider's prefix.
+const SELF_CONTAINED: &str = "ACCESS_KEY_ID SECRET_ACCESS_KEY SESSION_TOKEN TOKEN REGION DEFAULT_REGION ENDPOINT \
+    ENDPOINT_URL ENDPOINT_URL_S3 VIRTUAL_HOSTED_STYLE_REQUEST UNSIGNED_PAYLOAD CHECKSUM_ALGORITHM CONDITIONAL_PUT \
+    DISABLE_TAGGING DISABLE_BULK_DELETE REQUEST_PAYER SERVER_SIDE_ENCRYPTION SSE_KMS_KEY_ID SSE_BUCKET_KEY_ENABLED \
+    SSE_CUSTOMER_KEY_BASE64 BASE_URL STORAGE_ACCOUNT_NAME STORAGE_ENDPOINT ALLOW_HTTP TIMEOUT CONNECT_TIMEOUT";
+
+/// A kind of storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Provider {
+    Folder,
+    S3,
+    Google,
+    Azure,
+}
+
+/// The place of a repository. Its serialized form contains secrets, but `Debug` and `Display` show only the URL.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Location {
+    pub(crate) provider: Provider,
+    /// Empty for a folder.
+    pub(crate) bucket: String,
+    pub(crate) path: String,
+    pub(crate) options: BTreeMap<String, String>,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) retry_limit_ms: u64,
+}
+
+impl Provider {
+    fn variable_prefix(self) -> &'static str {
+        match self {
+            Self::Folder => "",
+            Self::S3 => "AWS_",
+            Self::Google => "GOOGLE_",
+            Self::Azure => "AZURE_",
+        }
+    }
+
+    fn has_option(self, variable: &str) -> bool {
+        let name = variable.to_ascii_lowercase();
+        // The URL alone selects the bucket.
+        let is_bucket = ["_bucket", "_bucket_name", "_container_name"].iter().any(|end| name.ends_with(end));
+        let is_known = match self {
+            Self::Folder => false,
+            Self::S3 => name.parse::<AmazonS3ConfigKey>().is_ok(),
+            Self::Google => name.parse::<GoogleConfigKey>().is_ok(),
+            Self::Azure => name.parse::<AzureConfigKey>().is_ok(),
+        };
+        is_known && !is_bucket && variable.starts_with(self.variable_prefix())
+    }
+}
+
+impl Location {
+    /// Parses `s3://`, `gs://`, `az://`, `file://` or a path.
+    ///
+    /// Keeps the variables of `environment` that are options of the URL's provider. `key` is the content of a key
+    /// file. Whitespace around the key and the values is ignored.
+    pub fn new(
+        url: &str,
+        environment: impl IntoIterator<Item = (String, String)>,
+        key: Option<&[u8]>,
+    ) -> Result<Self, Error> {
+        let (provider, bucket, path) = parse_url(url)?;
+        let mut options = BTreeMap::new();
+        for (name, value) in environment {
+            if provider.has_option(&name) && !value.trim().is_empty() {
+                options.insert(name, value.trim().to_owned());
+            }
+        }
+        let key = key.map(|key| key.trim_ascii().to_vec());
+        let location = Self { provider, bucket, path, options, key, retry_limit_ms: DEFAULT_RETRY_LIMIT_MS };
+        location.check()?;
+        Ok(location)
+    }
+
+    /// Sets the time after which a failing request is no longer retried. The default is one minute.
+    pub fn with_retry_limit(self, limit: Duration) -> Self {
+        Self { retry_limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX), ..self }
+    }
+
+    /// Returns true for a bucket with static credentials, whose options use no file and no identity of the process.
+    pub fn is_self_contained(&self) -> bool {
+        let prefix = self.provider.variable_prefix();
+        let has = |name: &str| self.options.contains_key(&format!("{prefix}{name}"));
+        let credentials = match self.provider {
+            Provider::S3 if has("ACCESS_KEY_ID") => "SECRET_ACCESS_KEY",
+            Provider::Folder | Provider::S3 => return false,
+            Provider::Google => GOOGLE_CREDENTIALS,
+            Provider::Azure => AZURE_CREDENTIALS,
+        };
+        let is_allowed = |name: &str| SELF_CONTAINED.split(' ').chain(credentials.split(' ')).any(|it| it == name);
+        credentials.split(' ').any(has)
+            && self.options.keys().all(|name| name.strip_prefix(prefix).is_some_and(is_allowed))
+    }
+
+    /// Rejects values that cannot be part of a request, because `object_store` panics on them.
+    ///
+    /// A deserialized location has not passed [`Self::new`], so each connection checks it again.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if let Some(key) = self.key.as_ref().filter(|key| key.len() < MIN_KEY_BYTES) {
+            return Err(Error::Invalid(format!(
+                "the encryption key has {} bytes, but needs at least {MIN_KEY_BYTES}; create one with `openssl rand -hex 32`",
+                key.len()
+            )));
+        }
+        if self.provider != Provider::Folder && (!is_host_name(&self.bucket) || Path::parse(&self.path).is_err()) {
+            return Err(invalid_url("has an invalid bucket or folder"));
+        }
+        self.options.iter().try_for_each(|(name, value)| check_option(name, value))
+    }
+
+    /// Returns true if the user has chosen an endpoint without TLS.
+    pub(crate) fn has_http_endpoint(&self) -> bool {
+        self.options.iter().any(|(name, value)| is_endpoint(name) && value.starts_with("http://"))
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = match self.provider {
+            Provider::Folder => return f.write_str(&self.path),
+            Provider::S3 => "s3",
+            Provider::Google => "gs",
+            Provider::Azure => "az",
+        };
+        let separator = if self.path.is_empty() { "" } else { "/" };
+        write!(f, "{scheme}://{}{separator}{}", self.bucket, self.path)
+    }
+}
+
+impl fmt::Debug for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Returns the provider, the bucket and the path.
+fn parse_url(url: &str) -> Result<(Provider, String, String), Error> {
+    let folder = |path: &str| Ok((Provider::Folder, String::new(), path.to_owned()));
+    let Some((scheme, rest)) = url.split_once("://") else {
+        return if url.is_empty() { Err(invalid_url("is empty")) } else { folder(url) };
+    };
+    let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
+    if bucket.contains(['@', ':']) || rest.contains(['?', '#']) {
+        return Err(Error::Invalid(
+            "the URL has credentials, a port or a query; put credentials and endpoints into environment variables"
+                .into(),
+        ));
+    }
+    let provider = match scheme {
+        "s3" => Provider::S3,
+        "gs" => Provider::Google,
+        "az" => Provider::Azure,
+        "file" => {
+            let path = Url::parse(url).ok().and_then(|url| url.to_file_path().ok());
+            return folder(&path.ok_or_else(|| invalid_url("has no absolute path"))?.to_string_lossy());
+        }
+        _ => return Err(invalid_url("has an unknown scheme")),
+    };
+    Ok((provider, bucket.to_owned(), path.trim_matches('/').to_owned()))
+}
+
+/// The message omits the URL, which could contain a secret.
+fn invalid_url(problem: &str) -> Error {
+    Error::Invalid(format!(
+        "the URL {problem}; use s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, az://CONTAINER/FOLDER, file:///FOLDER or a path"
+    ))
+}
+
+fn check_option(name: &str, value: &str) -> Result<(), Error> {
+    let (is_valid, expected) = if name == "GOOGLE_SERVICE_ACCOUNT_KEY" {
+        let account = serde_json::from_str::<serde_json::Value>(value);
+        let is_valid = account.is_ok_and(|account| account["gcs_base_url"].as_str().is_none_or(is_http_url));
+        (is_valid, "the JSON of a service account")
+    } else if is_endpoint(name) {
+        (is_http_url(value), "an http:// or https:// URL without credentials")
+    } else if name.ends_with("_REGION") || name.ends_with("_ACCOUNT_NAME") {
+        (is_host_name(value), "letters, digits and `-`")
+    } else {
+        let is_line = value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
+        (is_line || name.ends_with("_CERTIFICATE"), "one line of ASCII text")
+    };
+    if is_valid { Ok(()) } else { Err(Error::Invalid(format!("{name} is invalid; set it to {expected}"))) }
+}
+
+fn is_endpoint(name: &str) -> bool {
+    !name.ends_with("USE_FABRIC_ENDPOINT") && (name.contains("_ENDPOINT") || name.ends_with("_BASE_URL"))
+}
+
+fn is_http_url(text: &str) -> bool {
+    (text.starts_with("http://") || text.starts_with("https://"))
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_~:/[]".contains(&byte))
+        && !text.contains(":///")
+        && text.len() <= 1024
+        && Url::parse(text).is_ok()
+}
+
+fn is_host_name(text: &str) -> bool {
+    (1..=255).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+}

@@ -1,0 +1,169 @@
+//! Descriptions of backups and marks.
+//!
+//! [`Started`], [`Backup`] and the types inside them are stored as JSON. Their field names are part of the format.
+
+use serde::{Deserialize, Serialize};
+
+/// A snapshot of a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moment {
+    pub store: String,
+    pub id: String,
+    /// Unix time on the caller's clock.
+    pub time_ms: u64,
+    pub partitions: Vec<PartitionState>,
+}
+
+/// One partition at a moment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionState {
+    /// The clock of the deadlines in the partition's records.
+    pub clock_ms: u64,
+    pub highest_version: u64,
+    /// Size of the keys and values, for reports of progress.
+    pub bytes: u64,
+}
+
+/// A place in a chain of marks. A backup with this position has the same moment as the mark with this number.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChainPosition {
+    /// Follows the rules for the names of backups.
+    pub chain: String,
+    /// The first mark has the number 1. The first backup has the number 0.
+    pub number: u64,
+}
+
+/// A backup that has begun.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Started {
+    pub name: String,
+    /// Random, so that a later backup with the same name has other objects.
+    pub id: String,
+    pub moment: Moment,
+    pub chain: Option<ChainPosition>,
+    pub parent: Option<Parent>,
+}
+
+/// The earlier backup whose chunks a new backup may reuse.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parent {
+    pub name: String,
+    pub id: String,
+}
+
+/// The stored records of one partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    pub partition: u32,
+    pub keys: u64,
+    /// Size of the keys and values.
+    pub bytes: u64,
+    /// Size of the index and the chunks in the storage, including reused chunks.
+    pub stored_bytes: u64,
+    /// Size of the index and the new chunks.
+    pub uploaded_bytes: u64,
+}
+
+/// A complete backup. Its counts are the sums of its parts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    pub name: String,
+    pub id: String,
+    pub moment: Moment,
+    pub chain: Option<ChainPosition>,
+    pub keys: u64,
+    pub bytes: u64,
+    pub stored_bytes: u64,
+    pub uploaded_bytes: u64,
+    pub parts: Vec<Part>,
+}
+
+/// The state of the backup with a given name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Found {
+    Complete(Backup),
+    Incomplete(Started),
+    Nothing,
+}
+
+/// The content of a repository, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    pub complete: Vec<Backup>,
+    pub incomplete: Vec<Started>,
+    /// Only chains with a complete backup.
+    pub chains: Vec<Chain>,
+    /// Sorted by name.
+    pub damaged: Vec<Damaged>,
+}
+
+/// A backup whose description cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damaged {
+    pub name: String,
+    pub message: String,
+}
+
+/// The period that can be restored from a chain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Chain {
+    pub id: String,
+    pub store: String,
+    /// Number of points in the period after the first one.
+    pub marks: u64,
+    pub first_time_ms: u64,
+    pub last_time_ms: u64,
+}
+
+/// The state that the user wants to restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Target {
+    /// The newest backup or mark.
+    Latest,
+    /// A backup, without the marks after it.
+    Name(String),
+    /// The newest backup or mark at or before this Unix time in milliseconds.
+    Time(u64),
+}
+
+/// A stored mark, as a listing shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    pub number: u64,
+    pub time_ms: u64,
+    pub stored_bytes: u64,
+}
+
+/// A state that can be restored: a backup, and the marks that follow it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    pub backup: Backup,
+    /// Oldest first.
+    pub marks: Vec<Mark>,
+    pub time_ms: u64,
+    pub highest_version: u64,
+    /// Depends only on the backup and the last mark. Two points with the same id have the same steps.
+    pub id: u64,
+    /// The clock of each partition at this point.
+    pub clocks_ms: Vec<u64>,
+}
+
+/// The amount of data that was checked. Keys and bytes include the changes in marks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    pub backups: u64,
+    pub marks: u64,
+    pub keys: u64,
+    pub bytes: u64,
+}
+
+/// The result of a deletion.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deleted {
+    /// True if a backup was removed.
+    pub existed: bool,
+    pub objects: u64,
+    pub bytes: u64,
+    /// The damage of another backup, if it prevented the removal of unused data.
+    pub blocked_by: Option<String>,
+}

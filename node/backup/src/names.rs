@@ -1,0 +1,82 @@
+//! The names of objects, relative to the repository.
+//!
+//! The parsers reject all other names, so that a deletion never removes files of other programs.
+
+use crate::error::Error;
+use crate::model::Mark;
+
+pub(crate) const HEADER: &str = "repository";
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const DATA: &str = "data";
+pub(crate) const MARKS: &str = "marks";
+
+const MAX_NAME_BYTES: usize = 253;
+
+/// Checks the name of a backup or chain.
+pub fn check_name(name: &str) -> Result<(), Error> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!(
+        "the name {name:?} is invalid; use 1 to {MAX_NAME_BYTES} letters, digits, `.`, `_` and `-`, without a dot at the start"
+    )))
+}
+
+pub(crate) fn random_id() -> String {
+    format!("{:016x}", rand::random::<u64>())
+}
+
+pub(crate) fn started(name: &str) -> String {
+    format!("{BACKUPS}/{name}/started")
+}
+
+pub(crate) fn manifest(name: &str, id: &str) -> String {
+    format!("{BACKUPS}/{name}/{id}.manifest")
+}
+
+pub(crate) fn index(id: &str, partition: u32) -> String {
+    format!("{DATA}/{id}/{partition}.index")
+}
+
+/// Returns a new name, so that two attempts never write the same pack.
+pub(crate) fn new_pack(id: &str, partition: u32) -> String {
+    format!("{DATA}/{id}/{partition}-{}.pack", random_id())
+}
+
+pub(crate) fn mark(chain: &str, number: u64, time_ms: u64) -> String {
+    format!("{MARKS}/{chain}/{number:010}-{time_ms}.mark")
+}
+
+/// Returns the name of the backup if the object is its start or its manifest.
+pub(crate) fn parse_backup(object: &str) -> Option<&str> {
+    let (name, file) = split(object, BACKUPS)?;
+    (file == "started" || file.strip_suffix(".manifest").is_some_and(is_id)).then_some(name)
+}
+
+/// Returns the id of the backup that wrote an index or pack.
+pub(crate) fn parse_data(object: &str) -> Option<&str> {
+    let (id, file) = split(object, DATA)?;
+    (is_id(id) && (file.ends_with(".index") || file.ends_with(".pack"))).then_some(id)
+}
+
+/// Returns the chain and the description of a mark.
+pub(crate) fn parse_mark(object: &str, stored_bytes: u64) -> Option<(&str, Mark)> {
+    let (chain, file) = split(object, MARKS)?;
+    let (number, time_ms) = file.strip_suffix(".mark")?.split_once('-')?;
+    Some((chain, Mark { number: number.parse().ok()?, time_ms: time_ms.parse().ok()?, stored_bytes }))
+}
+
+/// Removes the suffix `#N` that a file has while it is written.
+pub(crate) fn final_name(object: &str) -> &str {
+    object.rsplit_once('#').filter(|(_, suffix)| suffix.parse::<u32>().is_ok()).map_or(object, |(name, _)| name)
+}
+
+fn split<'a>(object: &'a str, top: &str) -> Option<(&'a str, &'a str)> {
+    let (folder, file) = object.strip_prefix(top)?.strip_prefix('/')?.split_once('/')?;
+    (check_name(folder).is_ok() && !file.contains('/')).then_some((folder, file))
+}
+
+fn is_id(text: &str) -> bool {
+    text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

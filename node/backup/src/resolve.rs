@@ -1,0 +1,109 @@
+//! Chooses the backup and the marks for a restore.
+//!
+//! Damage never causes a silent choice of an older point. The user gets an error, and can then name an older point.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use crate::chain::{self, Candidate, Timeline};
+use crate::error::Error;
+use crate::header::sha256;
+use crate::mark::MarkReader;
+use crate::model::{Backup, Found, Mark, Point, Target};
+use crate::names::MARKS;
+use crate::repository::Repository;
+
+/// The end of the year 9999, which is the last time that `humantime` formats.
+const MAX_TIME_MS: u64 = 253_402_300_799_000;
+
+impl Repository {
+    /// Returns the point for a target. The newest point is chosen among all stores in the repository.
+    pub async fn resolve(&self, target: &Target) -> Result<Point, Error> {
+        match target {
+            Target::Name(name) => self.point(self.complete_backup(name).await?, Vec::new()).await,
+            Target::Latest => self.newest_point(u64::MAX).await,
+            Target::Time(time_ms) => self.newest_point(*time_ms).await,
+        }
+    }
+
+    pub(crate) async fn complete_backup(&self, name: &str) -> Result<Backup, Error> {
+        match self.find(name).await? {
+            Found::Complete(backup) => Ok(backup),
+            Found::Incomplete(_) => Err(Error::Incomplete { name: name.to_owned() }),
+            Found::Nothing => Err(Error::NotFound { name: name.to_owned() }),
+        }
+    }
+
+    /// Returns the error for a missing mark. It names the last time before the gap.
+    pub(crate) fn gap(&self, timeline: &Timeline, number: u64) -> Error {
+        let before = timeline.candidates.iter().rfind(|candidate| candidate.number < number);
+        let time = format_time(before.map_or(0, |candidate| candidate.time_ms));
+        let reason = format!("mark {number} is missing, and the last point before it is at {time}");
+        self.storage.damaged(&format!("{MARKS}/{}", timeline.chain), &reason)
+    }
+
+    async fn newest_point(&self, limit_ms: u64) -> Result<Point, Error> {
+        let catalog = self.catalog().await?;
+        let marks = chain::marks(&self.storage.list(MARKS).await?);
+        let timelines = chain::timelines(&catalog.complete, &marks);
+        let single = catalog.complete.iter().filter(|it| it.chain.is_none() && it.moment.time_ms <= limit_ms);
+        let single =
+            single.map(|backup| (None, Candidate { number: 0, time_ms: backup.moment.time_ms, backup, missing: None }));
+        // Within a chain the numbers decide, because the writer's clock may have been set back.
+        let chained = timelines.iter().filter_map(|timeline| {
+            Some((Some(timeline), *timeline.candidates.iter().rfind(|candidate| candidate.time_ms <= limit_ms)?))
+        });
+        let newest = single.chain(chained).max_by_key(|(_, candidate)| candidate.time_ms);
+        let newest_ms = newest.map_or(0, |(_, candidate)| candidate.time_ms);
+        let may_be_newer =
+            |time_ms: Option<u64>| time_ms.is_none_or(|time_ms| (newest_ms..=limit_ms).contains(&time_ms));
+        // An unreadable backup may also be the start of a chain whose marks are newer.
+        let has_newer_marks =
+            marks.values().flat_map(|it| it.values()).any(|it| (newest_ms + 1..=limit_ms).contains(&it.time_ms));
+        if let Some(unreadable) = catalog.unreadable.iter().find(|it| has_newer_marks || may_be_newer(it.time_ms)) {
+            return Err(unreadable.error.clone());
+        }
+        let Some((timeline, candidate)) = newest else {
+            return Err(self.no_point(limit_ms, &catalog.complete, &timelines));
+        };
+        let mut following = Vec::new();
+        if let (Some(timeline), Some(position)) = (timeline, &candidate.backup.chain) {
+            if let Some(number) = candidate.missing {
+                return Err(self.gap(timeline, number));
+            }
+            following.extend((position.number..candidate.number).map(|before| marks[timeline.chain][&(before + 1)]));
+        }
+        self.point(candidate.backup.clone(), following).await
+    }
+
+    async fn point(&self, backup: Backup, marks: Vec<Mark>) -> Result<Point, Error> {
+        let mut moment = backup.moment.clone();
+        if let (Some(position), Some(last)) = (&backup.chain, marks.last()) {
+            moment = MarkReader::open(self, &position.chain, *last, Some(backup.parts.len())).await?.moment;
+        }
+        let number = marks.last().map_or(0, |mark| mark.number);
+        let hash = sha256(&[backup.id.as_bytes(), &number.to_le_bytes(), &moment.time_ms.to_le_bytes()]);
+        let partitions = moment.partitions.iter().chain(&backup.moment.partitions);
+        Ok(Point {
+            time_ms: moment.time_ms,
+            highest_version: partitions.map(|partition| partition.highest_version).max().unwrap_or(0),
+            id: u64::from_le_bytes(*hash.first_chunk().expect("a hash has 32 bytes")),
+            clocks_ms: moment.partitions.iter().map(|partition| partition.clock_ms).collect(),
+            backup,
+            marks,
+        })
+    }
+
+    fn no_point(&self, limit_ms: u64, complete: &[Backup], timelines: &[Timeline]) -> Error {
+        let url = &self.storage.url;
+        let (Some(first), Some(last)) = (complete.first(), complete.last()) else {
+            return Error::NoPoint(format!("{url} has no complete backup; check the URL, or create a backup there"));
+        };
+        let last_ms = timelines.iter().map(|it| it.period().last_time_ms).fold(last.moment.time_ms, u64::max);
+        let [limit, first, last] = [limit_ms, first.moment.time_ms, last_ms].map(format_time);
+        Error::NoPoint(format!("{url} has no backup at or before {limit}; choose a time from {first} to {last}"))
+    }
+}
+
+fn format_time(time_ms: u64) -> String {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS))).to_string()
+}
