@@ -1,0 +1,134 @@
+//! Changed, truncated, moved and missing objects.
+
+use std::fs;
+
+use annulus_backup::{Error, Repository, Target};
+
+use crate::support::{KEY, Place, Store, assert_restores, restore};
+
+/// Writes a backup with a compressed and a raw chunk, and a mark. Returns the store.
+async fn write_small(place: &Place) -> Store {
+    let (repository, mut store) = (place.open().await, Store::new(2));
+    store.put("a", vec![b'a'; 300], Some(9000));
+    store.put("b", "value", None);
+    store.back_up_in_chain(&repository, "backup", "chain", 0).await;
+    store.delete("b");
+    store.mark(&repository, "chain", 1).await;
+    store
+}
+
+async fn verify(place: &Place) -> Result<(), Error> {
+    Repository::open(&place.location).await?.verify(None, |_| {}).await.map(drop)
+}
+
+async fn restore_latest(place: &Place) -> Result<(), Error> {
+    restore(&Repository::open(&place.location).await?, &Target::Latest).await.map(drop)
+}
+
+fn assert_names(result: Result<(), Error>, name: &str) {
+    assert!(matches!(&result, Err(Error::Damaged { object, .. }) if object.ends_with(name)), "{name}: {result:?}");
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_any_object_is_found_by_verify_and_by_a_restore() {
+    for place in [Place::folder(None), Place::folder(Some(KEY))] {
+        write_small(&place).await;
+        for name in place.objects() {
+            let file = place.folder.join(&name);
+            let original = fs::read(&file).unwrap();
+            // Packs have the weakest checksum, so all their bits are tested.
+            for bit in (0..original.len() * 8).step_by(if name.ends_with(".pack") { 1 } else { 61 }) {
+                let mut bytes = original.clone();
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                fs::write(&file, bytes).unwrap();
+                assert_names(verify(&place).await, &name);
+                assert_names(restore_latest(&place).await, &name);
+            }
+            fs::write(&file, original).unwrap();
+        }
+        verify(&place).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_object_with_a_wrong_length_or_name_is_found() {
+    for place in [Place::folder(Some(KEY)), Place::bucket(None)] {
+        write_small(&place).await;
+        let names = place.objects();
+        for (number, name) in names.iter().enumerate() {
+            let file = place.folder.join(name);
+            let original = fs::read(&file).unwrap();
+            let other = fs::read(place.folder.join(&names[(number + 2) % names.len()])).unwrap();
+            // An empty frame has 37 bytes without encryption, and 33 with it.
+            let shorter =
+                [1, 33, 37, original.len()].map(|cut| original[..original.len().saturating_sub(cut)].to_vec());
+            for bytes in shorter.into_iter().chain([[&original[..], &[0]].concat(), other]) {
+                fs::write(&file, bytes).unwrap();
+                assert_names(verify(&place).await, name);
+            }
+            // Without its manifest a backup is incomplete, and without its last mark a chain is shorter.
+            if !name.ends_with(".manifest") && !name.ends_with(".mark") {
+                fs::remove_file(&file).unwrap();
+                assert_names(verify(&place).await, name);
+            }
+            fs::write(&file, original).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_verify_reads_the_unused_bytes_of_a_pack() {
+    let place = Place::folder(None);
+    let (repository, mut store) = (place.open().await, Store::filled(1, 100, 4096));
+    store.back_up(&repository, "first").await.unwrap();
+    let pack = place.objects().into_iter().find(|name| name.ends_with(".pack")).unwrap();
+    store.change(0, 4096);
+    store.back_up(&repository, "second").await.unwrap();
+    let mut bytes = fs::read(place.folder.join(&pack)).unwrap();
+    bytes[100] ^= 1;
+    fs::write(place.folder.join(&pack), bytes).unwrap();
+    restore_latest(&place).await.unwrap();
+    assert_names(repository.verify(Some("second"), |_| {}).await.map(drop), &pack);
+}
+
+#[tokio::test]
+async fn a_damaged_backup_hides_no_other_and_prevents_the_removal_of_data() {
+    for suffix in ["started", ".manifest", ".index"] {
+        let place = Place::folder(None);
+        let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));
+        store.back_up(&repository, "damaged").await.unwrap();
+        let object = place.objects().into_iter().find(|name| name.ends_with(suffix)).unwrap();
+        fs::write(place.folder.join(&object), "nonsense").unwrap();
+        store.change(1, 10);
+        store.back_up(&repository, "good").await.unwrap();
+        let listing = repository.list().await.unwrap();
+        assert_eq!(listing.complete.last().unwrap().name, "good");
+        assert_eq!(listing.damaged.len(), usize::from(suffix != ".index"));
+        assert_eq!(restore(&repository, &Target::Name("good".into())).await.unwrap(), store.expected());
+        assert!(repository.delete("good").await.unwrap().blocked_by.unwrap().contains(&object));
+        assert_eq!(place.objects().iter().filter(|name| name.ends_with(".pack")).count(), 2);
+        assert!(repository.delete("damaged").await.unwrap().existed);
+        assert_eq!(place.objects(), ["repository"]);
+    }
+}
+
+#[tokio::test]
+async fn a_new_backup_does_not_reuse_a_lost_pack() {
+    let place = Place::folder(None);
+    let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));
+    store.back_up(&repository, "first").await.unwrap();
+    fs::remove_file(place.folder.join(place.objects().iter().find(|name| name.ends_with(".pack")).unwrap())).unwrap();
+    store.back_up(&repository, "second").await.unwrap();
+    repository.delete("first").await.unwrap();
+    assert_restores(&repository, &store).await;
+}
+
+#[tokio::test]
+async fn a_newer_format_is_not_reported_as_damage() {
+    let place = Place::folder(None);
+    place.open().await;
+    let header = b"ANNULUSB\x02\0\0\0 new fields";
+    let hash = ring::digest::digest(&ring::digest::SHA256, header);
+    fs::write(place.folder.join("repository"), [header, hash.as_ref()].concat()).unwrap();
+    assert!(matches!(verify(&place).await, Err(Error::NewerFormat { version: 2, .. })));
+}

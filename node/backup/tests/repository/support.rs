@@ -1,0 +1,238 @@
+//! Places for repositories, and a model of a store that writes and restores backups.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use annulus_backup::{
+    Backup, ChainPosition, Error, Location, Moment, Part, PartitionState, Point, Repository, Started, Target,
+};
+use annulus_test_s3::Server;
+use annulus_types::key::Key;
+use annulus_types::record::{Content, LIST_BYTES, Record};
+use bytes::Bytes;
+use futures_util::stream;
+use tempfile::TempDir;
+
+pub const KEY: &[u8] = b"0123456789abcdef0123456789abcdef";
+
+/// The keys of a restored store. Deadlines are remaining times.
+pub type Restored = BTreeMap<Key, Content>;
+
+/// A location, and the folder that has its objects.
+pub struct Place {
+    pub location: Location,
+    pub folder: PathBuf,
+    server: Option<Server>,
+    _temporary: Option<TempDir>,
+}
+
+impl Place {
+    pub fn folder(key: Option<&[u8]>) -> Self {
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().join("new folder");
+        let location = Location::new(folder.to_str().unwrap(), [], key).unwrap();
+        Self { location, folder, server: None, _temporary: Some(temporary) }
+    }
+
+    pub fn bucket(key: Option<&[u8]>) -> Self {
+        let server = Server::start();
+        let location = Location::new(&server.url("a/b"), server.environment(), key).unwrap();
+        Self { location, folder: server.folder().join("a/b"), server: Some(server), _temporary: None }
+    }
+
+    pub fn all() -> [Self; 4] {
+        [Self::folder(None), Self::folder(Some(KEY)), Self::bucket(None), Self::bucket(Some(KEY))]
+    }
+
+    pub fn server(&self) -> &Server {
+        self.server.as_ref().unwrap()
+    }
+
+    pub async fn open(&self) -> Repository {
+        Repository::open_or_create(&self.location).await.unwrap()
+    }
+
+    /// Returns the names of all objects.
+    pub fn objects(&self) -> Vec<String> {
+        files(&self.folder).iter().map(|it| it.strip_prefix(&self.folder).unwrap().to_str().unwrap().into()).collect()
+    }
+
+    pub fn stored_bytes(&self) -> u64 {
+        files(&self.folder).iter().map(|file| file.metadata().unwrap().len()).sum()
+    }
+}
+
+pub fn files(folder: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect();
+    files.sort();
+    files
+}
+
+/// Returns bytes that cannot be compressed and depend only on the seed.
+pub fn noise(seed: u64, length: usize) -> Bytes {
+    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    let mut bytes = Vec::with_capacity(length + 8);
+    while bytes.len() < length {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        bytes.extend_from_slice(&state.to_le_bytes());
+    }
+    Bytes::from(bytes).slice(..length)
+}
+
+pub fn position(chain: &str, number: u64) -> Option<ChainPosition> {
+    Some(ChainPosition { chain: chain.into(), number })
+}
+
+/// The content of a store. The clock of partition `p` is `time_ms + 1000 * p`.
+#[derive(Clone)]
+pub struct Store {
+    pub time_ms: u64,
+    pub version: u64,
+    partitions: Vec<BTreeMap<Key, Content>>,
+    changed: BTreeSet<Key>,
+}
+
+impl Store {
+    pub fn new(partitions: usize) -> Self {
+        Self { time_ms: 1000, version: 0, partitions: vec![BTreeMap::new(); partitions], changed: BTreeSet::new() }
+    }
+
+    pub fn filled(partitions: usize, keys: u64, value_bytes: usize) -> Self {
+        let mut store = Self::new(partitions);
+        (0..keys).for_each(|number| store.change(number, value_bytes));
+        store
+    }
+
+    /// Gives the key with this number a new value.
+    pub fn change(&mut self, number: u64, value_bytes: usize) {
+        self.put(format!("key/{number:06}"), noise(self.version, value_bytes), None);
+    }
+
+    pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>, ttl_ms: Option<u64>) {
+        let key = Key::new(key.into()).unwrap();
+        let partition = self.partition(&key);
+        self.version += 1;
+        let deadline_ms = ttl_ms.map(|ttl_ms| self.clock_ms(partition) + ttl_ms);
+        self.changed.insert(key.clone());
+        self.partitions[partition].insert(key, Content { version: self.version, deadline_ms, value: value.into() });
+    }
+
+    pub fn delete(&mut self, key: impl Into<Bytes>) {
+        let key = Key::new(key.into()).unwrap();
+        let partition = self.partition(&key);
+        self.partitions[partition].remove(&key);
+        self.changed.insert(key);
+    }
+
+    pub fn moment(&self) -> Moment {
+        let state =
+            |partition| PartitionState { clock_ms: self.clock_ms(partition), highest_version: self.version, bytes: 0 };
+        let partitions = (0..self.partitions.len()).map(state).collect();
+        Moment { store: "store".into(), id: format!("{:016x}", self.time_ms), time_ms: self.time_ms, partitions }
+    }
+
+    /// Returns the result that a restore of the current state must have.
+    pub fn expected(&self) -> Restored {
+        let mut expected: Restored = self.partitions.iter().flat_map(Clone::clone).collect();
+        for (key, content) in &mut expected {
+            let clock_ms = self.clock_ms(self.partition(key));
+            content.deadline_ms = content.deadline_ms.map(|deadline_ms| deadline_ms.saturating_sub(clock_ms).max(1));
+        }
+        expected
+    }
+
+    pub fn pages(&self, partition: u32) -> Vec<Result<Vec<Record>, Error>> {
+        let records = self.partitions[partition as usize].iter();
+        let records: Vec<_> = records.map(|(key, it)| Record { key: key.clone(), content: Some(it.clone()) }).collect();
+        records.chunks(100).map(|page| Ok(page.to_vec())).collect()
+    }
+
+    /// Writes the parts that are still missing.
+    pub async fn write_parts(&self, repository: &Repository, started: &Started) -> Result<Vec<Part>, Error> {
+        let mut parts = Vec::new();
+        for partition in 0..self.partitions.len() as u32 {
+            parts.push(match repository.finished_part(started, partition).await? {
+                Some(part) => part,
+                None => repository.write_part(started, partition, stream::iter(self.pages(partition))).await?,
+            });
+        }
+        Ok(parts)
+    }
+
+    pub async fn complete(&self, repository: &Repository, started: &Started) -> Result<Backup, Error> {
+        repository.finish(started, self.write_parts(repository, started).await?).await
+    }
+
+    /// Writes a backup one second after the previous moment.
+    pub async fn back_up(&mut self, repository: &Repository, name: &str) -> Result<Backup, Error> {
+        self.time_ms += 1000;
+        self.complete(repository, &repository.begin(name, self.moment(), None).await?).await
+    }
+
+    /// Writes a backup of the current moment into a chain.
+    pub async fn back_up_in_chain(&mut self, repository: &Repository, name: &str, chain: &str, number: u64) {
+        self.changed.clear();
+        let started = repository.begin(name, self.moment(), position(chain, number)).await.unwrap();
+        self.complete(repository, &started).await.unwrap();
+    }
+
+    /// Writes a mark one second after the previous moment.
+    pub async fn mark(&mut self, repository: &Repository, chain: &str, number: u64) {
+        self.time_ms += 1000;
+        let pages = std::mem::take(&mut self.changed).into_iter().map(|key| {
+            let partition = self.partition(&key);
+            Ok((partition as u32, vec![Record { content: self.partitions[partition].get(&key).cloned(), key }]))
+        });
+        repository.write_mark(&position(chain, number).unwrap(), &self.moment(), stream::iter(pages)).await.unwrap();
+    }
+
+    fn partition(&self, key: &Key) -> usize {
+        key.bytes().iter().map(|byte| usize::from(*byte)).sum::<usize>() % self.partitions.len()
+    }
+
+    fn clock_ms(&self, partition: usize) -> u64 {
+        self.time_ms + 1000 * partition as u64
+    }
+}
+
+/// Runs all steps of a restore, and checks the rules for steps and lists.
+pub async fn restore(repository: &Repository, target: &Target) -> Result<Restored, Error> {
+    let point = repository.resolve(target).await?;
+    let restored = RefCell::new(Restored::new());
+    for step in 0..=point.steps() {
+        let seen = RefCell::new(BTreeSet::new());
+        let sink = async |list: Vec<Record>| {
+            assert!(list.iter().rev().skip(1).map(Record::bytes).sum::<usize>() < LIST_BYTES);
+            for Record { key, content } in list {
+                assert!(seen.borrow_mut().insert(key.clone()), "step {step} repeats {key:?}");
+                match content {
+                    Some(content) => restored.borrow_mut().insert(key, content),
+                    None => restored.borrow_mut().remove(&key),
+                };
+            }
+            Ok(())
+        };
+        assert_eq!(repository.read_step(&point, step, sink).await?, step < point.steps());
+    }
+    Ok(restored.into_inner())
+}
+
+pub async fn restore_prefix(repository: &Repository, point: &Point, prefix: &[u8]) -> Restored {
+    let restored = RefCell::new(Restored::new());
+    let sink = async |list: Vec<Record>| {
+        list.into_iter().for_each(|it| assert!(restored.borrow_mut().insert(it.key, it.content.unwrap()).is_none()));
+        Ok(())
+    };
+    repository.read_prefix(point, prefix, sink).await.unwrap();
+    restored.into_inner()
+}
+
+/// Checks that the newest point has the store's content, and that the repository has no damage.
+pub async fn assert_restores(repository: &Repository, store: &Store) {
+    assert!(restore(repository, &Target::Latest).await.unwrap() == store.expected(), "the restored keys differ");
+    repository.verify(None, |_| {}).await.unwrap();
+}
