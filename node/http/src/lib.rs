@@ -22,6 +22,8 @@ pub mod listener;
 mod malformed;
 mod memory_limit;
 pub mod metrics;
+#[cfg(feature = "tls")]
+pub mod probes;
 pub mod problem;
 mod quota;
 mod reported;

@@ -129,6 +129,12 @@ kinds! {
     RecoveryInterrupted "recovery-interrupted" 500 "The recovery was interrupted";
     /// A new member does not match the request, or does not identify itself.
     MemberMismatch "member-mismatch" 409 "A member does not match the request";
+    /// A restore needs a store without keys.
+    StoreNotEmpty "store-not-empty" 409 "The store contains keys";
+    /// Another restore is unfinished, or this one was cancelled.
+    RestoreConflict "restore-conflict" 409 "The request does not match the restore of the store";
+    /// The moment has expired, was ended, or never existed.
+    MomentEnded "moment-ended" 410 "The moment has ended";
     /// The key does not satisfy `If-Match` or `If-None-Match`.
     ConditionFailed "condition-failed" 412 "The condition does not hold";
     /// The body has more bytes than are allowed.
@@ -159,6 +165,8 @@ kinds! {
     InvalidReplicationFactor "invalid-replication-factor" 422 "The replication factor is invalid";
     /// Another client holds the lock.
     LockHeld "lock-held" 423 "Another client holds the lock";
+    /// The member could not write its part of a backup.
+    BackupPartFailed "backup-part-failed" 424 "The member could not write to the backup storage";
     /// Too many clients wait for the lock, or share it.
     LockQueueFull "lock-queue-full" 429 "Too many clients wait for the lock";
     /// The partition can't remember one more fence.
@@ -167,6 +175,8 @@ kinds! {
     TooManyLocks "too-many-locks" 429 "The sidecar holds too many locks";
     /// The limit on the watches of a connection, member or sidecar is reached.
     TooManyWatches "too-many-watches" 429 "Too many watches are open";
+    /// The store has its maximum number of moments.
+    TooManyMoments "too-many-moments" 429 "The store has too many moments";
     /// Too many requests are waiting.
     Overloaded "overloaded" 429 "Too many requests are waiting";
     /// The head of the request has too many bytes or headers.
@@ -183,6 +193,8 @@ kinds! {
     TimedOut "timed-out" 503 "The request timed out";
     /// The store has not been bootstrapped.
     NotBootstrapped "not-bootstrapped" 503 "The store is not bootstrapped";
+    /// A restore is unfinished, or the store waits for one.
+    Restoring "restoring" 503 "The store is being restored";
     /// The member is not ready.
     NotReady "not-ready" 503 "The server is not ready";
     /// The connection limit is reached.

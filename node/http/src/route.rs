@@ -175,6 +175,16 @@ routes! {
         name: "txns", path: "/v1/txns", ports: CLIENT, relay: Relay::AnyMemberForList,
         operations: const { &[operation("GET", Right::Connect)] },
     }
+    /// A new snapshot of the store.
+    Moments {
+        name: "moments", path: "/v1/moments", ports: CLIENT, relay: Relay::AnyMember,
+        operations: const { &[operation("POST", Right::ReadKeys)] },
+    }
+    /// A snapshot of the store.
+    Moment {
+        name: "moment", path: "/v1/moments/{id}", ports: CLIENT, relay: Relay::AnyMember,
+        operations: const { &[operation("GET", Right::ReadKeys), operation("DELETE", Right::ReadKeys)] },
+    }
     /// Members and assignments.
     Ring {
         name: "ring", path: "/v1/ring", ports: CLIENT, relay: Relay::AnyMember,
@@ -258,6 +268,43 @@ routes! {
     /// One member's part in a recovery.
     AdminRecoveryStep {
         name: "admin_recovery_step", path: "/admin/v1/recovery/step", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("POST", Right::Admin)] },
+    }
+    /// All moments, and a new one for a backup.
+    AdminMoments {
+        name: "admin_moments", path: "/admin/v1/moments", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Admin), operation("POST", Right::Admin)] },
+    }
+    /// The lifetime of a moment.
+    AdminMoment {
+        name: "admin_moment", path: "/admin/v1/moments/{id}", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("PUT", Right::Admin), operation("DELETE", Right::Admin)] },
+    }
+    /// A page of one partition's keys in a moment.
+    AdminRecords {
+        name: "admin_records", path: "/admin/v1/moments/{id}/records", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Admin)] },
+    }
+    /// One partition of a backup, which the member writes.
+    AdminBackupParts {
+        name: "admin_backup_parts", path: "/admin/v1/backup-parts", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("POST", Right::Admin)] },
+    }
+    /// The restore of a backup.
+    AdminRestore {
+        name: "admin_restore", path: "/admin/v1/restore", ports: ADMIN, relay: Relay::None,
+        operations: const {
+            &[operation("GET", Right::Admin), operation("POST", Right::Admin), operation("DELETE", Right::Admin)]
+        },
+    }
+    /// Keys of a restore.
+    AdminRestoreKeys {
+        name: "admin_restore_keys", path: "/admin/v1/restore/keys", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("POST", Right::Admin)] },
+    }
+    /// The end of a restore.
+    AdminRestoreFinish {
+        name: "admin_restore_finish", path: "/admin/v1/restore/finish", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("POST", Right::Admin)] },
     }
     /// The locks that a sidecar renews.

@@ -168,6 +168,8 @@ pub struct Config {
     /// Time for which a stopping member still accepts requests although it is no longer ready. Service discovery
     /// notices the change with a delay.
     pub stop_delay: StopDelay,
+    /// Whether partitions reject clients until they have finished a restore.
+    pub await_restore: bool,
     pub log: Log,
     /// Whether clients need credentials, until the store has a policy.
     pub clients: Clients,
@@ -235,6 +237,7 @@ settings! {
     max_move_rate: MoveRate = "max_move_rate" "ANNULUS_MAX_MOVE_RATE";
     election_timeout: ElectionTimeout = "election_timeout" "ANNULUS_ELECTION_TIMEOUT";
     stop_delay: StopDelay = "stop_delay" "ANNULUS_STOP_DELAY";
+    await_restore: bool = "await_restore" "ANNULUS_AWAIT_RESTORE";
     log.format: LogFormat = "log.format" "ANNULUS_LOG_FORMAT";
     log.level: Level = "log.level" "ANNULUS_LOG_LEVEL";
     clients: Clients = "clients" "ANNULUS_CLIENTS";
@@ -271,6 +274,7 @@ pub struct Partial {
     pub max_move_rate: Option<MoveRate>,
     pub election_timeout: Option<ElectionTimeout>,
     pub stop_delay: Option<StopDelay>,
+    pub await_restore: Option<bool>,
     pub log: PartialLog,
     pub clients: Option<Clients>,
     pub tls: Tls,
@@ -375,6 +379,7 @@ impl Partial {
             max_move_rate: self.max_move_rate.unwrap_or(Size(4 * GIB)),
             election_timeout: self.election_timeout.unwrap_or(Span(500)),
             stop_delay: self.stop_delay.unwrap_or(Span(0)),
+            await_restore: self.await_restore.unwrap_or_default(),
             log: Log { format: self.log.format.unwrap_or_default(), level: self.log.level.unwrap_or_default() },
             clients,
             tls: self.tls,

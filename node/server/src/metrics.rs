@@ -100,9 +100,9 @@ impl HttpMetrics {
     fn new(registry: &mut Registry) -> Self {
         let metrics = Self {
             requests: Family::default(),
-            resolved_requests: Default::default(),
+            resolved_requests: std::array::from_fn(|_| Default::default()),
             latency: Family::new_with_constructor(latency_histogram),
-            resolved_latency: Default::default(),
+            resolved_latency: std::array::from_fn(|_| OnceLock::new()),
             problems: ReportedProblems::default(),
             bytes_in_flight: Gauge::default(),
             client_connections: Gauge::default(),

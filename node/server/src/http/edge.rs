@@ -29,8 +29,8 @@ use super::gate::{Gate, Rejected};
 use super::headers::{CLUSTER, Headers};
 use super::limits::{Resources, SERVER};
 use super::{
-    EPOCH_HEADER, LEADER_HEADER, Port, admin, delete_prefix, evict, history, kv, lock, lock_view, members, openapi,
-    plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
+    EPOCH_HEADER, LEADER_HEADER, Port, admin, backup, delete_prefix, evict, history, kv, lock, lock_view, members,
+    openapi, plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
 };
 use crate::metrics::Metrics;
 use crate::router::Router;
@@ -337,6 +337,15 @@ impl<R: Router + 'static> Edge<R> {
             Route::NewTxn => txn::post(self, caller, parts, headers, body).await,
             Route::Txn => txn_view::get(self, caller, parts).await,
             Route::Txns => txn_view::list(self, caller, parts.uri.query()).await,
+            Route::Moments
+            | Route::Moment
+            | Route::AdminMoments
+            | Route::AdminMoment
+            | Route::AdminRecords
+            | Route::AdminBackupParts
+            | Route::AdminRestore
+            | Route::AdminRestoreKeys
+            | Route::AdminRestoreFinish => Box::pin(backup::handle(self, route, parts, body)).await,
             Route::AdminBootstrap => admin::bootstrap(self, parts, body).await,
             Route::AdminMembers => members::put(self, parts, headers, body).await,
             Route::AdminMember => members::remove(self, parts, headers).await,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use annulus_access::Can;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Refusal, Reply};
-use annulus_core::partition::{Change, Condition, Consistency, Item, Key, Outcome, Write};
+use annulus_core::partition::{Change, Condition, Consistency, Item, Key, Outcome, Write, moment};
 use annulus_http::Body;
 use annulus_http::response::empty;
 use annulus_http::route::Route;
@@ -17,6 +17,7 @@ use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
+use super::backup::{in_moment, moment_parameter};
 use super::caller::Caller;
 use super::condition::{Conditions, of_version};
 use super::edge::Edge;
@@ -54,11 +55,12 @@ async fn get<R: Router>(
     parts: &Parts,
     headers: &Headers<'_>,
 ) -> Result<Response, Problem> {
-    let [consistency, timeout] = query::parameters(parts.uri.query(), ["consistency", "timeout"])?;
+    let [consistency, moment, timeout] = query::parameters(parts.uri.query(), ["consistency", "moment", "timeout"])?;
+    let moment = moment_parameter(edge, moment, consistency).await?;
     let consistency = query::consistency(consistency)?;
     let timeout = edge.timeout(timeout)?;
     let conditions = headers.conditions(parts)?;
-    match edge.router.submit(group, Operation::Get { key, consistency }, timeout).await {
+    match edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await {
         Reply::Get(Some(item)) => found(edge, item, &conditions, parts.method == Method::HEAD),
         Reply::Get(None) => Err(not_found()),
         reply => Err(failure_problem(&reply)),
@@ -315,8 +317,20 @@ pub(super) fn partition_problem(reply: &Reply, what: &str, remedy: &str) -> Prob
             Kind::DiskFull,
             "the disk of a member that must store this write is full; nothing was changed",
         ),
+        Reply::Refused(Refusal::Restoring) => Problem::temporary(
+            Kind::Restoring,
+            "the store serves clients only after its restore has finished; nothing was changed",
+        ),
+        Reply::Moment(moment::Response::Gone) => moment_ended(),
         _ => Problem::new(Kind::Internal, "the reply does not match the type of the request"),
     }
+}
+
+/// The problem for a moment that can't be read.
+pub(super) fn moment_ended() -> Problem {
+    let detail = "the moment has expired, was ended, has exceeded its limit of saved changes, or never existed; start \
+                  again with a new one from `POST /v1/moments`";
+    Problem::new(Kind::MomentEnded, detail)
 }
 
 /// The entity tag of a version.

@@ -9,7 +9,7 @@ use annulus_core::partition::DEFAULT_MAX_VALUE_BYTES;
 use annulus_http::{Memory, Problem, Quota, Reservation, Timeouts, upload};
 use bytes::Bytes;
 use hyper::body::Incoming;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 use super::watch::Hub;
 use crate::budgets::Budgets;
@@ -20,6 +20,8 @@ use crate::security::Security;
 pub(super) const SERVER: &str = "member";
 
 const KIB: usize = 1024;
+/// Number of parts of backups that a member writes at the same time. Each needs memory for its upload.
+const MAX_BACKUP_PARTS: usize = 2;
 
 /// Largest list of members, in bytes: each has three addresses, a name and a zone of up to 255 bytes. JSON can take 6 bytes for one.
 const MAX_ADMIN_BODY_BYTES: usize = MAX_MEMBERS * (5 * 255 * 6 + 512);
@@ -185,6 +187,9 @@ pub struct Resources {
     pub(super) admin_connections: Quota,
     pub(super) lock_waits: Quota,
     pub(super) watches: Hub,
+    /// Held while this member creates a moment.
+    pub(super) new_moment: Mutex<()>,
+    pub(super) backup_parts: Arc<Semaphore>,
     /// The node is about to stop.
     leaving: AtomicBool,
 }
@@ -207,6 +212,8 @@ impl Resources {
             admin_connections: Quota::new(limits.max_admin_connections, http.admin_connections.clone()),
             lock_waits: Quota::new(limits.max_lock_waits, http.lock_waits.clone()),
             watches: Hub::new(&limits, &metrics),
+            new_moment: Mutex::default(),
+            backup_parts: Arc::new(Semaphore::new(MAX_BACKUP_PARTS)),
             limits,
             metrics,
             security,

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use annulus_access::Can;
 use annulus_clock::BootInstant;
 use annulus_core::changes::{Position, Space, WATCH_LEVEL};
-use annulus_core::id::PartitionId;
+use annulus_core::id::{MomentId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Consistency, EndedKey, MAX_KEY_BYTES, MAX_PAGE_BYTES, Scan, TxnQuery, TxnReport};
 use bytes::Bytes;
@@ -39,6 +39,7 @@ use futures_util::stream::{FuturesUnordered, iter};
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
+use super::backup::in_moment;
 use super::caller::Caller;
 use super::edge::Edge;
 use super::limits::Limits;
@@ -75,6 +76,8 @@ pub(super) struct ListKind<T> {
     pub(super) found: fn(Reply) -> Result<Option<T>, Problem>,
     /// Size of the content beside the name, in bytes.
     pub(super) bytes: fn(&T) -> usize,
+    /// Whether a partition has returned the name only as the position of its next read.
+    pub(super) is_skipped: fn(&T) -> bool,
 }
 
 /// Names of one partition in their order.
@@ -96,6 +99,8 @@ pub(super) struct ListRequest {
     pub(super) limit: usize,
     pub(super) values: bool,
     pub(super) consistency: Consistency,
+    /// The moment to read instead of the current keys.
+    pub(super) moment: Option<MomentId>,
     /// Last name of the previous page.
     after: Option<Bytes>,
     deadline: Instant,
@@ -117,7 +122,7 @@ impl ListRequest {
         let deadline = Instant::now() + edge.timeout(timeout)?;
         let cluster = edge.map()?.cluster;
         let after = cursor.map(|cursor| cursor::read(kind.cursors, cluster, &prefix, cursor)).transpose()?;
-        Ok(Self { prefix, visible, limit, values: false, consistency, after, deadline })
+        Ok(Self { prefix, visible, limit, values: false, consistency, moment: None, after, deadline })
     }
 
     /// Lets the listing start with this name, or the next one.
@@ -154,8 +159,9 @@ pub(super) async fn page<R: Router, T>(
     kind: &ListKind<T>,
     request: &ListRequest,
 ) -> Result<Page<T>, Problem> {
-    // Members of older releases can't report transactions. Stale reads promise nothing about them.
-    let with_txns = edge.map()?.level >= 3 && request.consistency != Consistency::Stale;
+    // Members of older releases can't report transactions. Stale reads promise nothing about them. A moment has
+    // each one completely or not at all.
+    let with_txns = edge.map()?.level >= 3 && request.consistency != Consistency::Stale && request.moment.is_none();
     let mut attempts = 0;
     loop {
         let started = BootInstant::now();
@@ -205,6 +211,7 @@ async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>,
     while items.len() < request.limit && bytes < edge.resources.limits.max_page_bytes {
         let Some((name, content)) = listing.next(&mut merge).await? else { break };
         let content = match content {
+            Some(content) if (kind.is_skipped)(&content) => continue,
             Some(content) => content,
             None => match listing.read(&name, &mut merge).await? {
                 Read::Found(content) => content,
@@ -489,7 +496,8 @@ impl<R: Router, T> Listing<'_, R, T> {
             pause_us: micros(self.pause),
         });
         // The report also has the index, which a stale listing needs for its id.
-        let txns = txns.or((self.edge.map()?.level >= WATCH_LEVEL).then(TxnQuery::default));
+        let txns =
+            txns.or((self.edge.map()?.level >= WATCH_LEVEL && self.request.moment.is_none()).then(TxnQuery::default));
         let part = self.submit(section, after, limit, values, txns).await?;
         if let Some(index) = part.index {
             let mut indexes = self.indexes.borrow_mut();
@@ -518,7 +526,7 @@ impl<R: Router, T> Listing<'_, R, T> {
         txns: Option<TxnQuery>,
     ) -> Result<Part<T>, Problem> {
         let scan = Scan { prefix: self.request.remaining()[section.prefix].clone(), after, limit, values, txns };
-        let operation = (self.kind.operation)(scan, self.request.consistency);
+        let operation = in_moment((self.kind.operation)(scan, self.request.consistency), self.request.moment);
         let reply = self.edge.router.submit(section.partition.group(), operation, self.left()).await;
         (self.kind.part)(reply)
     }
@@ -578,7 +586,7 @@ impl<R: Router, T> Listing<'_, R, T> {
     async fn read(&self, name: &Bytes, merge: &mut Merge<T>) -> Result<Read<T>, Problem> {
         self.has_single_reads.set(true);
         let _room = self.reserve_reply((self.kind.largest)(&self.edge.resources.limits, self.request.values)).await?;
-        let operation = (self.kind.one)(name.clone(), self.request.consistency)?;
+        let operation = in_moment((self.kind.one)(name.clone(), self.request.consistency)?, self.request.moment);
         let group = self.edge.map()?.partition_of(name).group();
         let reply = self.edge.router.submit(group, operation, self.left()).await;
         let Some(content) = (self.kind.found)(reply)? else { return Ok(Read::Gone) };

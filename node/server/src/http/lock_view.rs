@@ -46,6 +46,7 @@ const LOCKS: ListKind<View> = ListKind {
         Reply::LockView(view) => Ok(view),
         reply => Err(lock::failure_problem(&reply)),
     },
+    is_skipped: |_| false,
     bytes: |view| {
         let places = view.holders.iter().chain(&view.waiting);
         places.map(|place| size_of::<PlaceView>() + place.owner.len() + place.description.len()).sum()

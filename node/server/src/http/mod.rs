@@ -11,6 +11,7 @@
 //! request stays on its I/O thread, which never blocks on another thread. The few shared counters are atomics.
 
 mod admin;
+mod backup;
 mod base64_field;
 mod caller;
 mod condition;

@@ -6,6 +6,7 @@
 use annulus_access::Can;
 use annulus_core::changes::Space;
 use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::moment::SKIPPED_VERSION;
 use annulus_core::partition::{Item, Key, MAX_KEY_BYTES, MAX_SCAN_KEYS, Page};
 use annulus_http::response::empty;
 use base64::Engine;
@@ -16,6 +17,7 @@ use http::request::Parts;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
+use super::backup::moment_parameter;
 use super::caller::Caller;
 use super::edge::{Edge, text_or_base64};
 use super::listing::{self, ListKind, ListRequest, Part};
@@ -45,6 +47,7 @@ pub(super) const KEYS: ListKind<Item> = ListKind {
         reply => Err(kv::failure_problem(&reply)),
     },
     bytes: |item| item.value.len(),
+    is_skipped: |item| item.version == SKIPPED_VERSION,
 };
 
 /// A key in a listing or an event, without its value.
@@ -69,10 +72,12 @@ impl<'a> KeyJson<'a> {
 
 /// Returns a page of keys, or 304 if it has not changed.
 pub(super) async fn handle<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &Parts) -> Result<Response, Problem> {
-    let names = ["prefix", "limit", "cursor", "start", "values", "consistency", "timeout"];
-    let [prefix, limit, cursor, start, values, consistency, timeout] = query::parameters(parts.uri.query(), names)?;
+    let names = ["prefix", "limit", "cursor", "start", "values", "consistency", "moment", "timeout"];
+    let [prefix, limit, cursor, start, values, consistency, moment, timeout] =
+        query::parameters(parts.uri.query(), names)?;
     let values = query::flag("values", values)?;
     let mut request = ListRequest::read(edge, caller, Can::Read, &KEYS, [prefix, limit, cursor, consistency, timeout])?;
+    request.moment = moment_parameter(edge, moment, consistency).await?;
     if let Some(start) = start {
         if cursor.is_some() {
             return Err(query::invalid("start", "it can't be used with `cursor`, which has a start of its own"));

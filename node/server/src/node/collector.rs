@@ -22,7 +22,7 @@ pub(super) struct NodeCollector {
 
 type LaneMetric = (&'static str, &'static str, fn(&LaneGauges) -> u64);
 
-const GAUGES: [LaneMetric; 11] = [
+const GAUGES: [LaneMetric; 13] = [
     ("lane_replicas", "Groups that this lane holds a replica of", |lane| lane.replicas.load(Ordering::Relaxed) as u64),
     ("lane_moves_in", "Replicas in this lane that are still catching up", |lane| {
         lane.moves_in.load(Ordering::Relaxed) as u64
@@ -45,6 +45,10 @@ const GAUGES: [LaneMetric; 11] = [
     }),
     ("txns_oldest_open_seconds", "Age of the oldest open transaction", |lane| {
         lane.oldest_txn_seconds.load(Ordering::Relaxed)
+    }),
+    ("moments", "Snapshots of the store that have not ended", |lane| lane.moments.load(Ordering::Relaxed)),
+    ("moments_saved_bytes", "Size of the earlier values that this lane keeps for moments", |lane| {
+        lane.moment_bytes.load(Ordering::Relaxed)
     }),
     ("lane_overlay_bytes", "Size of the changes that the lane has applied since its last checkpoint started", |lane| {
         lane.overlay_bytes.load(Ordering::Relaxed) as u64

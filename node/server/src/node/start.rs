@@ -452,6 +452,7 @@ fn spawn_lanes(
                 map_lane: lanes.first().cloned(),
                 move_bytes_per_second: config.max_move_rate.as_usize() as u64,
                 history_bytes: Budgets::of_process().history / identity.lanes as usize,
+                awaits_restore: config.await_restore,
                 overlay_max_bytes: config.overlay.max_bytes.as_usize(),
                 overlay_max_age: config.overlay.max_age.get(),
             },

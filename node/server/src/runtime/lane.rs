@@ -108,6 +108,8 @@ pub struct LaneSetup {
     pub move_bytes_per_second: u64,
     /// Memory for the latest changes, from which watches continue.
     pub history_bytes: usize,
+    /// Whether partitions reject clients until they have finished a restore.
+    pub awaits_restore: bool,
     /// A checkpoint is due when the overlay reaches this size or `overlay_max_age`.
     pub overlay_max_bytes: usize,
     pub overlay_max_age: Duration,
@@ -126,6 +128,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let mut lane = Lane::recover(setup.settings.clone(), state, replay, now)?;
     lane.limit_moves(setup.move_bytes_per_second);
     lane.limit_history(setup.history_bytes);
+    lane.await_restore(setup.awaits_restore);
     if setup.shared.phase() != Phase::Normal {
         lane.pause();
     } else if let Some(map) = &setup.map {

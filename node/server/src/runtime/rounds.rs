@@ -441,7 +441,10 @@ impl Rounds {
         let (mut replicas, mut moves_in, mut leaders, mut settled, mut log_bytes) = (0, 0, 0, 0, 0);
         let (mut locks, mut lock_waiters) = (0, 0);
         let (mut open_txns, mut oldest_txn_ms) = (0, 0);
+        let (mut moments, mut moment_bytes) = (0, 0);
         for replica in self.lane.replicas() {
+            let (count, saved_bytes) = replica.moments(now);
+            (moments, moment_bytes) = (count.max(moments), moment_bytes + saved_bytes);
             log_bytes += replica.log_bytes();
             if !replica.is_voter() {
                 moves_in += 1;
@@ -473,6 +476,8 @@ impl Rounds {
         gauges.lock_waiters.store(lock_waiters, Ordering::Relaxed);
         gauges.open_txns.store(open_txns, Ordering::Relaxed);
         gauges.oldest_txn_seconds.store(oldest_txn_ms / 1000, Ordering::Relaxed);
+        gauges.moments.store(moments as u64, Ordering::Relaxed);
+        gauges.moment_bytes.store(moment_bytes, Ordering::Relaxed);
         gauges.log_bytes.store(log_bytes, Ordering::Relaxed);
         gauges.snapshots_overtaken.store(self.lane.snapshots_overtaken(), Ordering::Relaxed);
         gauges.overlay_bytes.store(self.lane.state().overlay_bytes(), Ordering::Relaxed);

@@ -53,6 +53,10 @@ pub struct LaneGauges {
     pub open_txns: AtomicU64,
     /// Age of the oldest open transaction.
     pub oldest_txn_seconds: AtomicU64,
+    /// Highest number of moments in one replica.
+    pub moments: AtomicU64,
+    /// Size of the records that the replicas have saved for moments.
+    pub moment_bytes: AtomicU64,
     /// Bytes in the active overlay.
     pub overlay_bytes: AtomicUsize,
     /// Bytes that the logs take in memory.

@@ -1,0 +1,49 @@
+//! The routes of moments, backups and restores.
+//!
+//! `annulus backup` coordinates a backup or a restore, and keeps its progress in the backup storage or in the partitions.
+//! So a member remembers nothing between these requests, and any member can serve each of them.
+
+mod moments;
+mod parts;
+mod records;
+mod restore;
+mod shared;
+
+use annulus_core::partition::moment::MOMENT_LEVEL;
+use annulus_http::route::Route;
+use http::Method;
+use http::request::Parts;
+use hyper::body::Incoming;
+
+use super::Response;
+use super::edge::Edge;
+use super::problem::Problem;
+use crate::router::Router;
+
+pub(super) use moments::{in_moment, moment_parameter};
+
+/// Handles a request to one of these routes.
+pub(super) async fn handle<R: Router>(
+    edge: &Edge<R>,
+    route: Route,
+    parts: &Parts,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    edge.check_level(MOMENT_LEVEL, &format!("`{}`", route.declaration().path)).await?;
+    let (query, id) = (parts.uri.query(), || moments::parse_id("id", route.parameter(parts.uri.path())));
+    match (route, &parts.method) {
+        (Route::Moments | Route::AdminMoments, &Method::POST) => moments::create(edge, query, body).await,
+        (Route::Moment | Route::AdminMoment, &Method::DELETE) => moments::end(edge, id()?, query).await,
+        (Route::Moment, _) => moments::get(edge, id()?, query).await,
+        (Route::AdminMoments, _) => moments::list(edge, query).await,
+        (Route::AdminMoment, _) => moments::keep(edge, id()?, query, body).await,
+        (Route::AdminRecords, _) => records::get(edge, id()?, query).await,
+        (Route::AdminBackupParts, _) => parts::write(edge, query, body).await,
+        (Route::AdminRestore, &Method::POST) => restore::begin(edge, query, body).await,
+        (Route::AdminRestore, &Method::DELETE) => restore::cancel(edge, query).await,
+        (Route::AdminRestore, _) => restore::get(edge, query).await,
+        (Route::AdminRestoreKeys, _) => restore::load(edge, query, body).await,
+        (Route::AdminRestoreFinish, _) => restore::finish(edge, query, body).await,
+        _ => unreachable!("the route is not for backups"),
+    }
+}

@@ -1,0 +1,267 @@
+//! Creates, shows, extends and ends moments. [`annulus_core::moment`] explains the protocol.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use annulus_core::id::MomentId;
+use annulus_core::lane::{Operation, Refusal, Reply};
+use annulus_core::moment::{Coordinator, Created, Failure, Parameters, Requests};
+use annulus_core::partition::moment::{self, Command, MOMENT_LEVEL, Moment, Read, Request};
+use annulus_http::response::empty;
+use futures_util::future::join_all;
+use http::StatusCode;
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::shared::{deadline, fractional_ms, leader_addresses, problem_of, read_json, respond, to_all};
+use crate::http::edge::Edge;
+use crate::http::problem::{Kind, Problem};
+use crate::http::{Port, Response, kv, query};
+use crate::router::Router;
+
+const DEFAULT_KEEP_MS: u64 = 5 * 60 * 1000;
+const MAX_KEEP_MS: u64 = 24 * 3600 * 1000;
+/// Clients get no moment if the store has this many. Each one costs writes and disk space.
+const MAX_CLIENT_MOMENTS: u32 = 8;
+/// The limit of the admin port is higher, so that clients can't prevent backups.
+const MAX_MOMENTS: u32 = 16;
+/// Range of the random delay between attempts, in milliseconds. Writes catch up, and two members stop interrupting each other.
+const RETRY_DELAY_MS: std::ops::Range<u64> = 20..80;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct KeepBody {
+    keep_ms: Option<u64>,
+}
+
+#[derive(Serialize, Default)]
+struct MomentJson {
+    id: String,
+    /// Remaining time.
+    keep_ms: u64,
+    saved_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts: Option<u32>,
+    #[serde(flatten)]
+    for_backups: Option<BackupFields>,
+}
+
+#[derive(Serialize)]
+struct BackupFields {
+    cluster: String,
+    /// Unix time of this member at the pause. Only for a new moment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_ms: Option<u64>,
+    partitions: Vec<PartitionJson>,
+}
+
+#[derive(Serialize)]
+struct PartitionJson {
+    clock_ms: u64,
+    version: u64,
+    bytes: u64,
+    leader: String,
+}
+
+#[derive(Serialize)]
+struct ListJson {
+    moments: Vec<MomentJson>,
+}
+
+pub(super) fn parse_id(parameter: &'static str, text: &str) -> Result<MomentId, Problem> {
+    text.parse()
+        .map_err(|_| query::invalid(parameter, "expected the `id` from `POST /v1/moments`: 16 hexadecimal digits"))
+}
+
+/// Parses the `moment` parameter of a read.
+pub(in crate::http) async fn moment_parameter<R: Router>(
+    edge: &Edge<R>,
+    moment: Option<&str>,
+    consistency: Option<&str>,
+) -> Result<Option<MomentId>, Problem> {
+    let Some(moment) = moment else { return Ok(None) };
+    if consistency.is_some() {
+        return Err(query::invalid("consistency", "it can't be used with `moment`, whose keys never change"));
+    }
+    let id = parse_id("moment", moment)?;
+    edge.check_level(MOMENT_LEVEL, "`moment`").await?;
+    Ok(Some(id))
+}
+
+/// Converts a read of current keys into the same read of a moment, if there is one.
+pub(in crate::http) fn in_moment(operation: Operation, moment: Option<MomentId>) -> Operation {
+    match (operation, moment) {
+        (Operation::Get { key, .. }, Some(id)) => Operation::Moment(Request::Read(Read::Get { id, key })),
+        (Operation::Scan { scan, .. }, Some(id)) => Operation::Moment(Request::Read(Read::Scan { id, scan })),
+        (operation, _) => operation,
+    }
+}
+
+async fn read_keep_ms<R: Router>(edge: &Edge<R>, body: &mut Incoming) -> Result<u64, Problem> {
+    let keep_ms = read_json::<_, KeepBody>(edge, body).await?.keep_ms.unwrap_or(DEFAULT_KEEP_MS);
+    if (1..=MAX_KEEP_MS).contains(&keep_ms) {
+        return Ok(keep_ms);
+    }
+    let detail = format!("`keep_ms` must be from 1 to {MAX_KEEP_MS} (24 hours); nothing was changed");
+    Err(Problem::new(Kind::InvalidTtl, detail).with("limit", MAX_KEEP_MS))
+}
+
+/// Creates a moment. Repeats failed attempts until the timeout.
+pub(super) async fn create<R: Router>(
+    edge: &Edge<R>,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let (deadline, keep_ms) = (deadline(edge, query)?, read_keep_ms(edge, body).await?);
+    let max_moments = if edge.port == Port::Admin { MAX_MOMENTS } else { MAX_CLIENT_MOMENTS };
+    // Concurrent attempts would interrupt each other.
+    let _turn = timeout_at(deadline, edge.resources.new_moment.lock()).await.map_err(|_| {
+        Problem::temporary(Kind::Overloaded, "too many requests for moments are waiting; nothing was changed")
+    })?;
+    let (mut attempts, mut interruptions) = (0, 0);
+    loop {
+        attempts += 1;
+        let (id, partitions) = (MomentId(rand::random()), edge.map()?.partitions());
+        let failure = match attempt(edge, Parameters { id, partitions, keep_ms, max_moments, interruptions }).await {
+            Ok((Created { parts, pause }, time_ms)) => {
+                let moment = describe(edge, &parts, keep_ms, Some(time_ms))?;
+                return Ok(respond(&MomentJson {
+                    pause_ms: Some(fractional_ms(pause)),
+                    attempts: Some(attempts),
+                    ..moment
+                }));
+            }
+            Err(failure) => failure,
+        };
+        tracing::debug!(?failure, attempts, "an attempt at a moment has failed");
+        interruptions += u32::from(failure == Failure::Interrupted);
+        let delay = Duration::from_millis(rand::random_range(RETRY_DELAY_MS));
+        let is_final = matches!(failure, Failure::TooMany | Failure::Unavailable(Reply::Refused(Refusal::Restoring)));
+        if is_final || Instant::now() + delay >= deadline {
+            return Err(failure_problem(&failure, max_moments));
+        }
+        sleep(delay).await;
+    }
+}
+
+/// Runs one attempt. Also returns the Unix time of the pause.
+async fn attempt<R: Router>(edge: &Edge<R>, parameters: Parameters) -> Result<(Created, u64), Failure> {
+    let (mut coordinator, mut time_ms) = (Coordinator::new(parameters), 0);
+    loop {
+        let Requests { delay, timeout, operations } = coordinator.requests();
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        if coordinator.is_pausing() {
+            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            time_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+        }
+        let until = Instant::now() + timeout;
+        let replies = join_all(operations.into_iter().map(|(partition, operation)| async move {
+            let reply = timeout_at(until, edge.router.submit(partition.group(), operation, timeout)).await;
+            reply.unwrap_or(Reply::Refused(Refusal::TimedOut))
+        }));
+        if let Some(result) = coordinator.advance(replies.await) {
+            return result.map(|created| (created, time_ms));
+        }
+    }
+}
+
+fn failure_problem(failure: &Failure, max_moments: u32) -> Problem {
+    let cause = match failure {
+        Failure::TooMany => {
+            let detail = format!(
+                "the store already has {max_moments} moments; end one with `DELETE /v1/moments/ID`, or wait until one \
+                 expires; nothing was changed"
+            );
+            return Problem::temporary(Kind::TooManyMoments, detail).with("limit", max_moments);
+        }
+        Failure::Unavailable(reply @ Reply::Refused(_)) => return problem_of(reply),
+        Failure::Unavailable(_) => "a partition lost its leader, or had an undecided transaction",
+        Failure::Interrupted => "the partitions did not pause at the same time",
+    };
+    Problem::temporary(
+        Kind::TimedOut,
+        format!("{cause}; no moment was created; repeat the request with a longer `timeout`"),
+    )
+}
+
+fn describe<R: Router>(
+    edge: &Edge<R>,
+    parts: &[Moment],
+    keep_ms: u64,
+    time_ms: Option<u64>,
+) -> Result<MomentJson, Problem> {
+    let map = edge.map()?;
+    let partition =
+        |(&Moment { clock_ms, version, bytes, .. }, leader)| PartitionJson { clock_ms, version, bytes, leader };
+    let for_backups = (edge.port == Port::Admin).then(|| {
+        let partitions = parts.iter().zip(leader_addresses(edge, &map)).map(partition).collect();
+        BackupFields { cluster: map.cluster.to_string(), time_ms, partitions }
+    });
+    let (id, saved_bytes) = (parts[0].id.to_string(), parts.iter().map(|part| part.saved_bytes).sum());
+    Ok(MomentJson { id, keep_ms, saved_bytes, for_backups, ..MomentJson::default() })
+}
+
+/// Returns the moments that are readable in all partitions.
+async fn readable<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<BTreeMap<MomentId, MomentJson>, Problem> {
+    let replies = to_all(edge, deadline(edge, query)?, |_| Operation::Moment(Request::Read(Read::List))).await?;
+    let mut found: BTreeMap<MomentId, (usize, MomentJson)> = BTreeMap::new();
+    for reply in &replies {
+        let Reply::Moment(moment::Response::Moments { clock_ms, moments }) = reply else {
+            return Err(problem_of(reply));
+        };
+        for part in moments.iter().filter(|part| part.is_settled) {
+            let new = || (0, MomentJson { id: part.id.to_string(), keep_ms: u64::MAX, ..MomentJson::default() });
+            let (count, moment) = found.entry(part.id).or_insert_with(new);
+            *count += 1;
+            moment.keep_ms = moment.keep_ms.min(part.deadline_ms.saturating_sub(*clock_ms));
+            moment.saved_bytes += part.saved_bytes;
+        }
+    }
+    Ok(found
+        .into_iter()
+        .filter(|(_, (count, _))| *count == replies.len())
+        .map(|(id, (_, moment))| (id, moment))
+        .collect())
+}
+
+/// Returns the remaining time and the cost of a moment.
+pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&str>) -> Result<Response, Problem> {
+    readable(edge, query).await?.get(&id).map(respond).ok_or_else(kv::moment_ended)
+}
+
+/// Returns all moments.
+pub(super) async fn list<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
+    Ok(respond(&ListJson { moments: readable(edge, query).await?.into_values().collect() }))
+}
+
+/// Sets the remaining time of a moment.
+pub(super) async fn keep<R: Router>(
+    edge: &Edge<R>,
+    id: MomentId,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let (deadline, keep_ms) = (deadline(edge, query)?, read_keep_ms(edge, body).await?);
+    let replies = to_all(edge, deadline, |_| Operation::Moment(Request::Change(Command::Keep { id, keep_ms }))).await?;
+    let part = |reply: &Reply| match reply {
+        Reply::Moment(moment::Response::Kept(part)) => Ok(*part),
+        reply => Err(problem_of(reply)),
+    };
+    let parts: Vec<_> = replies.iter().map(part).collect::<Result<_, _>>()?;
+    Ok(respond(&describe(edge, &parts, keep_ms, None)?))
+}
+
+/// Ends a moment. Succeeds if it has already ended.
+pub(super) async fn end<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&str>) -> Result<Response, Problem> {
+    let replies =
+        to_all(edge, deadline(edge, query)?, |_| Operation::Moment(Request::Change(Command::End { id }))).await?;
+    match replies.iter().find(|reply| !matches!(reply, Reply::Moment(_))) {
+        Some(reply) => Err(problem_of(reply)),
+        None => Ok(empty(StatusCode::NO_CONTENT)),
+    }
+}

@@ -1,0 +1,101 @@
+//! `POST /admin/v1/backup-parts`: writes one partition of a backup to a bucket.
+//!
+//! ```text
+//!  I/O thread: reads pages, at the rate limit of moves ─▶ own thread, low priority: compresses, encrypts, uploads
+//! ```
+//!
+//! The request has the credentials and the key, and the member forgets them afterwards. A member never writes to a folder,
+//! and never uses its own identity or files for a bucket. Otherwise the admin port would give access to its machine.
+
+use std::thread;
+use std::time::Duration;
+
+use annulus_backup::{Error, Location, Part, Repository, Started};
+use annulus_core::id::PartitionId;
+use annulus_core::partition::moment::RecordsQuery;
+use annulus_types::record::Record;
+use bytes::Bytes;
+use futures_util::stream::unfold;
+use hyper::body::Incoming;
+use serde::Deserialize;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::moments::parse_id;
+use super::records::{self, existing_partition};
+use super::shared::respond;
+use crate::http::admin::from_json;
+use crate::http::edge::Edge;
+use crate::http::problem::{Kind, Problem};
+use crate::http::{Response, query};
+use crate::router::Router;
+
+/// Nice value of the thread that writes. Clients go first.
+const NICENESS: i32 = 10;
+/// Time for one page, including the wait for the rate limit and for a leader.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Body {
+    location: Location,
+    backup: Started,
+    partition: u64,
+}
+
+/// A page, or `None` after the last one. A channel that closes without it means that the request has failed.
+type Page = Option<Vec<Record>>;
+
+/// Writes a part, and returns its summary. The upload stops if the client disconnects.
+pub(super) async fn write<R: Router>(
+    edge: &Edge<R>,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let [] = query::parameters(query, [])?;
+    let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
+    let Body { location, backup, partition } = from_json(&body)?;
+    let (partition, id) = (existing_partition(edge, Some(partition))?, parse_id("backup", &backup.moment.id)?);
+    if !location.is_self_contained() {
+        return Err(failed("members write only to buckets, and only with the credentials in the request"));
+    }
+    let turn = edge.resources.backup_parts.clone().acquire_owned().await.expect("the semaphore is never closed");
+    let ((pages, receiver), (done, result)) = (mpsc::channel(1), oneshot::channel());
+    let spawned = thread::Builder::new().name("backup".to_owned()).spawn(move || {
+        // If this call fails, the thread keeps the normal priority.
+        let _ = rustix::process::setpriority_process(None, NICENESS);
+        let written = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(upload(&location, &backup, partition, receiver)).map_err(failed),
+            Err(error) => Err(failed(error)),
+        };
+        drop((done.send(written), turn));
+    });
+    spawned.map_err(failed)?;
+    let mut next = Some(Bytes::new());
+    while let Some(from) = next.filter(|_| !pages.is_closed()) {
+        let (query, deadline) = (RecordsQuery { id, since: None, from }, Instant::now() + PAGE_TIMEOUT);
+        let records;
+        (records, next) = records::read(edge, partition, &query, deadline).await?;
+        // If the upload has failed, its result has the reason.
+        let _ = pages.send(Some(records)).await;
+    }
+    let _ = pages.send(None).await;
+    Ok(respond(&result.await.map_err(failed)??))
+}
+
+async fn upload(
+    location: &Location,
+    backup: &Started,
+    partition: PartitionId,
+    pages: mpsc::Receiver<Page>,
+) -> Result<Part, Error> {
+    let pages = unfold(pages, async |mut pages| match pages.recv().await {
+        Some(page) => page.map(|records| (Ok(records), pages)),
+        None => Some((Err(Error::Store("the request has ended".to_owned())), pages)),
+    });
+    Repository::open(location).await?.write_part(backup, partition.0, pages).await
+}
+
+fn failed(reason: impl ToString) -> Problem {
+    Problem::new(Kind::BackupPartFailed, reason.to_string())
+}

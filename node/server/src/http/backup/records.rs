@@ -1,0 +1,74 @@
+//! `GET /admin/v1/moments/{id}/records`: one page of a partition's keys in a moment, in binary form.
+
+use std::time::Duration;
+
+use annulus_core::id::{MomentId, PartitionId};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::MAX_KEY_BYTES;
+use annulus_core::partition::moment::{self, Read, RecordsQuery, Request};
+use annulus_http::response::content;
+use annulus_types::record::{self, Record};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue};
+use tokio::time::{Instant, sleep};
+
+use super::moments::parse_id;
+use super::shared::problem_of;
+use crate::http::edge::Edge;
+use crate::http::problem::{Kind, Problem};
+use crate::http::{Response, fence, query};
+use crate::router::Router;
+
+/// The `from` parameter of the next page. The last page does not have it.
+const NEXT_HEADER: HeaderName = HeaderName::from_static("annulus-next");
+
+/// Returns a page.
+pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&str>) -> Result<Response, Problem> {
+    let [partition, since, from, timeout] = query::parameters(query, ["partition", "since", "from", "timeout"])?;
+    let partition = existing_partition(edge, partition.and_then(query::whole_number))?;
+    let since = since.map(|since| parse_id("since", since)).transpose()?;
+    let from = URL_SAFE_NO_PAD.decode(from.unwrap_or_default()).ok().filter(|from| from.len() <= MAX_KEY_BYTES);
+    let from = from.ok_or_else(|| query::invalid("from", "expected the `Annulus-Next` header of the previous page"))?;
+    let deadline = Instant::now() + edge.timeout(timeout)?;
+    let (records, next) = read(edge, partition, &RecordsQuery { id, since, from: from.into() }, deadline).await?;
+    let mut response = content("application/octet-stream", edge.resources.memory.hold(record::encode(&records))?);
+    if let Some(next) = next {
+        let next = HeaderValue::try_from(URL_SAFE_NO_PAD.encode(next)).expect("base64 is visible ASCII");
+        response.headers_mut().insert(NEXT_HEADER, next);
+    }
+    Ok(response)
+}
+
+/// Checks the number of a partition.
+pub(super) fn existing_partition<R: Router>(edge: &Edge<R>, number: Option<u64>) -> Result<PartitionId, Problem> {
+    let partitions = edge.map()?.partitions();
+    let number = number.and_then(|number| u32::try_from(number).ok()).filter(|number| *number < partitions);
+    number
+        .map(PartitionId)
+        .ok_or_else(|| query::invalid("partition", format_args!("expected a number below {partitions}")))
+}
+
+/// Reads a page as soon as the rate limit allows it. Also returns the start of the next page.
+pub(super) async fn read<R: Router>(
+    edge: &Edge<R>,
+    partition: PartitionId,
+    query: &RecordsQuery,
+    deadline: Instant,
+) -> Result<(Vec<Record>, Option<Bytes>), Problem> {
+    while Instant::now() < deadline {
+        let operation = Operation::Moment(Request::Read(Read::Records(query.clone())));
+        match edge.router.submit(partition.group(), operation, fence::left(deadline)).await {
+            Reply::Moment(moment::Response::Records { records, next }) => return Ok((records, next)),
+            Reply::Moment(moment::Response::Throttled { wait_us }) => {
+                sleep(Duration::from_micros(wait_us).min(fence::left(deadline))).await;
+            }
+            reply => return Err(problem_of(&reply)),
+        }
+    }
+    Err(Problem::temporary(
+        Kind::TimedOut,
+        "the rate limit of moves did not allow the read in time; repeat the request",
+    ))
+}

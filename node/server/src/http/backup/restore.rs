@@ -1,0 +1,231 @@
+//! The routes of a restore. [`annulus_core::partition::restore`] has the states of each partition.
+//!
+//! ```text
+//!  POST restore ─▶ POST restore/keys, for step 0, 1, … ─▶ POST restore/finish
+//! ```
+//!
+//! Every request can be repeated. `finish` first moves all partitions to the last step. So a client that resumes sees
+//! whether all keys are loaded, even if only some partitions have finished.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use annulus_core::id::PartitionId;
+use annulus_core::lane::{Operation, Refusal, Reply};
+use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status, VERSION_GAP};
+use annulus_http::response::empty;
+use annulus_types::record::{self, MAX_LIST_BYTES, Record};
+use futures_util::future::try_join_all;
+use http::StatusCode;
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::shared::{deadline, leader_addresses, problem_of, read_json, respond, to_all};
+use crate::http::edge::Edge;
+use crate::http::problem::{Kind, Problem};
+use crate::http::{Response, fence, query};
+use crate::router::Router;
+
+/// Versions must stay exact as numbers in JavaScript, also after many restores.
+const MAX_VERSION: u64 = 1 << 52;
+/// Delay before keys are sent again to a partition whose disk is behind.
+const BUSY_DELAY: Duration = Duration::from_millis(20);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BeginBody {
+    id: u64,
+    time_ms: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FinishBody {
+    id: u64,
+    highest_version: u64,
+}
+
+#[derive(Serialize)]
+struct StatusJson {
+    cluster: String,
+    stage: &'static str,
+    id: u64,
+    time_ms: u64,
+    step: u64,
+    bytes: u64,
+    leaders: Vec<String>,
+}
+
+/// The status of each partition.
+struct Statuses(Vec<Status>);
+
+impl Statuses {
+    async fn of<R: Router>(
+        edge: &Edge<R>,
+        deadline: Instant,
+        operation: impl Fn(PartitionId) -> Operation,
+    ) -> Result<Self, Problem> {
+        let status = |reply| if let Reply::Restore(status) = reply { Ok(status) } else { Err(problem_of(&reply)) };
+        to_all(edge, deadline, operation).await?.into_iter().map(status).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Returns the progress that describes the store: that of the unfinished partition with the highest step, if there is one.
+    fn progress(&self) -> Progress {
+        let all = || self.0.iter().map(|status| status.progress);
+        let rank = |progress: &Progress| (progress.stage == Stage::Cancelling, progress.step);
+        let unfinished = all().filter(Progress::is_unfinished).max_by_key(rank);
+        unfinished.or_else(|| all().find(|progress| progress.stage == Stage::None)).unwrap_or(self.0[0].progress)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.0.iter().map(|status| status.bytes).sum()
+    }
+
+    fn are_loading(&self, id: u64) -> bool {
+        self.0.iter().all(|status| status.progress.is_loading(id))
+    }
+
+    /// Whether each partition has started this restore. Some may have finished it.
+    fn have_started(&self, id: u64) -> bool {
+        let has_started =
+            |progress: Progress| progress.id == id && matches!(progress.stage, Stage::Loading | Stage::Finished);
+        self.0.iter().all(|status| has_started(status.progress))
+    }
+
+    fn respond<R: Router>(&self, edge: &Edge<R>) -> Result<Response, Problem> {
+        let Progress { stage, id, time_ms, step, version_base: _ } = self.progress();
+        let stage = match stage {
+            Stage::None => "none",
+            Stage::Loading => "loading",
+            Stage::Cancelling => "cancelling",
+            Stage::Finished => "finished",
+        };
+        let map = edge.map()?;
+        let (cluster, leaders) = (map.cluster.to_string(), leader_addresses(edge, &map));
+        Ok(respond(&StatusJson { cluster, stage, id, time_ms, step, bytes: self.bytes(), leaders }))
+    }
+}
+
+/// Returns the state of the latest restore.
+pub(super) async fn get<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
+    Statuses::of(edge, deadline(edge, query)?, |_| Operation::ReadRestore).await?.respond(edge)
+}
+
+/// Starts a restore, or returns the step at which it continues.
+pub(super) async fn begin<R: Router>(
+    edge: &Edge<R>,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let deadline = deadline(edge, query)?;
+    let BeginBody { id, time_ms } = read_json(edge, body).await?;
+    let before = Statuses::of(edge, deadline, |_| Operation::ReadRestore).await?;
+    let progress = before.progress();
+    // After a finished restore whose keys were all deleted, the same backup can be restored again.
+    let is_loaded = progress.step == LAST_STEP && (progress.is_unfinished() || before.bytes() > 0);
+    if before.are_loading(id) || is_loaded && before.have_started(id) {
+        return before.respond(edge);
+    }
+    if progress.is_unfinished() && !(progress.is_loading(id) && progress.step == 0) {
+        return Err(conflict());
+    }
+    if before.0.iter().any(|status| status.bytes > 0 && !status.progress.is_loading(id)) {
+        return Err(not_empty());
+    }
+    let version_base = |partition: PartitionId| before.0[partition.0 as usize].progress.version_base;
+    let begin = |partition| Operation::Restore(Command::Begin { id, time_ms, version_base: version_base(partition) });
+    let after = Statuses::of(edge, deadline, begin).await?;
+    if after.are_loading(id) {
+        return after.respond(edge);
+    }
+    if after.0.iter().any(|status| status.progress.is_unfinished() && !status.progress.is_loading(id)) {
+        return Err(conflict());
+    }
+    // A client has written in the meantime, and must not find the other partitions closed.
+    Statuses::of(edge, deadline, |_| Operation::Restore(Command::Cancel)).await?;
+    Err(not_empty())
+}
+
+/// Writes a list of records.
+pub(super) async fn load<R: Router>(
+    edge: &Edge<R>,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let [id, step, timeout] = query::parameters(query, ["id", "step", "timeout"])?;
+    let number = |name, text: Option<&str>| {
+        text.and_then(query::whole_number).ok_or_else(|| query::invalid(name, "expected a whole number"))
+    };
+    let (id, step, deadline) = (number("id", id)?, number("step", step)?, Instant::now() + edge.timeout(timeout)?);
+    let (body, _reservation) = edge.resources.read_body(body, MAX_LIST_BYTES).await?;
+    let records = record::decode(body).map_err(|error| Problem::new(Kind::MalformedRequest, error.to_string()))?;
+    let (map, mut lists) = (edge.map()?, BTreeMap::<PartitionId, Vec<Record>>::new());
+    for record in records {
+        if record.content.as_ref().is_some_and(|content| !(1..=MAX_VERSION).contains(&content.version)) {
+            return Err(Problem::new(Kind::MalformedRequest, format!("versions must be from 1 to {MAX_VERSION}")));
+        }
+        lists.entry(map.partition_of(record.key.bytes())).or_default().push(record);
+    }
+    try_join_all(lists.into_iter().map(|(partition, records)| async move {
+        let operation = Operation::Restore(Command::Load { id, step, records });
+        loop {
+            match edge.router.submit(partition.group(), operation.clone(), fence::left(deadline)).await {
+                Reply::Restore(status) if status.progress.is_loading(id) => return Ok(()),
+                Reply::Restore(_) => return Err(conflict()),
+                Reply::Refused(Refusal::Busy) if Instant::now() + BUSY_DELAY < deadline => sleep(BUSY_DELAY).await,
+                reply => return Err(problem_of(&reply)),
+            }
+        }
+    }))
+    .await?;
+    Ok(empty(StatusCode::OK))
+}
+
+/// Ends a restore whose keys are all loaded. The store then serves clients.
+pub(super) async fn finish<R: Router>(
+    edge: &Edge<R>,
+    query: Option<&str>,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let deadline = deadline(edge, query)?;
+    let FinishBody { id, highest_version } = read_json(edge, body).await?;
+    if highest_version > MAX_VERSION {
+        return Err(Problem::new(Kind::InvalidJson, format!("`highest_version` must be at most {MAX_VERSION}")));
+    }
+    let last_step = Command::Load { id, step: LAST_STEP, records: Vec::new() };
+    let finish = Command::Finish { id, version_base: highest_version + VERSION_GAP };
+    let mut statuses = Statuses::of(edge, deadline, |_| Operation::ReadRestore).await?;
+    for command in [last_step, finish] {
+        if !statuses.have_started(id) {
+            return Err(conflict());
+        }
+        statuses = Statuses::of(edge, deadline, |_| Operation::Restore(command.clone())).await?;
+    }
+    if statuses.have_started(id) { statuses.respond(edge) } else { Err(conflict()) }
+}
+
+/// Removes some keys of an unfinished restore. The client repeats the request until the restore has ended.
+pub(super) async fn cancel<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
+    let deadline = deadline(edge, query)?;
+    let before = Statuses::of(edge, deadline, |_| Operation::ReadRestore).await?;
+    let progress = before.progress();
+    if progress.stage == Stage::Loading && progress.step == LAST_STEP && before.have_started(progress.id) {
+        let detail = "all keys are loaded, and some partitions may already serve clients; run the restore again to finish it; \
+                      nothing was changed";
+        return Err(Problem::new(Kind::RestoreConflict, detail));
+    }
+    Statuses::of(edge, deadline, |_| Operation::Restore(Command::Cancel)).await?.respond(edge)
+}
+
+fn conflict() -> Problem {
+    let detail = "another restore is unfinished, or this one was cancelled; finish the other one, or remove its keys with \
+                  `annulus backup cancel-restore`, then start again";
+    Problem::new(Kind::RestoreConflict, detail)
+}
+
+fn not_empty() -> Problem {
+    let detail =
+        "a restore needs a store without keys; use a new store, or restore a part with `--prefix`; nothing was changed";
+    Problem::new(Kind::StoreNotEmpty, detail)
+}

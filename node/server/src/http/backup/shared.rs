@@ -1,0 +1,75 @@
+//! Requests to all partitions, and other helpers of the backup routes.
+
+use std::time::Duration;
+
+use annulus_core::id::PartitionId;
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::map::Map;
+use annulus_http::response::json;
+use futures_util::StreamExt;
+use futures_util::stream::iter;
+use hyper::body::Incoming;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::http::admin::from_json;
+use crate::http::edge::Edge;
+use crate::http::problem::Problem;
+use crate::http::{Response, fence, kv, query};
+use crate::router::Router;
+
+/// Number of partitions that get a request at the same time.
+const CONCURRENCY: usize = 256;
+/// Maximum size of a small JSON body.
+const MAX_BODY_BYTES: usize = 4096;
+
+/// Parses a query that can only have `timeout`.
+pub(super) fn deadline<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Instant, Problem> {
+    let [timeout] = query::parameters(query, ["timeout"])?;
+    Ok(Instant::now() + edge.timeout(timeout)?)
+}
+
+/// Reads a small JSON body. An empty body counts as an object without fields.
+pub(super) async fn read_json<R: Router, T: DeserializeOwned>(
+    edge: &Edge<R>,
+    body: &mut Incoming,
+) -> Result<T, Problem> {
+    let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
+    from_json(if body.is_empty() { b"{}" } else { &body })
+}
+
+pub(super) fn respond(body: &impl Serialize) -> Response {
+    json(serde_json::to_vec(body).expect("numbers and strings always serialise"))
+}
+
+/// Sends an operation to every partition, and returns the replies in the order of the partitions.
+pub(super) async fn to_all<R: Router>(
+    edge: &Edge<R>,
+    deadline: Instant,
+    operation: impl Fn(PartitionId) -> Operation,
+) -> Result<Vec<Reply>, Problem> {
+    let submit =
+        |partition: PartitionId| edge.router.submit(partition.group(), operation(partition), fence::left(deadline));
+    Ok(iter((0..edge.map()?.partitions()).map(PartitionId)).map(submit).buffered(CONCURRENCY).collect().await)
+}
+
+/// Returns the problem for a reply that is not the expected one.
+pub(super) fn problem_of(reply: &Reply) -> Problem {
+    kv::partition_problem(reply, "request", "repeat the request")
+}
+
+/// Returns the admin address of each partition's leader, as far as this member knows it.
+pub(super) fn leader_addresses<R: Router>(edge: &Edge<R>, map: &Map) -> Vec<String> {
+    let own = edge.router.status().id;
+    let address = |partition| {
+        let leader = edge.router.other_leader(PartitionId(partition).group()).unwrap_or(own);
+        map.member(leader).map(|member| member.admin_address.clone()).unwrap_or_default()
+    };
+    (0..map.partitions()).map(address).collect()
+}
+
+/// Returns a duration in milliseconds, rounded to microseconds.
+pub(super) fn fractional_ms(duration: Duration) -> f64 {
+    duration.as_micros() as f64 / 1000.0
+}
