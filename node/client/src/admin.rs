@@ -37,7 +37,7 @@ const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
 /// A client for the admin API of one store. Clones share the list of addresses.
 #[derive(Debug, Clone)]
 pub struct Admin {
-    transport: Transport,
+    pub(crate) transport: Transport,
     /// Admin addresses. The first is the address that responded most recently.
     addresses: Arc<Mutex<Vec<Authority>>>,
     fence: Option<u64>,
@@ -261,6 +261,19 @@ impl Admin {
         self
     }
 
+    /// Returns a client that tries this admin address first. It has its own list of addresses.
+    pub fn preferring(&self, address: &str) -> Self {
+        let first = address.parse::<Authority>().ok();
+        let others = self.addresses().into_iter().filter(|known| Some(known) != first.as_ref());
+        let addresses = first.iter().cloned().chain(others).collect();
+        Self { addresses: Arc::new(Mutex::new(addresses)), ..self.clone() }
+    }
+
+    /// Whether requests are encrypted.
+    pub fn uses_tls(&self) -> bool {
+        self.transport.uses_tls()
+    }
+
     /// Sets the member list, and returns once the map is updated. [`Admin::plan`] reports the resulting moves.
     ///
     /// # Errors
@@ -376,7 +389,7 @@ impl Admin {
         serde_json::from_slice(&reply.body).map_err(|error| Error::UnexpectedAnswer { reason: error.to_string() })
     }
 
-    fn message(&self, method: Method, path: String, body: Vec<u8>) -> Result<Message> {
+    pub(crate) fn message(&self, method: Method, path: String, body: Vec<u8>) -> Result<Message> {
         let mut headers = HeaderMap::new();
         if !body.is_empty() {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -393,7 +406,7 @@ impl Admin {
     }
 
     /// Tries the addresses in rotation until a response reports the outcome.
-    async fn run(&self, message: Message, safety: Safety) -> Result<Reply> {
+    pub(crate) async fn run(&self, message: Message, safety: Safety) -> Result<Reply> {
         let deadline = Instant::now() + self.deadline;
         let mut retry = RetryState { last: "timed out before the first attempt".to_owned(), ..RetryState::default() };
         let mut share = if safety.repeatable() { self.deadline / ATTEMPT_DIVISOR } else { self.deadline };
@@ -484,7 +497,7 @@ impl RetryState {
             return Err(self.give_up());
         }
         match reply.status {
-            StatusCode::OK => Ok(reply),
+            StatusCode::OK | StatusCode::NO_CONTENT => Ok(reply),
             StatusCode::CONFLICT => Err(Error::Conflict(Box::new(reply.problem()))),
             status if status.is_client_error() => Err(Error::Refused(Box::new(reply.problem()))),
             _ if safety == Safety::Read => Err(Error::UnexpectedAnswer { reason: reply.problem().to_string() }),
@@ -505,7 +518,7 @@ impl RetryState {
 }
 
 /// Parses the response to a change. If parsing fails, the change was applied but its result is unknown.
-fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T> {
+pub(crate) fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T> {
     serde_json::from_slice(&reply.body)
         .map_err(|error| Error::OutcomeUnknown { reason: format!("cannot parse the response: {error}") })
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_types::id::MomentId;
 use annulus_types::key::{Consistency, Key, MAX_IDEMPOTENCY_KEY_BYTES, MAX_VALUE_BYTES};
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery};
@@ -165,8 +166,19 @@ impl Client {
 
     /// Like [`Client::get`], with a consistency level or a timeout.
     pub async fn get_with(&self, key: impl AsRef<[u8]>, options: &GetOptions) -> Result<Option<Item>> {
-        let key = key_of(key.as_ref())?;
+        self.get_from(key.as_ref(), options, None).await
+    }
+
+    /// Reads the current value of a key, or that in a moment.
+    pub(crate) async fn get_from(
+        &self,
+        key: &[u8],
+        options: &GetOptions,
+        moment: Option<MomentId>,
+    ) -> Result<Option<Item>> {
+        let key = key_of(key)?;
         let query = options.consistency.map(|consistency| format!("?consistency={}", consistency_text(consistency)));
+        let query = moment.map(|id| format!("?moment={id}")).or(query);
         let path = key_path(&key, &query.unwrap_or_default())?;
         let message = Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() };
         let target = match options.consistency {
@@ -231,11 +243,16 @@ impl Client {
 
     /// Returns one page of keys in order. Use [`Page::cursor`] to get the next page.
     pub async fn scan(&self, scan: &Scan) -> Result<Page> {
-        Ok(self.scan_from(scan, None).await?.0)
+        Ok(self.scan_from(scan, None, None).await?.0)
     }
 
     /// Returns a page that starts at or after `start`, and its id for a watch.
-    pub(crate) async fn scan_from(&self, scan: &Scan, start: Option<&[u8]>) -> Result<(Page, Option<String>)> {
+    pub(crate) async fn scan_from(
+        &self,
+        scan: &Scan,
+        start: Option<&[u8]>,
+        moment: Option<MomentId>,
+    ) -> Result<(Page, Option<String>)> {
         let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
         let mut path = format!("/v1/kv?prefix={}&values={}", encode(&scan.prefix), scan.values);
         if let Some(limit) = scan.limit {
@@ -246,6 +263,9 @@ impl Client {
         }
         if let Some(cursor) = &scan.cursor {
             path.push_str(&format!("&cursor={}", encode(cursor.as_bytes())));
+        }
+        if let Some(id) = moment {
+            path.push_str(&format!("&moment={id}"));
         }
         if let Some(consistency) = scan.consistency {
             path.push_str(&format!("&consistency={}", consistency_text(consistency)));

@@ -14,6 +14,7 @@
 //! - [`Lock`](lock::Lock) holds and renews a lock until it is dropped. Protect writes with its [`Fence`](lock::Fence).
 //! - [`txn`] reads and changes several keys atomically.
 //! - [`watch`] receives every change of some keys or locks.
+//! - [`Moment`] reads all keys as they were at one time.
 //! - [`Admin`](admin::Admin) changes the members of a store. [`Nodes`](node::Nodes) queries individual nodes.
 //! - [`Sidecar`](sidecar::Sidecar) serves the store on localhost, for applications without a client library.
 //!
@@ -43,6 +44,8 @@
 
 #[cfg(feature = "admin")]
 pub mod admin;
+#[cfg(feature = "admin")]
+pub mod backup;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod bulk;
@@ -54,6 +57,7 @@ mod fetch;
 pub mod lock;
 mod long_body;
 mod missing_leader;
+mod moment;
 #[cfg(feature = "admin")]
 pub mod node;
 mod options;
@@ -80,12 +84,15 @@ mod wire;
 pub use annulus_access;
 #[cfg(feature = "tls")]
 pub use annulus_tls;
-pub use annulus_types::id::{ClusterId, MemberId, PartitionId};
+pub use annulus_types::id::{ClusterId, MemberId, MomentId, PartitionId};
 pub use annulus_types::key::{Consistency, MAX_TTL_MS};
 pub use annulus_types::member::MemberState;
+pub use annulus_types::record;
+pub use annulus_types::ring::partition_of;
 pub use bulk::Touched;
 pub use client::{Builder, Client};
 pub use error::{Error, Problem, Result};
+pub use moment::Moment;
 pub use options::{Condition, DeleteOptions, GetOptions, Item, ParseVersionError, PutOptions, Version, Written};
 pub use ring::{Assignment, Member, Move, Ring, RingError};
 pub use scan::{Entry, Page, Pages, Scan};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use annulus_types::id::MomentId;
 use annulus_types::key::Consistency;
 use bytes::Bytes;
 use serde::Deserialize;
@@ -53,11 +54,16 @@ pub struct Pages {
     /// The first key of the first page.
     start: Option<Bytes>,
     watch_id: Option<String>,
+    moment: Option<MomentId>,
 }
 
 impl Pages {
     pub(crate) fn new(client: Client, scan: Scan) -> Self {
-        Self { client, scan: Some(scan), start: None, watch_id: None }
+        Self { client, scan: Some(scan), start: None, watch_id: None, moment: None }
+    }
+
+    pub(crate) fn in_moment(self, id: MomentId) -> Self {
+        Self { moment: Some(id), ..self }
     }
 
     /// Starts with this key, or the next one if it does not exist.
@@ -74,7 +80,7 @@ impl Pages {
     /// Fetches the next page, or returns `None` after the last. After an error, the next call retries the same page.
     pub async fn next(&mut self) -> Result<Option<Page>> {
         let Some(scan) = &mut self.scan else { return Ok(None) };
-        let (page, id) = self.client.scan_from(scan, self.start.as_deref()).await?;
+        let (page, id) = self.client.scan_from(scan, self.start.as_deref(), self.moment).await?;
         self.watch_id = self.watch_id.take().or(id);
         match &page.cursor {
             Some(cursor) => scan.cursor = Some(cursor.clone()),

@@ -168,7 +168,9 @@ impl Edge {
             (Route::Watch, _) => super::watch::start(self, parts).await,
             (Route::NewTxn, _) => relay::txn(self, parts, body).await,
             (Route::Key, &Method::PUT | &Method::DELETE) => relay::write(self, parts, body).await,
-            (Route::Touch, _) | (Route::List, &Method::DELETE) => relay::change_several(self, route, parts, body).await,
+            (Route::Touch | Route::Moments, _) | (Route::List | Route::Moment, &Method::DELETE) => {
+                relay::change_several(self, route, parts, body).await
+            }
             _ => relay::read(self, route, parts).await,
         }
     }

@@ -95,9 +95,9 @@ impl Metrics {
         Self {
             registry,
             requests,
-            resolved_requests: Default::default(),
+            resolved_requests: std::array::from_fn(|_| Default::default()),
             latency,
-            resolved_latency: Default::default(),
+            resolved_latency: std::array::from_fn(|_| OnceLock::new()),
             problems,
             connections_refused,
             renewals_failed,

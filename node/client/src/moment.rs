@@ -1,0 +1,77 @@
+//! Moments: snapshots of the whole store that stay readable while writes continue.
+
+use std::time::Duration;
+
+use annulus_types::id::MomentId;
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use http::{HeaderMap, Method, StatusCode};
+use serde::Deserialize;
+
+use crate::client::{path_of, read_refusal, unexpected_read};
+use crate::directory::Target;
+use crate::lock::post;
+use crate::options::millis;
+use crate::transport::Message;
+use crate::verdict::Safety;
+use crate::{Client, GetOptions, Item, Pages, Result, Scan, wire};
+
+/// A snapshot of all keys (see [`Client::moment`]). After its end, reads fail with the problem `moment-ended`.
+#[derive(Debug, Clone)]
+pub struct Moment {
+    client: Client,
+    id: MomentId,
+}
+
+#[derive(Deserialize)]
+struct Created {
+    #[serde(with = "wire::text")]
+    id: MomentId,
+}
+
+impl Client {
+    /// Creates a snapshot that has all acknowledged writes, and each transaction completely or not at all. The store keeps
+    /// it for `keep`, or until [`Moment::end`].
+    pub async fn moment(&self, keep: Duration) -> Result<Moment> {
+        let body = serde_json::json!({ "keep_ms": millis(keep) }).to_string();
+        let message = post(PathAndQuery::from_static("/v1/moments"), Bytes::from(body));
+        // A moment whose response is lost only expires.
+        let reply = self.run(Target::AnyMember, message, Safety::Read, None).await?;
+        if reply.status != StatusCode::OK {
+            return Err(read_refusal(&reply));
+        }
+        let Created { id } =
+            serde_json::from_slice(&reply.body).map_err(|error| unexpected_read(&error.to_string()))?;
+        Ok(self.moment_with_id(id))
+    }
+
+    /// Returns a moment that another client has created.
+    pub fn moment_with_id(&self, id: MomentId) -> Moment {
+        Moment { client: self.clone(), id }
+    }
+}
+
+impl Moment {
+    /// Returns the id, with which other clients can read the moment.
+    pub fn id(&self) -> MomentId {
+        self.id
+    }
+
+    /// Reads a key. Its remaining time is that at the moment.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Item>> {
+        self.client.get_from(key.as_ref(), &GetOptions::default(), Some(self.id)).await
+    }
+
+    /// Lists keys. All pages show the same state. `scan` must not have a consistency level.
+    pub fn pages(&self, scan: Scan) -> Pages {
+        self.client.pages(scan).in_moment(self.id)
+    }
+
+    /// Ends the moment early, which frees its disk space.
+    pub async fn end(self) -> Result<()> {
+        let path = path_of(format!("/v1/moments/{}", self.id))?;
+        let message = Message { method: Method::DELETE, path, headers: HeaderMap::new(), body: Bytes::new() };
+        let reply = self.client.run(Target::AnyMember, message, Safety::Idempotent, None).await?;
+        if reply.status.is_success() { Ok(()) } else { Err(read_refusal(&reply)) }
+    }
+}
