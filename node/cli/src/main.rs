@@ -18,6 +18,7 @@ macro_rules! eprintln {
 
 mod access;
 mod args;
+mod backup;
 mod bench;
 mod bulk;
 mod certs;
@@ -86,7 +87,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Touch(touch) => block_on(bulk::touch(touch)),
         Command::Export(export) => block_on(export::export(export)),
         Command::Import(import) => block_on(import::import(import)),
-        Command::Lock(lock) => block_on(lock::lock(lock)),
+        Command::Backup(backup) => block_on(backup::run(backup.command)),
+Command::Lock(lock) => block_on(lock::lock(lock)),
         Command::Elect(elect) => block_on(lock::elect(elect)),
         Command::Locks(locks) => block_on(lock::list(locks)),
         Command::Txn(txn) => block_on(txn::run(*txn)),

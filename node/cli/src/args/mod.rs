@@ -1,5 +1,6 @@
 //! Command-line arguments and help texts.
 
+mod backup;
 mod bench;
 mod bulk;
 mod credentials;
@@ -21,6 +22,9 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
+pub(crate) use backup::{
+    AdminConnect, Backup, BackupCommand, CreateBackup, DeleteBackup, RestoreBackup, Storage, VerifyBackup,
+};
 pub(crate) use bench::{Bench, Operation};
 pub(crate) use bulk::{ExitCodes, Export, Import, Touch};
 pub(crate) use credentials::Credentials;
@@ -104,7 +108,7 @@ impl Cli {
 }
 
 /// Command names of other stores and shells, each with the command to suggest.
-const COMMAND_SUGGESTIONS: [(&str, &str); 10] = [
+const COMMAND_SUGGESTIONS: [(&str, &str); 11] = [
     ("set", "put"),
     ("list", "scan"),
     ("ls", "scan"),
@@ -114,7 +118,8 @@ const COMMAND_SUGGESTIONS: [(&str, &str); 10] = [
     ("expire", "touch"),
     ("subscribe", "watch"),
     ("dump", "export"),
-    ("restore", "import"),
+    ("restore", "backup restore"),
+    ("snapshot", "backup"),
 ];
 
 /// Returns the long name of `argument` if it is an option of [`Connect`].
@@ -192,6 +197,8 @@ pub(crate) enum Command {
     Export(Export),
     /// Import keys from an export
     Import(Import),
+    /// Create, list, verify, restore or delete backups
+    Backup(Box<Backup>),
     /// Run a command while holding a lock
     Lock(Lock),
     /// Join a leader election, and run a command while elected

@@ -1,0 +1,151 @@
+//! Arguments of `backup` and its subcommands.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::Connect;
+use crate::input;
+use crate::output::Format;
+
+const STORAGE: &str = "\
+URL is a folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. One URL holds many backups.
+Credentials come from variables such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
+
+Examples:
+  annulus backup create s3://backups/shop --key-file backup.key
+  annulus backup list s3://backups/shop --key-file backup.key
+  annulus backup restore s3://backups/shop --key-file backup.key --time 2030-01-31T09:15:00Z
+
+See docs/backups.md";
+
+#[derive(Debug, Args)]
+#[command(after_help = STORAGE)]
+pub(crate) struct Backup {
+    #[command(subcommand)]
+    pub(crate) command: BackupCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Back up all keys as they are at one moment, or archive changes continuously
+    Create(CreateBackup),
+    /// List the backups, and the periods that can be restored
+    List(Storage),
+    /// Read backups completely, and check every hash and count
+    Verify(VerifyBackup),
+    /// Restore a backup into an empty store, or some of its keys into a running store
+    Restore(RestoreBackup),
+    /// Remove the keys of an unfinished restore, so that the store is empty again
+    CancelRestore(AdminConnect),
+    /// Delete a backup, and the data that no other backup needs
+    Delete(DeleteBackup),
+}
+
+/// The place of the backups, and the output.
+#[derive(Debug, Args)]
+pub(crate) struct Storage {
+    /// A folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH
+    pub(crate) url: String,
+    /// Encrypt and decrypt with the key in this file, which has at least 32 random bytes
+    #[arg(long, env = "ANNULUS_BACKUP_KEY_FILE", value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
+    pub(crate) output: Format,
+    /// Also write the result or the error to this file, as JSON
+    #[arg(long, value_name = "FILE")]
+    pub(crate) result_file: Option<PathBuf>,
+}
+
+/// Connection options of commands that only need the admin port.
+#[derive(Debug, Args)]
+pub(crate) struct AdminConnect {
+    /// Admin addresses of one or more members [default: those that --endpoint reports]
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,…")]
+    pub(crate) admin: Vec<String>,
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateBackup {
+    #[command(flatten)]
+    pub(crate) storage: Storage,
+    /// Name of the backup; an interrupted backup with this name is resumed. With --continuous: the start of all names
+    /// [default: the time]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Send all data through this process. By default, members upload to buckets themselves if they can
+    #[arg(long)]
+    pub(crate) upload_here: bool,
+    /// Keep running, and archive all changes for a restore to a point in time
+    #[arg(long, help_heading = CONTINUOUS)]
+    pub(crate) continuous: bool,
+    /// Time between two points that can be restored, at most 1m
+    #[arg(long, default_value = "10s", value_parser = input::duration, value_name = "DURATION")]
+    #[arg(requires = "continuous", help_heading = CONTINUOUS)]
+    pub(crate) interval: Duration,
+    /// Time between two full backups. A restore reads all changes since the last one
+    #[arg(long, default_value = "6h", value_parser = input::duration, value_name = "DURATION")]
+    #[arg(requires = "continuous", help_heading = CONTINUOUS)]
+    pub(crate) full_every: Duration,
+    /// Delete the points that are older than this
+    #[arg(long, default_value = "7d", value_parser = input::duration, value_name = "DURATION")]
+    #[arg(requires = "continuous", help_heading = CONTINUOUS)]
+    pub(crate) keep_for: Duration,
+    /// Serve /healthz, and /readyz, which fails while the archive is behind
+    #[arg(long, value_name = "IP:PORT", requires = "continuous", help_heading = CONTINUOUS)]
+    pub(crate) listen: Option<SocketAddr>,
+    #[command(flatten)]
+    pub(crate) store: AdminConnect,
+}
+
+const CONTINUOUS: &str = "Continuous archiving";
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyBackup {
+    #[command(flatten)]
+    pub(crate) storage: Storage,
+    /// Only this backup [default: all backups and all archived changes]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The store rejects clients until the restore has finished. To resume a restore, repeat the command."
+)]
+pub(crate) struct RestoreBackup {
+    #[command(flatten)]
+    pub(crate) storage: Storage,
+    /// Restore this backup [default: the newest backup or archived point]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Restore the last backup or archived point at or before this time, such as 2030-01-31T09:15:00Z
+    #[arg(long, value_parser = input::time_ms, conflicts_with = "name")]
+    pub(crate) time: Option<u64>,
+    /// Restore only the keys with this prefix, as ordinary writes into a running store
+    #[arg(long, requires = "into")]
+    pub(crate) prefix: Option<OsString>,
+    /// Replace --prefix with this in each key. Existing keys with the same names are overwritten
+    #[arg(long, requires = "prefix", value_name = "PREFIX", conflicts_with = "admin")]
+    pub(crate) into: Option<OsString>,
+    /// Succeed without changes if the store has already finished this restore
+    #[arg(long, conflicts_with = "prefix")]
+    pub(crate) skip_if_restored: bool,
+    #[command(flatten)]
+    pub(crate) store: AdminConnect,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteBackup {
+    #[command(flatten)]
+    pub(crate) storage: Storage,
+    /// Name of a complete or incomplete backup
+    #[arg(long)]
+    pub(crate) name: String,
+}

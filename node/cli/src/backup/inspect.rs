@@ -1,0 +1,99 @@
+//! `annulus backup list`, `verify` and `delete`. They need no store.
+
+use std::time::Instant;
+
+use annulus_backup::{Backup, Chain, Damaged, Error, Listing, Repository, Started, Verified};
+use serde_json::{Value, json};
+
+use super::meter::Meter;
+use super::report::{Report, size, time};
+use super::store::location;
+use crate::args::{DeleteBackup, Storage, VerifyBackup};
+use crate::exit::Failure;
+use crate::output::{self, escape_line, keys, span};
+
+/// Lists the backups and the archived periods.
+pub(super) async fn list(storage: &Storage) -> Result<Report, Failure> {
+    let listing = Repository::open(&location(storage)?).await?.list().await?;
+    Ok(Report { json: listing_json(&listing), lines: listing_lines(&listing) })
+}
+
+fn listing_json(Listing { complete, incomplete, chains, damaged }: &Listing) -> Value {
+    let complete = complete.iter().map(|Backup { name, moment, keys, bytes, stored_bytes, uploaded_bytes, .. }| {
+        json!({
+            "name": name, "state": "complete", "store": moment.store, "time": time(moment.time_ms), "keys": keys, "bytes": bytes,
+            "stored_bytes": stored_bytes, "uploaded_bytes": uploaded_bytes,
+        })
+    });
+    let incomplete = incomplete.iter().map(|Started { name, moment, .. }| {
+        json!({ "name": name, "state": "incomplete", "store": moment.store, "time": time(moment.time_ms) })
+    });
+    let damaged =
+        damaged.iter().map(|Damaged { name, message }| json!({ "name": name, "state": "damaged", "error": message }));
+    let periods = chains.iter().map(|Chain { store, marks, first_time_ms, last_time_ms, .. }| {
+        json!({ "store": store, "from": time(*first_time_ms), "to": time(*last_time_ms), "points": marks + 1 })
+    });
+    json!({ "backups": complete.chain(incomplete).chain(damaged).collect::<Vec<_>>(), "periods": periods.collect::<Vec<_>>() })
+}
+
+fn listing_lines(Listing { complete, incomplete, chains, damaged }: &Listing) -> Vec<String> {
+    let short = |store: &str| escape_line(store.split('-').next().unwrap_or_default().as_bytes());
+    let start = |name: &str, state: &str, moment: &annulus_backup::Moment| {
+        vec![escape_line(name.as_bytes()), state.to_owned(), short(&moment.store), time(moment.time_ms)]
+    };
+    let complete = complete.iter().map(|backup| {
+        let sizes = vec![backup.keys.to_string(), size(backup.bytes), size(backup.uploaded_bytes)];
+        [start(&backup.name, "complete", &backup.moment), sizes].concat()
+    });
+    let rows: Vec<_> = complete.chain(incomplete.iter().map(|it| start(&it.name, "incomplete", &it.moment))).collect();
+    let mut lines = match rows.is_empty() {
+        true => vec!["no backups".to_owned()],
+        false => output::table(&["name", "state", "store", "time", "keys", "size", "uploaded"], &[4, 5, 6], &rows),
+    };
+    lines.extend(chains.iter().map(|chain| {
+        let (store, from, to) = (short(&chain.store), time(chain.first_time_ms), time(chain.last_time_ms));
+        format!("changes of store {store} are archived from {from} to {to}")
+    }));
+    lines.extend(
+        damaged.iter().map(|it| escape_line(format!("`{}` can't be read: {}", it.name, it.message).as_bytes())),
+    );
+    lines
+}
+
+/// Reads and checks one backup, or everything.
+pub(super) async fn verify(arguments: &VerifyBackup) -> Result<Report, Failure> {
+    let (began, name) = (Instant::now(), arguments.name.as_deref());
+    let repository = Repository::open(&location(&arguments.storage)?).await?;
+    let Listing { complete, incomplete, .. } = repository.list().await?;
+    let selected = complete.iter().filter(|backup| name.is_none_or(|name| name == backup.name));
+    let meter = Meter::new(selected.map(|backup| backup.bytes).sum());
+    let Verified { backups, marks, keys: count, bytes } = repository.verify(name, |bytes| meter.add(bytes)).await?;
+    if backups == 0 {
+        return Err(Failure::Refused("there is no complete backup to verify".to_owned()));
+    }
+    for started in incomplete.iter().filter(|_| name.is_none()) {
+        meter.notice(&format!("`{}` is incomplete, and was not checked", started.name));
+    }
+    let (took, counted) = (span(began.elapsed()), format!("{}, {}", keys(count), size(bytes)));
+    let line = format!("no damage found in {took}; backups: {backups}, archived points: {marks}; read {counted}");
+    let seconds = began.elapsed().as_secs_f64();
+    let json = json!({ "backups": backups, "marks": marks, "keys": count, "bytes": bytes, "seconds": seconds });
+    Ok(Report { json, lines: vec![line] })
+}
+
+/// Deletes a backup. Succeeds if it does not exist, so that an interrupted deletion can be repeated.
+pub(super) async fn delete(DeleteBackup { storage, name }: &DeleteBackup) -> Result<Report, Failure> {
+    let deleted = match Repository::open(&location(storage)?).await {
+        Err(Error::NoRepository { .. }) => annulus_backup::Deleted::default(),
+        repository => repository?.delete(name).await?,
+    };
+    if let Some(reason) = &deleted.blocked_by {
+        eprintln!("annulus: unused data was kept, because another backup can't be read: {reason}");
+    }
+    let result = if deleted.existed { "is deleted" } else { "does not exist" };
+    let line = format!("the backup `{name}` {result}; {} freed", size(deleted.bytes));
+    Ok(Report {
+        json: json!({ "name": name, "existed": deleted.existed, "freed_bytes": deleted.bytes }),
+        lines: vec![line],
+    })
+}

@@ -1,0 +1,65 @@
+//! `annulus backup`: connects a store with a repository of [`annulus_backup`].
+//!
+//! ```text
+//!  create    moment ─▶ begin ─▶ each partition: its leader uploads it, or else this process ─▶ finish
+//!  archive   the same, and every few seconds: moment ─▶ the changes since the previous one ─▶ mark
+//!  restore   resolve ─▶ begin ─▶ each step: read, check, send to the leaders ─▶ finish
+//! ```
+//!
+//! This process keeps no state of its own. After a kill, the same command continues.
+
+mod archive;
+mod create;
+mod inspect;
+mod meter;
+mod report;
+mod restore;
+mod store;
+
+use std::io::Write;
+
+use crate::args::{BackupCommand, Storage};
+use crate::data::{INTERRUPTED, signalled};
+use crate::exit::Failure;
+use crate::output::Format;
+use report::Report;
+
+/// Maximum number of characters of an error in the result file. Kubernetes keeps 4096 bytes of a container's last message.
+const MAX_ERROR_CHARACTERS: usize = 900;
+
+/// Runs a subcommand, and prints its result.
+pub(crate) async fn run(command: BackupCommand) -> Result<(), Failure> {
+    match &command {
+        BackupCommand::Create(create) if create.continuous => finish(&create.storage, archive::run(create)).await,
+        BackupCommand::Create(create) => finish(&create.storage, create::run(create)).await,
+        BackupCommand::List(storage) => finish(storage, inspect::list(storage)).await,
+        BackupCommand::Verify(verify) => finish(&verify.storage, inspect::verify(verify)).await,
+        BackupCommand::Delete(delete) => finish(&delete.storage, inspect::delete(delete)).await,
+        BackupCommand::Restore(restore) => finish(&restore.storage, restore::run(restore)).await,
+        BackupCommand::CancelRestore(store) => restore::cancel(store).await,
+    }
+}
+
+async fn finish(storage: &Storage, command: impl Future<Output = Result<Report, Failure>>) -> Result<(), Failure> {
+    let result = tokio::select! {
+        result = Box::pin(command) => result,
+        () = signalled() => {
+            eprintln!("annulus: interrupted");
+            return Err(Failure::Code(INTERRUPTED));
+        }
+    };
+    if let Some(path) = &storage.result_file {
+        let json = result.as_ref().map_or_else(failure_json, |report| report.json.clone());
+        if let Err(error) = std::fs::write(path, format!("{json}\n")) {
+            eprintln!("annulus: `{}` could not be written: {error}", path.display());
+        }
+    }
+    let Report { json, lines } = result?;
+    let text = if storage.output == Format::Json { json.to_string() } else { lines.join("\n") };
+    Ok(writeln!(std::io::stdout(), "{text}")?)
+}
+
+fn failure_json(failure: &Failure) -> serde_json::Value {
+    let error: String = failure.to_string().chars().take(MAX_ERROR_CHARACTERS).collect();
+    serde_json::json!({ "error": error, "temporary": matches!(failure, Failure::Unavailable(_) | Failure::OutcomeUnknown(_)) })
+}
