@@ -23,6 +23,10 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
     let path = route.declaration().path;
     match route {
         Route::Key => one("/v1/kv/a", Value::Null),
+        Route::List if method == "GET" => vec![
+            ("", "/v1/kv?prefix=a", Value::Null),
+            ("moment", "/v1/kv?prefix=a&moment=0000000000000001", Value::Null),
+        ],
         Route::List => one("/v1/kv?prefix=a", Value::Null),
         Route::Touch => {
             let [a, b] = ["a", "b"].map(|key| json!({"key": key, "ttl_ms": null}));
@@ -48,6 +52,11 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
             ]
         }
         Route::Txn => one("/v1/txn/a", Value::Null),
+        Route::Moments => one(path, json!({"keep_ms": 1})),
+        Route::Moment => one("/v1/moments/0000000000000001", Value::Null),
+        Route::AdminMoments => one("/admin/v1/moments?timeout=never", Value::Null),
+        Route::AdminMoment => one("/admin/v1/moments/none", Value::Null),
+        Route::AdminRecords => one("/admin/v1/moments/none/records", Value::Null),
         Route::AdminMember => one("/admin/v1/members/none", Value::Null),
         Route::AdminDrain => one("/admin/v1/members/none/drain", Value::Null),
         Route::AdminEvict => one("/admin/v1/leaders/evict?for=never", Value::Null),
@@ -64,6 +73,10 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         | Route::AdminPolicy
         | Route::AdminPlan
         | Route::AdminHistory
+        | Route::AdminBackupParts
+        | Route::AdminRestore
+        | Route::AdminRestoreKeys
+        | Route::AdminRestoreFinish
         | Route::AdminRecovery
         | Route::AdminRecoveryStep => one(path, Value::Null),
         Route::Kept | Route::Unknown => unreachable!("members do not serve these"),

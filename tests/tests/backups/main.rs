@@ -1,0 +1,8 @@
+//! Moments, backups and restores with real processes. The simulator checks moments under many more faults, and
+//! `node/backup/tests` checks the format and the faults of the storage.
+
+mod archive;
+mod faults;
+mod moments;
+mod restores;
+mod scene;
