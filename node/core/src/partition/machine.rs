@@ -397,7 +397,9 @@ impl Partition {
         change: &Change,
     ) -> Result<Outcome, Error> {
         let record_key = value_key(key.bytes());
-        self.save_for_moments(state, &record_key)?;
+        if current.is_some() || matches!(change, Change::Put { .. } | Change::Update { .. }) {
+            self.save_for_moments(state, &record_key)?;
+        }
         let size = |value: &Bytes| (key.bytes().len() + value.len()) as u64;
         self.meta.bytes -= current.as_ref().map_or(0, |value| size(&value.item.value));
         let earlier_ms = current.as_ref().and_then(|value| value.deadline_ms);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::group::Step;
 use crate::map::change;
-use crate::partition::{Command, Entry};
+use crate::partition::{Command, Entry, restore};
 use crate::recovery::GroupCopy;
 use crate::replica::Replica;
 use crate::replica::machine::Machine;
@@ -44,7 +44,18 @@ impl Replica {
         let age_ms = contact.map(|at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX));
         // After a restart without a leader, the log can have much that is not applied.
         let bytes = self.machine.bytes() + log.unapplied().map(|entry| entry.data.len() as u64).sum::<u64>();
-        Some(GroupCopy { last: log.last(), voter_sets, age_ms, bytes, version_base: self.version_at(0) })
+        let bases = log.unapplied().filter_map(|entry| self.new_version_base(entry.data.clone()));
+        let version_base = bases.fold(self.version_at(0), u64::max);
+        Some(GroupCopy { last: log.last(), voter_sets, age_ms, bytes, version_base })
+    }
+
+    /// Returns the version base of an entry that finishes a restore.
+    fn new_version_base(&self, entry: Bytes) -> Option<u64> {
+        let Machine::Partition(_) = &self.machine else { return None };
+        match Entry::decode(entry).ok()?.command {
+            Command::Restore(restore::Command::Finish { version_base, .. }) => Some(version_base),
+            _ => None,
+        }
     }
 
     fn configuration_step(&self, entry: Bytes) -> Option<Step> {

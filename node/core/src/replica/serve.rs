@@ -595,6 +595,8 @@ impl Replica {
         }
         let late = self.txns.blocked.expired(now).into_iter();
         round.replies.extend(late.map(|request| (request, Reply::Refused(Refusal::TimedOut))));
+        let late = self.write_pause.expired(now).into_iter();
+        round.replies.extend(late.map(|request| (request, Reply::Refused(Refusal::TimedOut))));
         let late = self.txns.finish_queue.expired(now).into_iter();
         round.replies.extend(late.map(|request| (request, Reply::Refused(Refusal::TimedOut))));
         let late = self.pending.lock_waits.expired(now).into_iter();

@@ -65,6 +65,11 @@ impl WritePause {
         self.waiting.extract_if(.., |request| request.id == id).count() > 0
     }
 
+    /// Removes requests whose deadline has passed.
+    pub fn expired(&mut self, now: Instant) -> Vec<RequestId> {
+        self.waiting.extract_if(.., |request| request.deadline <= now).map(|request| request.id).collect()
+    }
+
     /// Removes all requests.
     pub fn drain(&mut self) -> Vec<Request> {
         std::mem::take(&mut self.waiting)

@@ -17,6 +17,8 @@
 //! changes N P PREFIX AFTER [left=N] [waiter=M] [bytes=B] [within=D]      the history of a replica of pP; `*` is every name
 //! current N P PREFIX [after=KEY] [since=INDEX] [bytes=B]       a page of the current keys and locks
 //! history-bytes N BYTES              limits the histories of a member
+//! moment N P …      restore N P …     to the replica of pP: see `backups`      await-restore N yes|no
+//! attempt begin ID [max=N]      attempt step      attempt finish      the coordinator of a moment: one phase, or the rest
 //! put-map N                          a write to the map group
 //! change N WHAT [fence=F] [epoch=E] [within=D]     a command to the map group, through member N. WHAT is one of:
 //!     members 1,2,4 [zones=0] [weight=3:50]     drain M     undrain M     remove M
@@ -58,15 +60,17 @@ use annulus_core::id::{ClusterId, GroupId, MemberId, PartitionId, RequestId};
 use annulus_core::lane::{Input, LogBudget, Operation, Pressure};
 use annulus_core::map::policy;
 use annulus_core::map::{Assignment, Command, Intent, Map};
+use annulus_core::moment::Coordinator;
 use annulus_core::partition::{Consistency, lock};
 
 use crate::arguments::{Arguments, Result, duration};
 use crate::world::{Packet, World};
-use crate::{map, recovery, script, trace, watches};
+use crate::{backups, map, recovery, script, trace, watches};
 
 #[derive(Default)]
 pub struct Player {
     world: Option<World>,
+    attempt: Option<Coordinator>,
 }
 
 impl script::Player for Player {
@@ -89,6 +93,7 @@ impl script::Player for Player {
                 reaches.into_iter().for_each(|member| recovery::finish(world, member, &plan));
                 vec![plan.message]
             }
+            "attempt" => backups::attempt(world, &mut self.attempt, &mut arguments).map(|()| Vec::new())?,
             "groups" => groups(world),
             "map" => {
                 let number: u64 = arguments.number("a member")?;
@@ -155,7 +160,8 @@ pub fn members(arguments: &mut Arguments) -> Result<World> {
 pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Result<()> {
     match command {
         "put" | "delete" | "get" | "scan" | "lock" | "read-lock" | "txn" | "txns" | "get-many" | "read-map"
-        | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" | "changes" | "current" => {
+        | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" | "changes" | "current" | "moment"
+        | "restore" => {
             return request(world, command, arguments);
         }
         "cancel" => {
@@ -221,6 +227,10 @@ fn member(world: &mut World, number: u64, command: &str, arguments: &mut Argumen
             lane.evict(evicted);
             world.end_round(number);
         }
+        "await-restore" => {
+            let lane = world.members.get_mut(&number).and_then(|member| member.lane.as_mut()).ok_or("it is down")?;
+            lane.await_restore(arguments.need("yes or no")? == "yes");
+        }
         "history-bytes" => {
             let lane = world.members.get_mut(&number).and_then(|member| member.lane.as_mut()).ok_or("it is down")?;
             lane.limit_history(arguments.number("a number of bytes")?);
@@ -275,12 +285,14 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
             let group = world.map.partition_of(name.bytes()).group();
             (group, Operation::ReadLock { name, consistency: consistency(arguments.word())? })
         }
-        "txn" | "txns" | "get-many" => {
+        "txn" | "txns" | "get-many" | "moment" | "restore" => {
             let group = PartitionId(arguments.number("a partition")?).group();
             let consistency = Consistency::Linearizable;
             let operation = match command {
                 "txn" => Operation::Txn(arguments.txn()?),
                 "txns" => Operation::ListTxns { consistency },
+                "moment" => Operation::Moment(backups::moment_request(arguments)?),
+                "restore" => backups::restore_command(arguments)?.map_or(Operation::ReadRestore, Operation::Restore),
                 _ => Operation::GetMany { keys: arguments.keys()?, consistency },
             };
             (group, operation)

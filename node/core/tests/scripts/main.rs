@@ -12,6 +12,7 @@
 //! commit it.
 
 mod arguments;
+mod backups;
 mod disk;
 #[path = "../groups/mod.rs"]
 mod groups;
@@ -19,6 +20,7 @@ mod lane;
 mod map;
 mod partition;
 mod random;
+mod random_moments;
 mod random_recovery;
 mod recovery;
 mod script;

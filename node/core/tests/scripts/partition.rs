@@ -16,6 +16,7 @@
 //! get KEY              scan [PREFIX] [after=KEY] [limit=N] [values=no]
 //! configure EPOCH STEP…          a configuration entry, which the state machine ignores
 //! many N [ttl=D] [name=yes] [fence=TOKEN]  puts keys many-0, many-1, …, each with a name or a lock of its own
+//! moment …             restore …      see `backups`
 //! records              record counts by kind, the clock, the next expiry and the size
 //! reload               reloads the state machine from its records
 //! ```
@@ -25,12 +26,13 @@ use std::ops::ControlFlow;
 
 use annulus_core::id::PartitionId;
 use annulus_core::lane::Reply;
+use annulus_core::partition::moment::{Read, Request, Response};
 use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, Write, lock, txn};
 use annulus_core::state::{MemoryState, State, TableId};
 
 use crate::arguments::{Arguments, Result, configure};
-use crate::script;
 use crate::trace::{lock_outcome, lock_view, outcome, page, reply, settled, txn_outcome, txn_view};
+use crate::{backups, script};
 
 const TABLE: TableId = TableId { group: annulus_core::id::GroupId(1), generation: 1 };
 
@@ -59,20 +61,47 @@ impl Player {
     }
 
     fn write(&mut self, write: Write) -> Vec<String> {
-        let Applied::Write(done) = self.apply(Command::Write(write)) else { panic!("a write has an outcome") };
-        vec![format!("{}: {}", self.index, outcome(done))]
+        self.run(Command::Write(write))
     }
 
-    fn lock(&mut self, command: lock::Command) -> Vec<String> {
-        let Applied::Lock(done) = self.apply(Command::Lock(command)) else { panic!("it has an outcome") };
-        let first = format!("{}: {}", self.index, lock_outcome(&done.outcome));
-        with_settled(first, &done.ended)
+    /// Applies a command that has a response, and returns its trace.
+    fn run(&mut self, command: Command) -> Vec<String> {
+        let (text, ended) = match self.apply(command) {
+            Applied::Write(done) => (outcome(done), Vec::new()),
+            Applied::Lock(done) => (lock_outcome(&done.outcome), done.ended),
+            Applied::Txn(done) => {
+                let released = if !done.released.is_empty() { ", releases holds" } else { "" };
+                (format!("{}{released}", txn_outcome(&done.outcome)), Vec::new())
+            }
+            Applied::Moment(response) => (backups::response(&response), Vec::new()),
+            Applied::Restore(status) => (backups::status(&status), Vec::new()),
+            Applied::Restoring => ("rejected during a restore".to_owned(), Vec::new()),
+            other => panic!("{other:?} is not a response"),
+        };
+        with_settled(format!("{}: {text}", self.index), &ended)
     }
 
-    fn txn(&mut self, command: txn::Command) -> Vec<String> {
-        let Applied::Txn(done) = self.apply(Command::Txn(command)) else { panic!("it has an outcome") };
-        let released = if !done.released.is_empty() { ", releases holds" } else { "" };
-        vec![format!("{}: {}{released}", self.index, txn_outcome(&done.outcome))]
+    fn moment(&mut self, request: Request) -> Result<Vec<String>> {
+        let read = match request {
+            Request::Change(command) => return Ok(self.run(Command::Moment(command))),
+            Request::Read(read) => read,
+            Request::Pause { .. } | Request::Resume { .. } => return Err("only a replica can pause".to_owned()),
+        };
+        let Self { state, partition, .. } = self;
+        let (clock_ms, gone) = (self.clock_ms.max(partition.clock_ms()), Reply::Moment(Response::Gone));
+        let found = match read {
+            Read::List => {
+                Ok(Reply::Moment(Response::Moments { clock_ms, moments: partition.moments_at(clock_ms).collect() }))
+            }
+            Read::Get { id, key } => {
+                partition.get_in_moment(state, id, &key, clock_ms).map(|item| item.map_or(gone, Reply::Get))
+            }
+            Read::Scan { id, scan } => {
+                partition.scan_moment(state, id, &scan, clock_ms).map(|page| page.map_or(gone, Reply::Scan))
+            }
+            Read::Records(query) => partition.moment_records(state, &query, clock_ms).map(Reply::Moment),
+        };
+        Ok(vec![reply(&found.map_err(|error| error.to_string())?)])
     }
 
     fn txns(&self, name: Option<&str>) -> Result<Vec<String>> {
@@ -97,7 +126,7 @@ impl Player {
         let mut last = Vec::new();
         for number in 0..count {
             let line = format!("lock acquire {name} crowd-{number}{mode} wait=30s");
-            last = self.lock(Arguments::new(&line).1.lock()?);
+            last = self.run(Command::Lock(Arguments::new(&line).1.lock()?));
         }
         Ok(last)
     }
@@ -126,6 +155,9 @@ impl Player {
             "finished txns",
             "txn expiries",
             "released locks",
+            "moments",
+            "saved records",
+            "restore",
         ];
         let mut counts = BTreeMap::<u8, usize>::new();
         let mut count = |key: &[u8], _: &[u8]| {
@@ -204,14 +236,13 @@ impl script::Player for Player {
                 let first = format!("{}: clock {}ms", self.index, self.partition.clock_ms());
                 with_settled(first, &gone)
             }
-            "lock" => {
-                let command = arguments.lock()?;
-                self.lock(command)
-            }
-            "txn" => {
-                let command = arguments.txn()?;
-                self.txn(command)
-            }
+            "lock" => self.run(Command::Lock(arguments.lock()?)),
+            "txn" => self.run(Command::Txn(arguments.txn()?)),
+            "moment" => self.moment(backups::moment_request(&mut arguments)?)?,
+            "restore" => match backups::restore_command(&mut arguments)? {
+                Some(command) => self.run(Command::Restore(command)),
+                None => vec![backups::status(&self.partition.restore_status())],
+            },
             "txns" => self.txns(arguments.word())?,
             "hidden" => match self.partition.hides(&arguments.key()?) {
                 None => vec!["no".to_owned()],

@@ -201,6 +201,8 @@ pub fn reply(reply: &Reply) -> String {
             locks.iter().flat_map(lock_view).chain([end]).collect::<Vec<_>>().join("; ")
         }
         Reply::Watch(response) => crate::watches::response(response),
+        Reply::Moment(response) => crate::backups::response(response),
+        Reply::Restore(status) => crate::backups::status(status),
         Reply::Get(None) => "absent".to_owned(),
         Reply::Get(Some(item)) => format!("{} version {}{}", show(&item.value), item.version, ttl(item.ttl_ms)),
         Reply::Scan(found) => page(found).join("; "),
@@ -302,6 +304,8 @@ fn log_entry(group: GroupId, entry: &LogEntry) -> String {
         Ok(Entry { command: Command::Txn(command), .. }) => format!("{at} {}", txn_command(&command)),
         Ok(Entry { command: Command::ExtendLeases, clock_ms, .. }) => format!("{at} extend leases at {clock_ms}ms"),
         Ok(Entry { command: Command::Lock(command), .. }) => format!("{at} {}", lock_command(&command)),
+        Ok(Entry { command: Command::Moment(command), .. }) => format!("{at} {command:?}"),
+        Ok(Entry { command: Command::Restore(command), .. }) => format!("{at} {command:?}"),
         Ok(Entry { command: Command::Write(Write { key, change, .. }), .. }) => match change {
             Change::Put { value, .. } | Change::Update { value } => {
                 format!("{at} {}={}", show(key.bytes()), show(&value))

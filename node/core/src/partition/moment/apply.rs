@@ -17,8 +17,6 @@ use crate::state::State;
 
 /// Maximum number of records of an ended moment that one `Expire` entry removes.
 const MAX_REMOVED: usize = 1024;
-/// Size of a saved record in addition to its key and its value record.
-const SAVED_OVERHEAD_BYTES: usize = 10;
 
 impl Partition {
     /// Applies a command whose entry has this version.
@@ -37,7 +35,7 @@ impl Partition {
                 if self.moments_at(clock_ms).count() >= max_moments as usize {
                     return Ok(Response::TooMany);
                 }
-                let (bytes, deadline_ms) = (self.meta.bytes, clock_ms + MARK_KEPT_MS);
+                let (bytes, deadline_ms) = (self.meta.bytes, clock_ms.saturating_add(MARK_KEPT_MS));
                 let (saved_bytes, max_saved_bytes) = (0, bytes.saturating_add(spare_bytes));
                 let is_settled = false;
                 let moment =
@@ -100,10 +98,16 @@ impl Partition {
         while let Some(from) = next {
             let batch = read_batch(state, self.table, (&prefix, &from), usize::MAX)?;
             for (key, result) in batch.records {
-                state.delete(self.table, content_key(id, RESULT, &key));
+                let (result_key, saved_key) = (content_key(id, RESULT, &key), content_key(id, SAVED, &key));
+                moment.saved_bytes -= stored_bytes(&result_key, &result);
+                state.delete(self.table, result_key);
                 let prepared = Reader::new(result.clone(), "result in a moment").u64();
                 if included.contains(&prepared.map_err(|source| self.damaged(source))?) {
-                    state.put(self.table, content_key(id, SAVED, &key), result.slice(size_of::<u64>()..));
+                    // The record is smaller than the result that it replaces, so it fits.
+                    let (before, record) = (state.get(self.table, &saved_key)?, result.slice(size_of::<u64>()..));
+                    moment.saved_bytes -= before.map_or(0, |before| stored_bytes(&saved_key, &before));
+                    moment.saved_bytes += stored_bytes(&saved_key, &record);
+                    state.put(self.table, saved_key, record);
                 }
             }
             next = batch.next;
@@ -120,7 +124,7 @@ impl Partition {
     ) -> Result<(), Error> {
         let mut current = None;
         for at in 0..self.moments.len() {
-            let mut moment = self.moments[at];
+            let moment = self.moments[at];
             let key = content_key(moment.id, SAVED, &record_key[1..]);
             if moment.deadline_ms <= self.meta.clock_ms || state.get(self.table, &key)?.is_some() {
                 continue;
@@ -129,32 +133,40 @@ impl Partition {
                 Some(record) => record,
                 None => current.insert(state.get(self.table, record_key)?.unwrap_or_default()),
             };
-            let saved_bytes = moment.saved_bytes + (SAVED_OVERHEAD_BYTES + record_key.len() + record.len()) as u64;
-            if saved_bytes > moment.max_saved_bytes {
-                moment.deadline_ms = 0;
-            } else {
-                moment.saved_bytes = saved_bytes;
-                state.put(self.table, key, record.clone());
-            }
-            self.put_moment(state, moment);
+            self.add_content(state, moment, key, record.clone());
         }
         Ok(())
     }
 
+    /// Stores a saved record or a result. Ends the moment instead if that would exceed its limit.
+    fn add_content(&mut self, state: &mut dyn State, mut moment: Moment, key: Bytes, value: Bytes) {
+        let saved_bytes = moment.saved_bytes + stored_bytes(&key, &value);
+        if saved_bytes > moment.max_saved_bytes {
+            moment.deadline_ms = 0;
+        } else {
+            moment.saved_bytes = saved_bytes;
+            state.put(self.table, key, value);
+        }
+        self.put_moment(state, moment);
+    }
+
     /// Keeps the writes of a transaction for the moments that may include it. Call this after they were applied.
     pub(in crate::partition) fn keep_results(
-        &self,
+        &mut self,
         state: &mut dyn State,
         prepared: u64,
         actions: &[Action],
     ) -> Result<(), Error> {
-        let may_include = |moment: &Moment| !moment.is_settled && prepared < moment.version;
-        for moment in self.moments_at(self.meta.clock_ms).filter(may_include) {
+        for at in 0..self.moments.len() {
             for key in actions.iter().filter(|action| action.is_write()).map(|action| action.key().bytes()) {
+                let moment = self.moments[at];
+                if moment.is_settled || moment.version < prepared || moment.deadline_ms <= self.meta.clock_ms {
+                    break;
+                }
                 let record = state.get(self.table, &value_key(key))?.unwrap_or_default();
                 let result = [&prepared.to_le_bytes()[..], &record].concat();
                 if !planted(Bug::MomentMissesPrepared) {
-                    state.put(self.table, content_key(moment.id, RESULT, key), result.into());
+                    self.add_content(state, moment, content_key(moment.id, RESULT, key), result.into());
                 }
             }
         }
@@ -200,13 +212,24 @@ impl Partition {
         moments.into_iter().collect::<Result<_, _>>().map_err(|source| self.damaged(source))
     }
 
-    /// Panics if the moments in memory differ from the records, or a record has no moment.
+    /// Panics if the moments in memory differ from the records, or a record has no moment or is not counted.
     pub(in crate::partition) fn check_moments(&self, state: &dyn State) -> Result<(), Error> {
         assert_eq!(self.load_moments(state)?, self.moments, "the moments match their records");
         let prefixes: Vec<_> = self.moments.iter().map(|moment| content_prefix(moment.id)).collect();
-        Ok(state.range(self.table, &[MOMENT_CONTENT], Some(&[MOMENT_CONTENT + 1]), &mut |key, _| {
-            assert!(prefixes.iter().any(|prefix| key.starts_with(prefix)), "every saved record has a moment");
+        let mut sizes = vec![0; prefixes.len()];
+        state.range(self.table, &[MOMENT_CONTENT], Some(&[MOMENT_CONTENT + 1]), &mut |key, value| {
+            let at = prefixes.iter().position(|prefix| key.starts_with(prefix));
+            sizes[at.expect("every saved record has a moment")] += stored_bytes(key, value);
             ControlFlow::Continue(())
-        })?)
+        })?;
+        for (moment, size) in self.moments.iter().zip(sizes) {
+            assert!(size == moment.saved_bytes || moment.deadline_ms <= self.meta.clock_ms, "saved bytes are counted");
+            assert!(size <= moment.max_saved_bytes, "the saved records are within their limit");
+        }
+        Ok(())
     }
+}
+
+fn stored_bytes(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64
 }

@@ -36,7 +36,7 @@ impl Partition {
             }
             Command::Finish { id, version_base } if before.is_loading(id) => {
                 self.restore.stage = Stage::Finished;
-                self.restore.version_base = version_base.max(before.version_base + 1);
+                self.restore.version_base = version_base.max(before.version_base.saturating_add(1));
             }
             Command::Cancel if before.is_unfinished() => {
                 let has_more = self.remove_some_keys(state, version)?;
