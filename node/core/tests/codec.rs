@@ -12,8 +12,9 @@ use annulus_core::lane::LogPosition;
 use annulus_core::map::change::Entry as MapEntry;
 use annulus_core::map::{Map, RECORD_KEY, machine::Machine};
 use annulus_core::message::{Body, Chunk, PeerMessage, Stream, read_message, write_records};
-use annulus_core::partition::Entry;
+use annulus_core::partition::{Command, Entry, Partition, Rules};
 use annulus_core::replica::{Configuration, GroupRecord};
+use annulus_core::request::codec::{read_operation, read_reply, write_operation, write_reply};
 use annulus_core::state::{MemoryState, State, TableId};
 use annulus_core::wal::{self, read_groups, write_groups};
 use bytes::Bytes;
@@ -37,6 +38,8 @@ fn read_everything(bytes: &Bytes) {
         let _ = read_groups(bytes.clone(), version);
     }
     let _ = Entry::decode(bytes.clone());
+    let _ = read_operation(&mut Reader::new(bytes.clone(), "operation"));
+    let _ = read_reply(&mut Reader::new(bytes.clone(), "reply"));
     let _ = MapEntry::decode(bytes.clone());
     read_map_group(bytes);
     let _ = GroupRecord::decode(bytes.clone());
@@ -117,6 +120,48 @@ proptest! {
         let bytes = entry.encode();
         prop_assert_eq!(Entry::decode(bytes.clone()), Ok(entry));
         damaged(&bytes, place, change).iter().for_each(read_everything);
+    }
+
+    #[test]
+    fn requests_and_replies_of_backups_round_trip(
+        operation in values::backups::operation(),
+        reply in values::backups::reply(),
+        place: prop::sample::Index,
+        change: u8,
+    ) {
+        let (mut request, mut response) = (Writer::default(), Writer::default());
+        write_operation(&mut request, &operation);
+        write_reply(&mut response, &reply);
+        let (request, response) = (request.finish(), response.finish());
+        let mut reader = Reader::new([&request[..], &response[..]].concat().into(), "request and reply");
+        prop_assert_eq!(read_operation(&mut reader), Ok(operation));
+        prop_assert_eq!(read_reply(&mut reader), Ok(reply));
+        prop_assert_eq!(reader.end(), Ok(()));
+        [request, response].iter().flat_map(|bytes| damaged(bytes, place, change)).for_each(|it| read_everything(&it));
+    }
+
+    /// An entry that can't be applied would stop all replicas of its partition.
+    #[test]
+    fn any_entries_of_backups_can_be_applied(
+        entries in vec(
+            (
+                prop_oneof![20 => 0u64..3, 1 => values::backups::number()],
+                prop_oneof![
+                    8 => values::backups::command(),
+                    1 => values::write().prop_map(Command::Write),
+                    1 => Just(Command::Expire),
+                ],
+            ),
+            0..40,
+        ),
+    ) {
+        let (mut state, table) = (MemoryState::default(), TableId { group: GroupId(1), generation: 1 });
+        let mut partition = Partition::load(&state, table).expect("an empty table");
+        for (index, (clock_ms, command)) in (2..).zip(entries) {
+            let entry = Entry { clock_ms, rules: Rules::Second, command };
+            partition.apply(&mut state, index, entry.encode()).expect("the entry is valid");
+            partition.check(&state).expect("the records are readable");
+        }
     }
 
     #[test]

@@ -3,14 +3,17 @@
 
 use annulus_core::codec::{Reader, Writer};
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, Item, Ticket};
-use annulus_core::id::{ClusterId, GroupId, MemberId};
+use annulus_core::id::{ClusterId, GroupId, MemberId, MomentId};
 use annulus_core::lane::{LogPosition, Reply, UnknownCause};
 use annulus_core::map::change::Entry;
 use annulus_core::map::policy;
 use annulus_core::map::{Map, Member, MemberState};
-use annulus_core::partition::{self, Change, Condition, Item as Value, Key, Outcome, Page, Write};
+use annulus_core::partition::{self, Change, Condition, Item as Value, Key, Outcome, Page, Partition, Write};
+use annulus_core::partition::{moment, restore};
 use annulus_core::replica::{Configuration, GroupRecord};
 use annulus_core::request::codec::{read_reply, write_reply};
+use annulus_core::state::{MemoryState, State, TableId};
+use annulus_types::record::{Content, Record};
 use bytes::Bytes;
 use raft::eraftpb::ConfState;
 
@@ -63,7 +66,7 @@ fn an_unsupported_format_level_is_reported_with_the_remedy() {
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 9, and this release supports levels up to 6; start this member with the release that \
+        "the store has format level 9, and this release supports levels up to 7; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -84,7 +87,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 6, 0],
+        [3, 7, 7, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
@@ -181,4 +184,76 @@ fn an_entry_with_a_policy_is_read() {
     let bytes = Bytes::from_static(include_bytes!("fixtures/map-entry-policy"));
     let record = policy::Record::new(3, Bytes::from_static(b"{}"));
     assert_eq!(Entry::decode(bytes), Ok(Entry::Policy(policy::Replace { fence: Some(7), base: 2, record })));
+}
+
+/// Asserts that a fixture is a `list<bytes>` with the entries of these commands.
+fn assert_entries(fixture: &'static [u8], commands: impl IntoIterator<Item = partition::Command>) {
+    let stored = Reader::new(Bytes::from_static(fixture), "fixture").list(Reader::bytes).expect("a list");
+    let entry = |command| partition::Entry { clock_ms: 77, rules: partition::Rules::Second, command };
+    let entries: Vec<_> = commands.into_iter().map(entry).collect();
+    assert_eq!(entries.iter().map(partition::Entry::encode).collect::<Vec<_>>(), stored);
+    assert_eq!(stored.into_iter().map(partition::Entry::decode).collect::<Result<Vec<_>, _>>(), Ok(entries));
+}
+
+fn record(key: &'static str, content: Option<(u64, Option<u64>, &'static str)>) -> Record {
+    let content = content.map(|(version, deadline_ms, value)| Content { version, deadline_ms, value: value.into() });
+    Record { key: Key::new(key.into()).expect("a short key"), content }
+}
+
+/// Added in format level 7.
+#[test]
+fn the_entries_of_a_moment_are_read() {
+    let id = MomentId(0x0102);
+    let commands = [
+        moment::Command::Mark { id, after: LogPosition { index: 40, term: 3 }, max_moments: 8, spare_bytes: 4096 },
+        moment::Command::Settle { id, included: vec![38, 39], keep_ms: 1500 },
+        moment::Command::Keep { id, keep_ms: 2500 },
+        moment::Command::End { id },
+    ];
+    assert_entries(include_bytes!("fixtures/entries-moment"), commands.map(partition::Command::Moment));
+}
+
+/// Added in format level 7.
+#[test]
+fn the_entries_of_a_restore_are_read() {
+    let records =
+        vec![record("a", Some((5, None, "one"))), record("b", Some((6, Some(1500), "two"))), record("c", None)];
+    let commands = [
+        restore::Command::Begin { id: 9, time_ms: 1234, version_base: 100 },
+        restore::Command::Load { id: 9, step: 2, records },
+        restore::Command::Finish { id: 9, version_base: 1 << 32 },
+        restore::Command::Cancel,
+    ];
+    assert_entries(include_bytes!("fixtures/entries-restore"), commands.map(partition::Command::Restore));
+}
+
+/// Added in format level 7. The fixture is a `list<key:bytes value:bytes>` of a restored partition. Its moment is not
+/// settled, and has the results of a transaction that put `a` and deleted `b`. The key `c` is newer than the mark.
+#[test]
+fn the_records_of_a_moment_and_of_a_restore_are_read() {
+    let (mut state, table) = (MemoryState::default(), TableId { group: GroupId(1), generation: 1 });
+    let mut reader = Reader::new(Bytes::from_static(include_bytes!("fixtures/records-moment")), "fixture");
+    for (key, value) in reader.list(|reader| Ok((reader.bytes()?, reader.bytes()?))).expect("a list") {
+        state.put(table, key, value);
+    }
+    let partition = Partition::load(&state, table).expect("records of version 1");
+    partition.check(&state).expect("the records are readable");
+    let (id, stage) = (MomentId(0x0102), restore::Stage::Finished);
+    let progress = restore::Progress { stage, id: 9, time_ms: 1234, step: 2, version_base: 100 };
+    assert_eq!(partition.restore_status().progress, progress);
+    let (version, clock_ms, deadline_ms, is_settled) = (106, 77, 30_077, false);
+    let (bytes, saved_bytes, max_saved_bytes) = (8, 118, 4104);
+    let moment = moment::Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes };
+    assert_eq!(partition.moments_at(77).collect::<Vec<_>>(), [moment]);
+
+    let without_txn = vec![record("a", Some((5, None, "one"))), record("b", Some((6, Some(1577), "two")))];
+    for (included, records) in [(vec![], without_txn), (vec![105], vec![record("a", Some((105, None, "txn")))])] {
+        let (mut state, mut partition) = (state.clone(), Partition::load(&state, table).expect("it was read before"));
+        let command = partition::Command::Moment(moment::Command::Settle { id, included, keep_ms: 1500 });
+        let entry = partition::Entry { clock_ms, rules: partition::Rules::Second, command };
+        partition.apply(&mut state, 9, entry.encode()).expect("the results are readable");
+        let query = moment::RecordsQuery { id, since: None, from: Bytes::new() };
+        let found = partition.moment_records(&state, &query, clock_ms);
+        assert_eq!(found, Ok(moment::Response::Records { records, next: None }));
+    }
 }

@@ -2,6 +2,7 @@
 
 #![allow(dead_code, reason = "each test uses some of them")]
 
+pub mod backups;
 mod watches;
 
 use annulus_core::frame::Ticket;
@@ -274,6 +275,7 @@ pub fn entry() -> impl Strategy<Value = Entry> {
         4 => write().prop_map(Command::Write),
         3 => lock_command().prop_map(Command::Lock),
         4 => txn_command().prop_map(Command::Txn),
+        3 => backups::command(),
         1 => Just(Command::Expire),
         1 => Just(Command::ExtendLeases),
         1 => configure().prop_map(Command::Configure)
@@ -312,6 +314,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         policy_record().prop_map(|record| Operation::ReadPolicy { known: record.stamp() }),
         policy_replace().prop_map(Operation::ReplacePolicy),
         watches::request().prop_map(Operation::Watch),
+        backups::operation(),
     ]
 }
 
@@ -361,6 +364,7 @@ fn reply() -> impl Strategy<Value = Reply> {
             index
         }),
         watches::response().prop_map(Reply::Watch),
+        backups::reply(),
         page.prop_map(Reply::Scan),
         bytes(20).prop_map(Reply::Map),
         refusal.prop_map(Reply::Refused),
