@@ -148,6 +148,9 @@ metrics:
     # Alert when a certificate expires within this number of hours. It must be less than a third of
     # spec.tls.certificateLifetime of every store.
     certificateExpiryHours: 336
+    # Alert when a scheduled backup has not succeeded this number of hours after its time. It must be more than the
+    # duration of a backup.
+    backupDelayHours: 2
     # URL at which you publish docs/troubleshooting.md, such as https://example.com/annulus/docs/troubleshooting.md. If
     # set, every alert gets a runbook_url annotation that links to its section of that page.
     runbookUrl: ""

@@ -10,6 +10,7 @@
 //! Without the default feature `kubernetes`, the crate has only the names and plain types. Programs that read a
 //! StorageCluster from a file can then build without k8s-openapi and kube.
 
+pub mod backup;
 mod convert;
 pub mod inject;
 #[cfg(feature = "kubernetes")]
@@ -22,6 +23,10 @@ mod reference;
 mod schema;
 pub mod security;
 pub mod storage_access;
+#[cfg(feature = "kubernetes")]
+pub mod storage_backup;
+#[cfg(feature = "kubernetes")]
+pub mod storage_backup_schedule;
 pub mod storage_cluster;
 
 #[cfg(feature = "kubernetes")]
@@ -32,10 +37,14 @@ pub use reference::reference_page;
 pub use storage_access::StorageAccess;
 pub use storage_access::{StorageAccessSpec, StorageAccessStatus};
 #[cfg(feature = "kubernetes")]
+pub use storage_backup::{StorageBackup, StorageBackupSpec, StorageBackupStatus};
+#[cfg(feature = "kubernetes")]
+pub use storage_backup_schedule::{StorageBackupSchedule, StorageBackupScheduleSpec, StorageBackupScheduleStatus};
+#[cfg(feature = "kubernetes")]
 pub use storage_cluster::StorageCluster;
 pub use storage_cluster::{StorageClusterSpec, StorageClusterStatus};
 
-/// API group of both custom resources.
+/// API group of all custom resources.
 pub const GROUP: &str = "annulus.dev";
 
 /// Labels on the objects that the operator creates.

@@ -5,7 +5,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube::CustomResourceExt;
 
-use crate::{StorageAccess, StorageCluster};
+use crate::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
 
 /// The annotation with which Helm keeps a resource when its release is uninstalled. Deleting the definition would delete all
 /// StorageClusters.
@@ -16,6 +16,8 @@ pub fn manifests() -> Vec<(&'static str, String)> {
     vec![
         ("storagecluster.yaml", yaml(&with_plain_descriptions(StorageCluster::crd()))),
         ("storageaccess.yaml", yaml(&with_plain_descriptions(StorageAccess::crd()))),
+        ("storagebackup.yaml", yaml(&with_plain_descriptions(StorageBackup::crd()))),
+        ("storagebackupschedule.yaml", yaml(&with_plain_descriptions(StorageBackupSchedule::crd()))),
     ]
 }
 
@@ -25,6 +27,8 @@ pub fn chart_templates() -> Vec<(&'static str, String)> {
     vec![
         ("charts/annulus-crds/templates/storageclusters.yaml", template(StorageCluster::crd())),
         ("charts/annulus-crds/templates/storageaccesses.yaml", template(StorageAccess::crd())),
+        ("charts/annulus-crds/templates/storagebackups.yaml", template(StorageBackup::crd())),
+        ("charts/annulus-crds/templates/storagebackupschedules.yaml", template(StorageBackupSchedule::crd())),
     ]
 }
 

@@ -7,32 +7,36 @@ use kube::CustomResourceExt;
 use serde_json::Value;
 
 use crate::manifests::unwrap_lines;
-use crate::{StorageAccess, StorageCluster};
+use crate::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
 
 const INTRODUCTION: &str = "\
 # Resource reference
 
 <!-- Generated from the types in crds/src by `cargo run -p annulus-crds`. Do not edit. -->
 
-All fields of [StorageCluster](#storagecluster) and [StorageAccess](#storageaccess), API version `annulus.dev/v1alpha1`.
+All fields of [StorageCluster](#storagecluster), [StorageAccess](#storageaccess), [StorageBackup](#storagebackup) and
+[StorageBackupSchedule](#storagebackupschedule), API version `annulus.dev/v1alpha1`.
 `kubectl explain storagecluster.spec` shows the same descriptions. For installation and operation, see [Kubernetes](kubernetes.md).
 
 In headings, `[]` means each item of a list, and `*` means each value of a map.
 ";
 
 /// Paths and names of embedded Kubernetes types. Kubernetes documents their fields.
-const KUBERNETES_TYPES: [(&str, &str); 5] = [
+const KUBERNETES_TYPES: [(&str, &str); 8] = [
+    ("spec.destination.resources", "ResourceRequirements"),
+    ("spec.finalBackup.destination.resources", "ResourceRequirements"),
     ("spec.podTemplate.affinity", "Affinity"),
     ("spec.podTemplate.env[]", "EnvVar"),
     ("spec.podTemplate.tolerations[]", "Toleration"),
     ("spec.resources", "ResourceRequirements"),
+    ("spec.restore.source.resources", "ResourceRequirements"),
     ("status.conditions[]", "Condition"),
 ];
 
-/// Returns the content of `docs/resources.md`, which lists every field of both resources.
+/// Returns the content of `docs/resources.md`, which lists every field of all resources.
 pub fn reference_page() -> String {
     let mut page = INTRODUCTION.to_owned();
-    for crd in [StorageCluster::crd(), StorageAccess::crd()] {
+    for crd in [StorageCluster::crd(), StorageAccess::crd(), StorageBackup::crd(), StorageBackupSchedule::crd()] {
         let kind = &crd.spec.names.kind;
         let version = serde_json::to_value(&crd.spec.versions[0]).expect("a manifest is plain data");
         let schema = &version["schema"]["openAPIV3Schema"];

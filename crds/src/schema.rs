@@ -43,3 +43,14 @@ pub(crate) fn limits(generator: &mut SchemaGenerator) -> Schema {
     let grant = generator.subschema_for::<crate::storage_access::Grant>();
     json_schema!({ "type": "object", "maxProperties": 128, "additionalProperties": { "type": "array", "maxItems": 64, "items": grant } })
 }
+
+/// The name of a StorageCluster in the same namespace.
+#[cfg(feature = "kubernetes")]
+pub(crate) fn cluster_name(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "pattern": r"^[a-z]([-a-z0-9]*[a-z0-9])?$", "maxLength": 40 })
+}
+
+/// A time in RFC 3339.
+pub(crate) fn time(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "format": "date-time" })
+}

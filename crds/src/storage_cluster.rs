@@ -14,6 +14,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::{FinalBackup, Progress, Restore};
 #[cfg(not(feature = "kubernetes"))]
 use crate::objects::{Condition, EnvVar, ResourceRequirements, Toleration};
 use crate::security::{Access, Security, SecurityStatus, Tls};
@@ -51,6 +52,7 @@ pub const MAX_REPLICAS: i32 = 1000;
     printcolumn(name = "Waits for", type_ = "string", json_path = ".status.plan.gate", description = "Reason why the next step waits", priority = 1),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "Explanation of the current step or wait, and what to do", priority = 1),
     validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0").message("storage.size can't shrink below status.volumeSize, because the volumes already have that size"),
+    validation = Rule::new("!has(oldSelf.spec.restore) || has(self.spec.restore) || (has(self.status) && has(self.status.restore) && has(self.status.restore.phase) && self.status.restore.phase in ['Completed', 'Skipped'])").message("restore can't be removed before it has finished, because the store may have only a part of the keys: correct it, or delete the StorageCluster"),
     validation = Rule::new("self.metadata.name.size() <= 40").message("metadata.name must have at most 40 characters, because it is the prefix of member names"),
     validation = Rule::new("!self.metadata.name.endsWith('-members')").message("metadata.name must not end in -members, because it could conflict with a Service of another StorageCluster"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("metadata.name must begin with a letter and contain only lowercase letters, digits and dashes, because it is used as a Service name")
@@ -65,6 +67,8 @@ pub const MAX_REPLICAS: i32 = 1000;
         .message("security.clients Authenticated needs TLS: tls.members must be Required, and tls.clients must not be Off"),
     validation = Rule::new("!has(self.tls) || !has(self.tls.clients) || self.tls.clients != 'Required' || self.tls.members != 'Off'")
         .message("tls.clients Required needs certificates on all members: tls.members must not be Off"),
+    validation = Rule::new("!has(self.restore) || has(oldSelf.restore)")
+        .message("restore can't be added to an existing store: create a new StorageCluster with it"),
 ))]
 pub struct StorageClusterSpec {
     /// Number of members (pods). It must be at least replicationFactor. The store stays available while it scales.
@@ -134,6 +138,14 @@ pub struct StorageClusterSpec {
     /// and admin ports, and any client can reach the client port.
     #[serde(default)]
     pub network_policy: NetworkPolicy,
+    /// Fills a new store from a backup. The store rejects clients until the restore has finished. You can correct the
+    /// field until then, and remove it afterwards, but you can't add it later. See docs/backups-kubernetes.md
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
+    /// Creates a StorageBackup when this resource is deleted. The store keeps running until the backup is complete, or
+    /// until you remove this field. Deleting the whole namespace makes no backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub final_backup: Option<FinalBackup>,
     /// Protects this resource from deletion. The admission policy of the operator's chart makes the API server reject
     /// the deletion. If that policy is not installed, the deletion stays pending, and the store keeps running until you
     /// set this field to false. Default: false.
@@ -418,6 +430,7 @@ pub struct StorageClusterStatus {
     /// Current activity of the operator.
     ///
     /// - Creating: the store does not exist yet.
+    /// - Restoring: the store waits for its data from a backup. See restore.
     /// - Running: there is nothing to do.
     /// - Scaling: members are joining or leaving.
     /// - Moving: replicas are being copied to other members.
@@ -473,6 +486,12 @@ pub struct StorageClusterStatus {
     /// Security settings that are in effect. Absent until the operator has checked them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
+    /// Progress of spec.restore. Absent if the store was created without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Progress>,
+    /// Progress of spec.finalBackup. Absent until this resource is deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub final_backup: Option<Progress>,
     /// Conditions of the store. Each is True in the following case:
     ///
     /// - Available: the store serves all keys through its Service.
@@ -488,6 +507,7 @@ pub struct StorageClusterStatus {
     ///   members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk,
     ///   StoreRefuses).
     /// - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
+    /// - Restored: the store has received all keys of the backup. Only with spec.restore.
     ///
     /// For causes and remedies, see docs/troubleshooting.md
     pub conditions: Vec<Condition>,
@@ -578,6 +598,7 @@ pub struct PlanStatus {
     /// - `MemberSilent`: a member does not respond yet.
     /// - `VolumesUnidentified`: members have not yet reported which store their volumes belong to.
     /// - `MovesUnderWay`: replicas are being copied.
+    /// - `FinalBackup`: the deletion waits for the backup of spec.finalBackup.
     /// - `MemberNotReady`: another member is not ready.
     /// - `MemberBehind`: another member has no contact with its peers, or has an outdated member list.
     ///

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use annulus_crds::{StorageAccess, StorageCluster};
+use annulus_crds::{StorageAccess, StorageBackupSchedule, StorageCluster};
 use kube::core::cel::validate_cel;
 use serde::Deserialize;
 use serde_json::Value;
@@ -25,6 +25,10 @@ fn every_example_is_valid() {
             let access: StorageAccess = serde_json::from_value(document).unwrap();
             assert!(validate_cel(&access).is_ok() && access.spec.rule("default").is_ok(), "{}", file.display());
         }
+        for document in documents(&file).into_iter().filter(|document| document["kind"] == "StorageBackupSchedule") {
+            let schedule: StorageBackupSchedule = serde_json::from_value(document).unwrap();
+            validate_cel(&schedule).unwrap_or_else(|errors| panic!("{}: {errors:?}", file.display()));
+        }
         for document in documents(&file).into_iter().filter(|document| document["kind"] == "StorageCluster") {
             assert_eq!(document["apiVersion"], "annulus.dev/v1alpha1", "{}", file.display());
             let cluster: StorageCluster =
@@ -34,7 +38,7 @@ fn every_example_is_valid() {
         }
     }
     clusters.sort();
-    assert_eq!(clusters, ["demo", "guarded", "shared", "small", "tuned", "zones"]);
+    assert_eq!(clusters, ["demo", "demo", "guarded", "shared", "small", "tuned", "zones"]);
 }
 
 #[test]

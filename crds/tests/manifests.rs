@@ -39,7 +39,9 @@ fn the_reference_page_is_up_to_date() {
 #[test]
 fn conditions_and_the_gate_point_to_the_troubleshooting_page() {
     let manifests = annulus_crds::manifests();
-    for (index, field) in [(0, "conditions"), (0, "plan/properties/gate"), (1, "conditions")] {
+    for (index, field) in
+        [(0, "conditions"), (0, "plan/properties/gate"), (1, "conditions"), (2, "conditions"), (3, "conditions")]
+    {
         let (file, manifest) = &manifests[index];
         let crd: Value = serde_yaml::from_str(manifest).unwrap();
         let path = format!("/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/{field}/description");
@@ -52,7 +54,7 @@ fn conditions_and_the_gate_point_to_the_troubleshooting_page() {
 fn an_upgrade_adds_no_field_that_an_older_operator_rejects() {
     let crd: Value = serde_yaml::from_str(&annulus_crds::manifests()[0].1).unwrap();
     let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"];
-    for field in ["security", "tls", "access"] {
+    for field in ["security", "tls", "access", "restore", "finalBackup"] {
         assert!(spec[field].is_object() && spec[field]["default"].is_null(), "{field}");
     }
 }

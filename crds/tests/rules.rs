@@ -1,6 +1,6 @@
 //! Evaluates the schema's validation rules as the API server would, without a cluster.
 
-use annulus_crds::{StorageAccess, StorageCluster};
+use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
 use kube::core::cel::{validate_cel, validate_cel_update};
 use serde_json::{Value, json};
 
@@ -38,6 +38,11 @@ fn invalid_specs_are_rejected_with_a_reason() {
         (json!({"security": {"clients": "Authenticated"}, "tls": {"clients": "Off"}}), "needs TLS"),
         (json!({"tls": {"clients": "Required", "members": "Off"}}), "needs certificates"),
         (json!({"access": {"limits": {"a": [{"keys": "a/", "can": ["hold"]}]}}}), "rights on keys"),
+        (json!({"restore": {}}), "either backup or source"),
+        (json!({"restore": {"backup": "b", "name": "n"}}), "need source"),
+        (json!({"restore": {"source": {}}}), "either url or volume"),
+        (json!({"restore": {"source": {"url": "/folder"}}}), "url must be"),
+        (json!({"finalBackup": {"destination": {"volume": {"claimName": "c", "path": "a/../b"}}}}), "must be relative"),
     ] {
         let refusal = create_errors(spec.clone());
         assert!(refusal.contains(reason), "{spec}: {refusal}");
@@ -121,5 +126,46 @@ fn invalid_service_names_are_rejected() {
         cluster.metadata.name = Some(name.to_owned());
         let refusal = format!("{:?}", validate_cel(&cluster).unwrap_err());
         assert!(refusal.contains(reason), "{name}: {refusal}");
+    }
+}
+
+#[test]
+fn a_restore_can_be_corrected_but_not_added_or_abandoned() {
+    let restore = |name: &str| json!({"restore": {"backup": name}});
+    assert!(update_errors(json!({}), restore("a")).contains("can't be added"));
+    assert_eq!(update_errors(restore("a"), restore("b")), "");
+    assert!(update_errors(restore("a"), json!({})).contains("can't be removed"));
+    let status = Some(serde_json::from_value(json!({"restore": {"phase": "Completed"}})).unwrap());
+    let restored = StorageCluster { status, ..cluster(json!({})) };
+    assert!(validate_cel_update(&restored, &cluster(restore("a"))).is_ok());
+}
+
+#[test]
+fn a_backup_keeps_its_place_but_can_get_other_credentials() {
+    let backup = |destination: &Value| {
+        StorageBackup::new("b", serde_json::from_value(json!({"cluster": "demo", "destination": destination})).unwrap())
+    };
+    let (url, volume) = (json!({"url": "s3://a/b"}), json!({"volume": {"claimName": "c"}}));
+    for (old, new, is_valid) in [
+        (&url, &json!({"url": "s3://a/b", "credentialsSecret": "s"}), true),
+        (&volume, &volume, true),
+        (&url, &json!({"url": "s3://a/c"}), false),
+        (&url, &volume, false),
+        (&volume, &url, false),
+    ] {
+        assert_eq!(validate_cel_update(&backup(new), &backup(old)).is_ok(), is_valid, "{old} to {new}");
+    }
+}
+
+#[test]
+fn a_schedule_needs_five_fields_and_a_retention() {
+    for (times, retention, reason) in
+        [("0 3 * *", json!({"count": 1}), "five fields"), ("@daily", json!({}), "needs count")]
+    {
+        let spec =
+            json!({"cluster": "demo", "destination": {"url": "gs://a"}, "schedule": times, "retention": retention});
+        let errors =
+            format!("{:?}", validate_cel(&StorageBackupSchedule::new("s", serde_json::from_value(spec).unwrap())));
+        assert!(errors.contains(reason), "{errors}");
     }
 }

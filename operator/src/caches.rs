@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use annulus_crds::{StorageAccess, StorageCluster};
+use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
 use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -23,11 +23,14 @@ pub struct Caches {
     pub accesses: Cache<StorageAccess>,
     /// Errors of their watch. The operator stays ready, because stores work without that CRD.
     pub access_troubles: Troubles,
+    /// Never complete if their CRD or the permission is missing. The operator stays ready.
+    pub backups: Cache<StorageBackup>,
+    pub schedules: Cache<StorageBackupSchedule>,
     /// CA bundles.
     pub config_maps: Cache<ConfigMap>,
     /// Admin ServiceAccounts.
     pub service_accounts: Cache<ServiceAccount>,
-    /// Pods of members.
+    /// Pods of members and of backup Jobs.
     pub pods: Cache<Pod>,
     /// Claims of members.
     pub volumes: Cache<PersistentVolumeClaim>,

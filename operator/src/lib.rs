@@ -9,7 +9,7 @@
 //! ```
 //!
 //! One pass of this loop for one cluster is a *round*. Certificates and access rules have separate rounds, in
-//! `security`.
+//! `security`. So have backups, in `backups`.
 //!
 //! # Invariants
 //!
@@ -20,6 +20,7 @@
 
 pub mod addresses;
 pub mod apply;
+pub mod backups;
 pub mod caches;
 pub mod events;
 pub mod health;

@@ -14,6 +14,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use crate::backups::metrics::BackupMetrics;
 use crate::inject::sidecars::{self, ByVersion};
 use crate::process::Process;
 use crate::queue::Key;
@@ -74,6 +75,7 @@ pub struct Metrics {
     /// Current labels in `sidecars`, kept to remove old series.
     versions: Mutex<BTreeMap<Key, ByVersion>>,
     injections: Family<Injection, Counter>,
+    backups: BackupMetrics,
 }
 
 /// The conditions that every cluster has.
@@ -90,7 +92,7 @@ const CONDITIONS: [&str; 9] = [
 ];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
-const EXPECTED_UNAVAILABLE: [&str; 2] = ["NotMade", "Deleting"];
+const EXPECTED_UNAVAILABLE: [&str; 3] = ["NotMade", "Restoring", "Deleting"];
 
 impl Default for Metrics {
     fn default() -> Self {
@@ -114,6 +116,7 @@ impl Default for Metrics {
             missing: Family::default(),
             versions: Mutex::default(),
             injections: Family::default(),
+            backups: BackupMetrics::default(),
         };
         let mut whole = metrics.registry.lock().unwrap_or_else(PoisonError::into_inner);
         whole.register_collector(Box::new(Process));
@@ -137,6 +140,7 @@ impl Default for Metrics {
         let missing = "Running pods that ask for a sidecar and have none";
         registry.register("sidecars_missing", missing, metrics.missing.clone());
         registry.register("injections", "Pods reviewed by the webhook, by outcome", metrics.injections.clone());
+        metrics.backups.register(registry);
         drop(whole);
         metrics
     }
@@ -161,6 +165,11 @@ impl Metrics {
         self.requests.clone()
     }
 
+    /// Returns the metrics of backup schedules.
+    pub fn backups(&self) -> &BackupMetrics {
+        &self.backups
+    }
+
     /// Updates the metrics of a cluster from its status.
     pub fn record_status(&self, key: &Key, status: &StorageClusterStatus) {
         self.set_gate(key, status.plan.as_ref().map(|plan| plan.gate.as_str()).unwrap_or_default());
@@ -169,7 +178,7 @@ impl Metrics {
             let holds = status.conditions.iter().any(|it| it.type_ == name && it.status == "True");
             let labels =
                 Condition { namespace: namespace.clone(), cluster: cluster.clone(), condition: name.to_owned() };
-            // Omit the series while a store is being created or deleted, so that no alert fires.
+            // Omit the series while a store is being created, restored or deleted, so that no alert fires.
             let is_exported =
                 !status.conditions.iter().any(|it| it.type_ == name && EXPECTED_UNAVAILABLE.contains(&&*it.reason));
             if is_exported {

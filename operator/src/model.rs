@@ -60,7 +60,8 @@ pub struct Cluster {
     pub leftovers: Leftovers,
     /// The generation of the spec.
     pub generation: i64,
-    /// The effective spec: `validate` replaces impossible values with the current ones.
+    /// The effective spec: `validate` replaces impossible values with the current ones. `restore` and `final_backup`
+    /// are set only while the store has to wait for them.
     pub spec: StorageClusterSpec,
     /// Desired image of the members.
     pub image: String,
@@ -291,10 +292,10 @@ impl Cluster {
 
     /// Returns whether the cluster must be torn down.
     ///
-    /// A paused or protected cluster delays its deletion, but only while it has members. Deleting a namespace removes
-    /// pods and claims regardless, and the resource must not block the namespace afterwards.
+    /// A pause, the protection and a final backup delay the deletion, but only while there are members. Deleting a
+    /// namespace removes pods and claims regardless, and the resource must not block the namespace afterwards.
     pub fn is_ending(&self, members: &BTreeMap<String, Member>) -> bool {
-        let waits = self.spec.paused || self.spec.deletion_protection;
+        let waits = self.spec.paused || self.spec.deletion_protection || self.spec.final_backup.is_some();
         self.deleting && (!waits || members.is_empty())
     }
 }

@@ -15,6 +15,7 @@ use kube::{Client, ResourceExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::backups;
 use crate::health::{self, Health};
 use crate::inject::{self, Injection};
 use crate::lease::{self, Leases};
@@ -127,7 +128,10 @@ async fn operate(
 
     let (changed, changes) = mpsc::channel(CHANGES);
     let (security_changed, security_changes) = mpsc::channel(CHANGES);
-    let caches = watches::start(&client, &settings.namespaces, &changed, &security_changed, &health.troubles);
+    let (backups_changed, backup_changes) = mpsc::channel(CHANGES);
+    let (namespaces, troubles) = (&settings.namespaces, &health.troubles);
+    let caches =
+        watches::start_with_backups(&client, namespaces, &changed, &security_changed, Some(&backups_changed), troubles);
     let counted = caches.clone();
     let reporter = Reporter { controller: "annulus-operator".to_owned(), instance: Some(settings.identity.clone()) };
     let certificates_client = client.clone();
@@ -154,6 +158,7 @@ async fn operate(
         }
         () = working => None,
         () = queue::run(security_changes, |key| security_round(&context, key)) => None,
+        () = queue::run(backup_changes, |key| backup_round(&context, key)) => None,
         () = follow_signer(&context, &security_changed) => None,
         () = keeping => None,
     };
@@ -194,6 +199,13 @@ async fn follow_signer(context: &Context, changed: &mpsc::Sender<Key>) {
 async fn security_round(context: &Context, key: Key) -> Outcome {
     timeout(ROUND_LIMIT, security::reconcile(context, &key)).await.unwrap_or_else(|_| {
         tracing::warn!(namespace = key.0, cluster = key.1, "the security round timed out; retrying");
+        Outcome::Failed
+    })
+}
+
+async fn backup_round(context: &Context, key: Key) -> Outcome {
+    timeout(ROUND_LIMIT, backups::reconcile(context, &key)).await.unwrap_or_else(|_| {
+        tracing::warn!(namespace = key.0, cluster = key.1, "the backup round timed out; retrying");
         Outcome::Failed
     })
 }

@@ -224,8 +224,8 @@ async fn publish_status(
         }
         let name = resource.name_any();
         let api = Api::<StorageCluster>::namespaced(context.client.clone(), &observed.cluster.namespace);
-        // The security rounds write that field.
-        let own = StorageClusterStatus { security: None, ..now.clone() };
+        // The security rounds and the backup rounds write these fields.
+        let own = StorageClusterStatus { security: None, restore: None, final_backup: None, ..now.clone() };
         let applied = json!({
             "apiVersion": StorageCluster::api_version(&()), "kind": StorageCluster::kind(&()),
             "metadata": {"name": name}, "status": own,

@@ -6,7 +6,9 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use annulus_crds::security::split_reference;
-use annulus_crds::{StorageAccess, StorageAccessSpec, StorageCluster, annotations, inject, labels};
+use annulus_crds::{
+    StorageAccess, StorageAccessSpec, StorageBackup, StorageBackupSchedule, StorageCluster, annotations, inject, labels,
+};
 use futures_util::stream::{BoxStream, StreamExt};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -58,17 +60,34 @@ pub fn start(
     security_changed: &mpsc::Sender<Key>,
     troubles: &Troubles,
 ) -> Caches {
+    start_with_backups(client, namespaces, changed, security_changed, None, troubles)
+}
+
+/// Like [`start`], and also sends the stores whose backups need a round to `backups_changed`.
+pub fn start_with_backups(
+    client: &Client,
+    namespaces: &BTreeSet<String>,
+    changed: &mpsc::Sender<Key>,
+    security_changed: &mpsc::Sender<Key>,
+    backups_changed: Option<&mpsc::Sender<Key>>,
+    troubles: &Troubles,
+) -> Caches {
     let watch = Watch { client, namespaces, queues: std::slice::from_ref(changed), troubles };
-    let both = Watch { queues: &[changed.clone(), security_changed.clone()], ..watch };
+    let queues = Vec::from_iter([changed, security_changed].into_iter().chain(backups_changed).cloned());
+    let all = Watch { queues: &queues, ..watch };
+    let backups = Watch { queues: &queues[2..], troubles: &Troubles::default(), ..watch };
     let security = Watch { queues: std::slice::from_ref(security_changed), ..watch };
     let access_troubles = Troubles::default();
     Caches {
-        clusters: both.clusters(),
+        clusters: all.clusters(),
         accesses: Watch { troubles: &access_troubles, ..security }.accesses(),
         access_troubles,
+        backups: backups.of_store("storagebackups", |backup: &StorageBackup| &backup.spec.cluster),
+        schedules: backups
+            .of_store("storagebackupschedules", |schedule: &StorageBackupSchedule| &schedule.spec.cluster),
         config_maps: security.owned("configmaps"),
         service_accounts: security.owned("serviceaccounts"),
-        pods: both.owned("pods"),
+        pods: all.owned("pods"),
         volumes: watch.owned("persistentvolumeclaims"),
         services: watch.owned("services"),
         budgets: watch.owned("poddisruptionbudgets"),
@@ -130,6 +149,25 @@ impl Watch<'_> {
                 let (name, namespace) = split_reference(&access.spec.cluster, access.metadata.namespace.as_ref()?);
                 Some((namespace.to_owned(), name.to_owned()))
             })
+        });
+        Cache::new(stores.collect())
+    }
+
+    /// Watches resources that name a store in their namespace. One that can't be parsed is logged and skipped.
+    fn of_store<K>(&self, kind: &'static str, store: fn(&K) -> &String) -> Cache<K>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+            + Clone
+            + Debug
+            + DeserializeOwned
+            + Send
+            + Sync
+            + 'static,
+    {
+        let stores = self.apis::<DeserializeGuard<K>>().into_iter().map(|api| {
+            let events = watcher(api, watcher::Config::default()).default_backoff();
+            let events = events.filter_map(|event| std::future::ready(event.map(readable).transpose())).boxed();
+            self.spawn_reflector(kind, events, move |object: &K| Some((object.namespace()?, store(object).clone())))
         });
         Cache::new(stores.collect())
     }
@@ -263,9 +301,9 @@ fn without_images(node: &mut Node) {
 }
 
 /// Drops an event whose object cannot be parsed.
-fn readable(event: watcher::Event<DeserializeGuard<StorageCluster>>) -> Option<watcher::Event<StorageCluster>> {
-    let read = |guard: DeserializeGuard<StorageCluster>| match guard.0 {
-        Ok(cluster) => Some(cluster),
+fn readable<K: Resource<DynamicType = ()>>(event: watcher::Event<DeserializeGuard<K>>) -> Option<watcher::Event<K>> {
+    let read = |guard: DeserializeGuard<K>| match guard.0 {
+        Ok(object) => Some(object),
         Err(invalid) => {
             let name = invalid.metadata.name.unwrap_or_default();
             let namespace = invalid.metadata.namespace.unwrap_or_default();
@@ -273,8 +311,9 @@ fn readable(event: watcher::Event<DeserializeGuard<StorageCluster>>) -> Option<w
                 namespace,
                 name,
                 error = invalid.error,
-                "ignoring a StorageCluster that cannot be parsed; correct it, or upgrade the operator if the \
-                 resource is from a newer version"
+                "ignoring a {} that cannot be parsed; correct it, or upgrade the operator if the \
+                 resource is from a newer version",
+                K::kind(&())
             );
             None
         }
@@ -306,6 +345,9 @@ pub(crate) fn explained(kind: &str, error: &watcher::Error) -> String {
         }
         Some(404) if kind == "storageaccesses" => {
             "the custom resource StorageAccess is not installed: upgrade the chart annulus-crds".to_owned()
+        }
+        Some(404) if kind.starts_with("storagebackup") => {
+            format!("the custom resource {kind} is not installed: to use backups, upgrade the chart annulus-crds")
         }
         Some(403) => format!(
             "the operator may not list and watch {kind}: its role lacks that permission; install the chart annulus-operator of this version"

@@ -126,6 +126,183 @@ spec:
                 default: false
                 description: 'Protects this resource from deletion. The admission policy of the operator''s chart makes the API server reject the deletion. If that policy is not installed, the deletion stays pending, and the store keeps running until you set this field to false. Default: false.'
                 type: boolean
+              finalBackup:
+                description: Creates a StorageBackup when this resource is deleted. The store keeps running until the backup is complete, or until you remove this field. Deleting the whole namespace makes no backup.
+                nullable: true
+                properties:
+                  destination:
+                    description: Location to write the backup to.
+                    properties:
+                      credentialsSecret:
+                        description: Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Without it, the pods use their own identity. For the variables, see docs/backups.md
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      encryptionSecret:
+                        description: 'Name of a Secret whose key ''key'' has at least 32 random bytes. They encrypt the backups. Keep a copy outside Kubernetes, because a restore needs it. Default: no encryption.'
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      podAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: 'Additional annotations of these pods. Example: {"sidecar.istio.io/inject": "false"}.'
+                        type: object
+                      podLabels:
+                        additionalProperties:
+                          type: string
+                        description: 'Additional labels of these pods. Example: {"azure.workload.identity/use": "true"}.'
+                        type: object
+                      resources:
+                        description: 'CPU and memory of these pods, as in a container. Default: requests of 50m and 64Mi, and no limits.'
+                        nullable: true
+                        properties:
+                          claims:
+                            description: |-
+                              Claims lists the names of resources, defined in spec.resourceClaims, that are used by this container.
+
+                              This is an alpha field and requires enabling the DynamicResourceAllocation feature gate.
+
+                              This field is immutable. It can only be set for containers.
+                            items:
+                              description: ResourceClaim references one entry in PodSpec.ResourceClaims.
+                              properties:
+                                name:
+                                  description: Name must match the name of one entry in pod.spec.resourceClaims of the Pod where this field is used. It makes that resource available inside a container.
+                                  type: string
+                                request:
+                                  description: Request is the name chosen for a request in the referenced claim. If empty, everything from the claim is made available, otherwise only the result of this request.
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            type: array
+                          limits:
+                            additionalProperties:
+                              description: |-
+                                Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                                The serialization format is:
+
+                                ''' <quantity>        ::= <signedNumber><suffix>
+
+                                (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                                <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                                (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                                <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                                (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                                <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                                No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                                When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                                Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                                - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                                The sign will be omitted unless the number is negative.
+
+                                Examples:
+
+                                - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                                Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                                Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                                This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                              x-kubernetes-int-or-string: true
+                            description: 'Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                            type: object
+                          requests:
+                            additionalProperties:
+                              description: |-
+                                Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                                The serialization format is:
+
+                                ''' <quantity>        ::= <signedNumber><suffix>
+
+                                (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                                <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                                (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                                <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                                (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                                <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                                No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                                When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                                Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                                - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                                The sign will be omitted unless the number is negative.
+
+                                Examples:
+
+                                - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                                Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                                Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                                This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                              x-kubernetes-int-or-string: true
+                            description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                            type: object
+                        type: object
+                      serviceAccountName:
+                        description: 'ServiceAccount of the pods that access the backups, for a cloud identity. A StorageAccess must grant it the right admin. Default: the store''s ServiceAccount NAME-admin.'
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      url:
+                        description: 'Bucket and path in S3 (s3://), Google Cloud Storage (gs://) or Azure (az://). Use one path for each store. Example: s3://backups/demo.'
+                        maxLength: 1024
+                        nullable: true
+                        type: string
+                      volume:
+                        description: Folder on a volume, instead of url.
+                        nullable: true
+                        properties:
+                          claimName:
+                            description: Name of a PersistentVolumeClaim in this namespace.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          path:
+                            description: 'Path within the volume. Default: annulus. Example: stores/demo.'
+                            maxLength: 256
+                            nullable: true
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                        x-kubernetes-validations:
+                        - message: path must be relative, such as stores/demo, and its parts must not begin with a dot
+                          rule: '!has(self.path) || self.path.matches(''^[A-Za-z0-9_][-A-Za-z0-9._]*(/[A-Za-z0-9_][-A-Za-z0-9._]*)*$'')'
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set either url or volume, but not both
+                      rule: has(self.url) != has(self.volume)
+                    - message: url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; for a folder, set volume
+                      rule: '!has(self.url) || self.url.matches(''^(s3|gs|az)://[^/@]+(/.*)?$'')'
+                required:
+                - destination
+                type: object
               image:
                 description: 'Container image of the members. Changing it restarts the members one at a time. Upgrading the operator does not change the image of an existing store. Default: the chart value nodeImage when the store is created. Example: registry.example/annulus/node:1.2.0.'
                 maxLength: 512
@@ -453,6 +630,204 @@ spec:
                     description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                     type: object
                 type: object
+              restore:
+                description: Fills a new store from a backup. The store rejects clients until the restore has finished. You can correct the field until then, and remove it afterwards, but you can't add it later. See docs/backups-kubernetes.md
+                nullable: true
+                properties:
+                  backup:
+                    description: Name of a StorageBackup in this namespace.
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    type: string
+                  name:
+                    description: Name of a backup in source, as in status.backupName of a StorageBackup.
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^[-A-Za-z0-9._]+$
+                    type: string
+                  source:
+                    description: Location of the backups, instead of backup. Without name and time, the newest state there is restored.
+                    nullable: true
+                    properties:
+                      credentialsSecret:
+                        description: Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Without it, the pods use their own identity. For the variables, see docs/backups.md
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      encryptionSecret:
+                        description: 'Name of a Secret whose key ''key'' has at least 32 random bytes. They encrypt the backups. Keep a copy outside Kubernetes, because a restore needs it. Default: no encryption.'
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      podAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: 'Additional annotations of these pods. Example: {"sidecar.istio.io/inject": "false"}.'
+                        type: object
+                      podLabels:
+                        additionalProperties:
+                          type: string
+                        description: 'Additional labels of these pods. Example: {"azure.workload.identity/use": "true"}.'
+                        type: object
+                      resources:
+                        description: 'CPU and memory of these pods, as in a container. Default: requests of 50m and 64Mi, and no limits.'
+                        nullable: true
+                        properties:
+                          claims:
+                            description: |-
+                              Claims lists the names of resources, defined in spec.resourceClaims, that are used by this container.
+
+                              This is an alpha field and requires enabling the DynamicResourceAllocation feature gate.
+
+                              This field is immutable. It can only be set for containers.
+                            items:
+                              description: ResourceClaim references one entry in PodSpec.ResourceClaims.
+                              properties:
+                                name:
+                                  description: Name must match the name of one entry in pod.spec.resourceClaims of the Pod where this field is used. It makes that resource available inside a container.
+                                  type: string
+                                request:
+                                  description: Request is the name chosen for a request in the referenced claim. If empty, everything from the claim is made available, otherwise only the result of this request.
+                                  type: string
+                              required:
+                              - name
+                              type: object
+                            type: array
+                          limits:
+                            additionalProperties:
+                              description: |-
+                                Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                                The serialization format is:
+
+                                ''' <quantity>        ::= <signedNumber><suffix>
+
+                                (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                                <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                                (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                                <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                                (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                                <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                                No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                                When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                                Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                                - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                                The sign will be omitted unless the number is negative.
+
+                                Examples:
+
+                                - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                                Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                                Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                                This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                              x-kubernetes-int-or-string: true
+                            description: 'Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                            type: object
+                          requests:
+                            additionalProperties:
+                              description: |-
+                                Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.
+
+                                The serialization format is:
+
+                                ''' <quantity>        ::= <signedNumber><suffix>
+
+                                (Note that <suffix> may be empty, from the "" case in <decimalSI>.)
+
+                                <digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= "+" | "-" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei
+
+                                (International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)
+
+                                <decimalSI>       ::= m | "" | k | M | G | T | P | E
+
+                                (Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)
+
+                                <decimalExponent> ::= "e" <signedNumber> | "E" <signedNumber> '''
+
+                                No matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.
+
+                                When a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.
+
+                                Before serializing, Quantity will be put in "canonical form". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:
+
+                                - No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.
+
+                                The sign will be omitted unless the number is negative.
+
+                                Examples:
+
+                                - 1.5 will be serialized as "1500m" - 1.5Gi will be serialized as "1536Mi"
+
+                                Note that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.
+
+                                Non-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)
+
+                                This format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation.
+                              x-kubernetes-int-or-string: true
+                            description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                            type: object
+                        type: object
+                      serviceAccountName:
+                        description: 'ServiceAccount of the pods that access the backups, for a cloud identity. A StorageAccess must grant it the right admin. Default: the store''s ServiceAccount NAME-admin.'
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      url:
+                        description: 'Bucket and path in S3 (s3://), Google Cloud Storage (gs://) or Azure (az://). Use one path for each store. Example: s3://backups/demo.'
+                        maxLength: 1024
+                        nullable: true
+                        type: string
+                      volume:
+                        description: Folder on a volume, instead of url.
+                        nullable: true
+                        properties:
+                          claimName:
+                            description: Name of a PersistentVolumeClaim in this namespace.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          path:
+                            description: 'Path within the volume. Default: annulus. Example: stores/demo.'
+                            maxLength: 256
+                            nullable: true
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                        x-kubernetes-validations:
+                        - message: path must be relative, such as stores/demo, and its parts must not begin with a dot
+                          rule: '!has(self.path) || self.path.matches(''^[A-Za-z0-9_][-A-Za-z0-9._]*(/[A-Za-z0-9_][-A-Za-z0-9._]*)*$'')'
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set either url or volume, but not both
+                      rule: has(self.url) != has(self.volume)
+                    - message: url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; for a folder, set volume
+                      rule: '!has(self.url) || self.url.matches(''^(s3|gs|az)://[^/@]+(/.*)?$'')'
+                  time:
+                    description: 'Restores the last state in source that is not newer than this time. Example: 2026-12-01T10:00:00Z.'
+                    format: date-time
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: set either backup or source, but not both
+                  rule: has(self.backup) != has(self.source)
+                - message: name and time need source
+                  rule: has(self.source) || (!has(self.name) && !has(self.time))
+                - message: set either name or time, but not both
+                  rule: '!has(self.name) || !has(self.time)'
               security:
                 description: Authentication of clients, and the audit log.
                 properties:
@@ -717,6 +1092,8 @@ spec:
               rule: '!has(self.security) || self.security.clients == ''Open'' || !has(self.tls) || (self.tls.members == ''Required'' && (!has(self.tls.clients) || self.tls.clients != ''Off''))'
             - message: 'tls.clients Required needs certificates on all members: tls.members must not be Off'
               rule: '!has(self.tls) || !has(self.tls.clients) || self.tls.clients != ''Required'' || self.tls.members != ''Off'''
+            - message: 'restore can''t be added to an existing store: create a new StorageCluster with it'
+              rule: '!has(self.restore) || has(oldSelf.restore)'
           status:
             description: Observed state of the store, as of lastChecked.
             nullable: true
@@ -739,6 +1116,7 @@ spec:
                   - DiskPressure: a member's disk is nearly full.
                   - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk, StoreRefuses).
                   - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
+                  - Restored: the store has received all keys of the backup. Only with spec.restore.
 
                   For causes and remedies, see docs/troubleshooting.md
                 items:
@@ -772,6 +1150,41 @@ spec:
                   - type
                   type: object
                 type: array
+              finalBackup:
+                description: Progress of spec.finalBackup. Absent until this resource is deleted.
+                nullable: true
+                properties:
+                  backupName:
+                    description: Name of the backup in its location.
+                    nullable: true
+                    type: string
+                  bytes:
+                    description: Size of the keys and values in bytes.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  keys:
+                    description: Number of keys in the backup.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  message:
+                    default: ''
+                    description: Explanation of the phase, and what to do.
+                    type: string
+                  phase:
+                    default: ''
+                    description: Pending, Running, Failed (the operator retries), Completed or Skipped.
+                    type: string
+                  reason:
+                    default: ''
+                    description: Cause of the phase in one word. See docs/troubleshooting.md#backups
+                    type: string
+                  time:
+                    description: Time of the state that the backup contains.
+                    nullable: true
+                    type: string
+                type: object
               formatLevel:
                 description: Version of the store's data format. It increases when all members support a higher level. After that, members can no longer run older releases.
                 format: int32
@@ -884,6 +1297,7 @@ spec:
                   Current activity of the operator.
 
                   - Creating: the store does not exist yet.
+                  - Restoring: the store waits for its data from a backup. See restore.
                   - Running: there is nothing to do.
                   - Scaling: members are joining or leaving.
                   - Moving: replicas are being copied to other members.
@@ -918,6 +1332,7 @@ spec:
                       - 'MemberSilent': a member does not respond yet.
                       - 'VolumesUnidentified': members have not yet reported which store their volumes belong to.
                       - 'MovesUnderWay': replicas are being copied.
+                      - 'FinalBackup': the deletion waits for the backup of spec.finalBackup.
                       - 'MemberNotReady': another member is not ready.
                       - 'MemberBehind': another member has no contact with its peers, or has an outdated member list.
 
@@ -970,6 +1385,41 @@ spec:
                 description: Number of members.
                 format: int32
                 type: integer
+              restore:
+                description: Progress of spec.restore. Absent if the store was created without it.
+                nullable: true
+                properties:
+                  backupName:
+                    description: Name of the backup in its location.
+                    nullable: true
+                    type: string
+                  bytes:
+                    description: Size of the keys and values in bytes.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  keys:
+                    description: Number of keys in the backup.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  message:
+                    default: ''
+                    description: Explanation of the phase, and what to do.
+                    type: string
+                  phase:
+                    default: ''
+                    description: Pending, Running, Failed (the operator retries), Completed or Skipped.
+                    type: string
+                  reason:
+                    default: ''
+                    description: Cause of the phase in one word. See docs/troubleshooting.md#backups
+                    type: string
+                  time:
+                    description: Time of the state that the backup contains.
+                    nullable: true
+                    type: string
+                type: object
               ring:
                 default: ''
                 description: 'Whether all moves have finished: Balanced, Moving or Unknown.'
@@ -1076,6 +1526,8 @@ spec:
         x-kubernetes-validations:
         - message: storage.size can't shrink below status.volumeSize, because the volumes already have that size
           rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(self.status) || !has(self.status.volumeSize) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0
+        - message: 'restore can''t be removed before it has finished, because the store may have only a part of the keys: correct it, or delete the StorageCluster'
+          rule: '!has(oldSelf.spec.restore) || has(self.spec.restore) || (has(self.status) && has(self.status.restore) && has(self.status.restore.phase) && self.status.restore.phase in [''Completed'', ''Skipped''])'
         - message: metadata.name must have at most 40 characters, because it is the prefix of member names
           rule: self.metadata.name.size() <= 40
         - message: metadata.name must not end in -members, because it could conflict with a Service of another StorageCluster

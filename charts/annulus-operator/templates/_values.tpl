@@ -94,6 +94,7 @@ metrics:
   alerts:
     enabled: false
     certificateExpiryHours: 336
+    backupDelayHours: 2
     runbookUrl: ""
     labels: {}
 {{- end -}}

@@ -13,6 +13,9 @@ rules:
 - apiGroups: [annulus.dev]
   resources: [storageclusters, storageclusters/status, storageclusters/scale, storageaccesses, storageaccesses/status]
   verbs: [get, list, watch]
+- apiGroups: [annulus.dev]
+  resources: [storagebackups, storagebackups/status, storagebackupschedules, storagebackupschedules/status]
+  verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -24,7 +27,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [annulus.dev]
-  resources: [storageclusters, storageaccesses]
+  resources: [storageclusters, storageaccesses, storagebackups, storagebackupschedules]
   verbs: [create, update, patch, delete, deletecollection]
 - apiGroups: [annulus.dev]
   resources: [storageclusters/scale]

@@ -46,7 +46,7 @@ spec:
         summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has been degraded for 15 minutes" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusDegraded" "A member is not ready, and the operator has not been able to repair or replace it. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     - alert: AnnulusNeedsHelp
-      expr: max by (namespace, cluster, gate) (annulus_operator_cluster_waits{gate=~"StoreLost|StoreUnreachable|SeveralStores|MassFailure|ForeignVolume|DiskSpace|VolumeNotBound|DrainRefused|StoreRefuses|HeldByOthers|NodeDown"}) == 1
+      expr: max by (namespace, cluster, gate) (annulus_operator_cluster_waits{gate=~"StoreLost|StoreUnreachable|SeveralStores|MassFailure|ForeignVolume|DiskSpace|VolumeNotBound|DrainRefused|StoreRefuses|HeldByOthers|NodeDown|FinalBackup"}) == 1
       for: 10m
       labels:
         severity: warning
@@ -109,6 +109,22 @@ spec:
       annotations:
         summary: {{ "Security settings of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} are not in effect" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusSecurityNotReady" "A part of spec.security, spec.tls or spec.access has not taken effect for 30 minutes. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause and what to do.") | nindent 8 }}
+    - alert: AnnulusBackupTooOld
+      expr: time() - max by (namespace, cluster, schedule) (annulus_operator_backup_due_timestamp_seconds) > {{ int .Values.metrics.alerts.backupDelayHours }} * 3600
+      for: 5m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "A backup of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} is {{ $value | humanizeDuration }} late" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusBackupTooOld" "No backup has succeeded since a scheduled time, or the schedule has never had one. Run `kubectl annulus backups {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
+    - alert: AnnulusArchivingDown
+      expr: max by (namespace, cluster, schedule) (annulus_operator_backup_archiving) == 0
+      for: 10m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "Changes of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} are not being archived" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusArchivingDown" "A restore would lack the changes of at least the last 10 minutes. Run `kubectl describe storagebackupschedule {{ $labels.schedule }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     # The rules below also work without an operator. They need kube-state-metrics.
     - alert: AnnulusOperatorMissing
       expr: absent(up{job={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} == 1) and on () absent(kube_deployment_status_replicas_available{deployment={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} > 0)

@@ -26,6 +26,7 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use crate::backups;
 use crate::caches::Caches;
 use crate::inject::sidecars;
 use crate::model::{Cluster, Leftovers, Member, Observed, Store};
@@ -72,6 +73,12 @@ pub async fn observe(
     let (pods, volumes) = found(client, caches, &cluster, freshness).await?;
     let known = resource.status.as_ref().and_then(|status| status.cluster_id.as_ref()?.parse().ok());
     identity::resolve(&mut cluster, known, &volumes);
+    if !backups::awaits_restore(resource) || cluster.leftovers != Leftovers::None || cluster.continues_earlier_store() {
+        cluster.spec.restore = None;
+    }
+    if !backups::awaits_final_backup(resource) {
+        cluster.spec.final_backup = None;
+    }
     let kubernetes::Found { mut members, taken, strays } =
         kubernetes::members(&cluster, caches, &pods, &volumes, defaults.now_s());
     cluster.image = image(&cluster, resource, defaults, &members, &pods, &volumes);

@@ -10,6 +10,8 @@ pub enum Gate {
     Paused,
     /// The cluster must not be deleted.
     DeletionProtected,
+    /// The deletion waits for a backup.
+    FinalBackup,
     /// Pods or claims are terminating.
     PodsStopping,
     /// A pod does not exist yet or cannot start.
@@ -67,9 +69,10 @@ pub enum Passes {
 
 impl Gate {
     /// Every gate, for tests and documentation.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Paused,
         Self::DeletionProtected,
+        Self::FinalBackup,
         Self::PodsStopping,
         Self::PodNotReady,
         Self::VolumeNotBound,
@@ -97,6 +100,7 @@ impl Gate {
         match self {
             Self::Paused => ("Paused", Passes::WithHelp),
             Self::DeletionProtected => ("DeletionProtected", Passes::WithHelp),
+            Self::FinalBackup => ("FinalBackup", Passes::ByItself),
             Self::PodsStopping => ("PodsStopping", Passes::Soon),
             Self::PodNotReady => ("PodNotReady", Passes::ByItself),
             Self::VolumeNotBound => ("VolumeNotBound", Passes::WithHelp),

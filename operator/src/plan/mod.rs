@@ -265,7 +265,9 @@ pub fn plan(observed: &Observed) -> Plan {
     let strays = observed.strays.iter();
     let strays = strays.map(|(name, uid)| Action::ClearPod { member: name.clone(), uid: uid.clone() });
     plan.actions.splice(0..0, marks(observed).into_iter().chain(strays));
-    if cluster.deleting && plan.step.is_none() && plan.wait.is_none() {
+    if cluster.deleting && !cluster.spec.deletion_protection {
+        plan.wait = Some(final_backup(plan.wait.take()));
+    } else if cluster.deleting && plan.step.is_none() && plan.wait.is_none() {
         plan.wait = Some(protected());
     }
     plan
@@ -292,6 +294,16 @@ pub fn without(observed: &mut Observed, refused: &Step, reason: &str, message: &
 fn protected() -> Wait {
     let message = "the StorageCluster was deleted, but spec.deletionProtection is true: the store keeps running. To delete it, set that to false";
     Wait::new(Gate::DeletionProtected, None, message)
+}
+
+/// Reports a deletion that waits for its backup. It includes another gate, which may be the cause of the wait.
+fn final_backup(other: Option<Wait>) -> Wait {
+    let other = other.map(|wait| format!(". Also: {}", wait.message)).unwrap_or_default();
+    let message = format!(
+        "the store keeps running until its final backup is complete; see status.finalBackup. To delete it without a \
+         backup, remove spec.finalBackup{other}"
+    );
+    Wait::new(Gate::FinalBackup, None, message)
 }
 
 /// Restores missing labels and annotations, which Services and watches need to find an object.

@@ -32,6 +32,9 @@ pub(super) fn plan(observed: &Observed) -> Plan {
     }
     let is_unlabelled = |volume: &Volume| !volume.is_retained && !volume.is_deleting;
     let kept = observed.members.iter().filter(|(_, member)| member.volume.as_ref().is_some_and(is_unlabelled));
-    let actions = kept.map(|(name, _)| Action::RetainVolume { member: name.clone() }).collect();
+    // A later StorageCluster must not continue a store that has only a part of a backup.
+    let is_partial = observed.cluster.spec.restore.is_some();
+    let keep = |member| if is_partial { Action::RetireVolume { member } } else { Action::RetainVolume { member } };
+    let actions = kept.map(|(name, _)| keep(name.clone())).collect();
     Plan { actions, step: Some(Step::Finish), ..Plan::default() }
 }

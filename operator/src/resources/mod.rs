@@ -54,6 +54,8 @@ pub mod field_managers {
     pub const STATUS: &str = "annulus-operator/status";
     /// Certificates, CA bundles, the admin ServiceAccount, and `status.security`.
     pub const SECURITY: &str = "annulus-operator/security";
+    /// Jobs, the status of backups and schedules, `status.restore` and `status.finalBackup`.
+    pub const BACKUPS: &str = "annulus-operator/backups";
     /// The finalizer on a cluster.
     pub const FINALIZER: &str = "annulus-operator/finalizer";
 }

@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Facts, owned};
+use crate::backups;
 
 /// The inputs of the policy that are not in the spec.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +31,9 @@ pub enum Isolation {
     WithAllClients,
 }
 
-/// Allows the peer port only to members, and the admin port also to the operator. `None`: the store must have no policy.
+/// Allows the peer port only to members, and the admin port also to the operator and to backup Jobs.
+///
+/// `None`: the store must have no policy.
 pub fn network_policy(facts: &Facts) -> Option<NetworkPolicy> {
     let pods = |selector| NetworkPolicyPeer { pod_selector: Some(selector), ..NetworkPolicyPeer::default() };
     let operator = NetworkPolicyPeer {
@@ -39,8 +42,9 @@ pub fn network_policy(facts: &Facts) -> Option<NetworkPolicy> {
     };
     let members = rule(Some(vec![pods(facts.label_selector())]), &["client", "admin", "peer"]);
     let operator = rule(Some(vec![operator]), &["client", "admin"]);
+    let jobs = LabelSelector { match_labels: Some(backups::pod_selector(&facts.name)), match_expressions: None };
     // The lists differ in their order, because `is_within` does not notice that only `from` was removed.
-    let ingress = if facts.spec.network_policy.enabled {
+    let mut ingress = if facts.spec.network_policy.enabled {
         let listed = facts.spec.access.namespaces.iter().map(|name| namespace(name));
         let clients = [pods(LabelSelector::default())].into_iter().chain(listed).collect();
         vec![members, rule(Some(clients), &["client"]), operator]
@@ -51,6 +55,7 @@ pub fn network_policy(facts: &Facts) -> Option<NetworkPolicy> {
             Isolation::WithAllClients => vec![members, operator, rule(None, &["client"])],
         }
     };
+    ingress.push(rule(Some(vec![pods(jobs)]), &["admin"]));
     Some(NetworkPolicy {
         metadata: facts.metadata(facts.name.clone()),
         spec: Some(NetworkPolicySpec {

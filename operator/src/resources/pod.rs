@@ -85,7 +85,10 @@ pub(super) fn is_reserved_variable(name: &str) -> bool {
 }
 
 /// Merges the user's labels or annotations with ours. Ours win, because selectors and the planner depend on them.
-fn merge_with_ours(given: &BTreeMap<String, String>, ours: BTreeMap<String, String>) -> BTreeMap<String, String> {
+pub(crate) fn merge_with_ours(
+    given: &BTreeMap<String, String>,
+    ours: BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
     let given = given.iter().filter(|(key, _)| !key.starts_with(RESERVED_DOMAIN));
     let mut all: BTreeMap<String, String> = given.map(|(key, value)| (key.clone(), value.clone())).collect();
     all.extend(ours);
@@ -145,7 +148,9 @@ fn environment(facts: &Facts, member: &MemberName) -> Vec<EnvVar> {
         ("ANNULUS_ON_DAMAGE", "quarantine".to_owned()),
         ("ANNULUS_LOG_FORMAT", "json".to_owned()),
     ];
-    let given = facts.spec.settings.variables().chain(security_variables(facts));
+    // The variable has no effect after the restore, so it is not part of the template digest.
+    let restore = facts.spec.restore.as_ref().map(|_| ("ANNULUS_AWAIT_RESTORE", "true".to_owned()));
+    let given = facts.spec.settings.variables().chain(security_variables(facts)).chain(restore);
     let ours = about.into_iter().chain(given).map(|(name, value)| EnvVar {
         name: name.to_owned(),
         value: Some(value),
@@ -232,7 +237,7 @@ fn probe(path: &str, period_seconds: i32, timeout_seconds: i32, failure_threshol
     }
 }
 
-fn pod_security() -> PodSecurityContext {
+pub(crate) fn pod_security() -> PodSecurityContext {
     PodSecurityContext {
         run_as_non_root: Some(true),
         run_as_user: Some(USER),
@@ -245,7 +250,7 @@ fn pod_security() -> PodSecurityContext {
     }
 }
 
-fn container_security() -> SecurityContext {
+pub(crate) fn container_security() -> SecurityContext {
     SecurityContext {
         allow_privilege_escalation: Some(false),
         read_only_root_filesystem: Some(true),

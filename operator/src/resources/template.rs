@@ -57,6 +57,8 @@ fn fields(spec: &StorageClusterSpec) -> Map<String, Value> {
         volume_retention: _,
         replacement: _,
         network_policy: _,
+        restore: _,
+        final_backup: _,
         deletion_protection: _,
         paused: _,
     } = &spec;

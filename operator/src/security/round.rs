@@ -23,6 +23,7 @@ use super::settings::{self, Settings};
 use super::state::{Memory, SecretsRead};
 use super::tokens::Tokens;
 use super::{authority, bundles, report};
+use crate::backups;
 use crate::caches::Caches;
 use crate::events;
 use crate::queue::{Key, Outcome};
@@ -44,8 +45,8 @@ const RETRY_INTERVAL_S: u64 = 5;
 /// Returns whether the operator manages certificates for this store. The finalizer guarantees that [`remove`] runs on
 /// deletion.
 pub fn is_managed(resource: &StorageCluster) -> bool {
-    let keeps_running =
-        resource.metadata.deletion_timestamp.is_none() || resource.spec.paused || resource.spec.deletion_protection;
+    let waits = resource.spec.paused || resource.spec.deletion_protection || backups::awaits_final_backup(resource);
+    let keeps_running = resource.metadata.deletion_timestamp.is_none() || waits;
     keeps_running && resource.finalizers().iter().any(|it| it == FINALIZER)
 }
 

@@ -29,6 +29,8 @@ impl Cluster {
             clusters: self.cached(namespace, |_| true),
             accesses: self.cached(None, |_| true),
             access_troubles: Troubles::default(),
+            backups: self.cached(namespace, |_| true),
+            schedules: self.cached(namespace, |_| true),
             config_maps: self.cached(None, is_managed),
             service_accounts: self.cached(namespace, is_managed),
             sidecars: cache(marks),

@@ -45,7 +45,7 @@ const fn custom(resource: Resource) -> Resource {
     resource
 }
 
-static RESOURCES: [Resource; 18] = [
+static RESOURCES: [Resource; 21] = [
     with_status(plain("", "v1", "nodes", "Node", false)),
     with_status(plain("", "v1", "namespaces", "Namespace", false)),
     with_status(plain("", "v1", "pods", "Pod", true)),
@@ -70,6 +70,9 @@ static RESOURCES: [Resource; 18] = [
     custom(plain("annulus.dev", "v1alpha1", "storageclusters", "StorageCluster", true)),
     custom(plain("annulus.dev", "v1alpha1", "storageaccesses", "StorageAccess", true)),
     custom(plain("cert-manager.io", "v1", "certificates", "Certificate", true)),
+    custom(plain("annulus.dev", "v1alpha1", "storagebackups", "StorageBackup", true)),
+    custom(plain("annulus.dev", "v1alpha1", "storagebackupschedules", "StorageBackupSchedule", true)),
+    with_generation(with_status(plain("batch", "v1", "jobs", "Job", true))),
 ];
 
 /// One of the server's resources.

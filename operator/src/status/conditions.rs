@@ -3,6 +3,7 @@
 use annulus_access::Clients;
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
+use annulus_crds::backup::phases;
 use annulus_crds::storage_cluster::MemberStatus;
 use annulus_crds::{StorageClusterStatus, security};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -57,7 +58,22 @@ pub(super) fn conditions(
         security_ready(observed, before),
     ];
     let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
-    findings.into_iter().map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
+    let findings = findings.into_iter().chain(restored(before));
+    findings.map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
+}
+
+fn restored(before: &StorageClusterStatus) -> Option<Finding> {
+    let restore = before.restore.as_ref()?;
+    Some(Finding::new("Restored", restore.phase == phases::COMPLETED, &restore.reason, &restore.message))
+}
+
+/// Explains why a store that waits for its restore rejects clients. Only a restore that needs help raises an alert.
+fn unrestored(before: &StorageClusterStatus) -> (bool, &'static str, String) {
+    let restore = before.restore.as_ref();
+    match restore.filter(|it| !matches!(&*it.reason, "ClusterNotReady" | "PodStarting" | "Running")) {
+        Some(restore) => (false, "RestoreFailed", restore.message.clone()),
+        None => (false, "Restoring", "the store rejects clients until it is restored; see status.restore".to_owned()),
+    }
 }
 
 fn condition(finding: Finding, generation: i64, now: &Time, before: &StorageClusterStatus) -> Condition {
@@ -130,6 +146,8 @@ fn available(observed: &Observed, view: Option<&StoreView>, lost: usize, before:
             } else if observed.is_service_silent {
                 let message = format!("the Service {} does not accept connections yet", observed.cluster.name);
                 (false, "ServiceNotReady", message)
+            } else if observed.cluster.spec.restore.is_some() {
+                unrestored(before)
             } else {
                 (true, "Serving", "every partition has a quorum".to_owned())
             }

@@ -57,6 +57,8 @@ pub fn status(
         plan: plan_status(plan, store, failure),
         sidecars: sidecars::status(&observed.sidecars, observed.missing_sidecars, sidecars::VERSION),
         security: before.security.clone(),
+        restore: before.restore.clone(),
+        final_backup: before.final_backup.clone(),
         conditions: Vec::new(),
     };
     status.conditions = conditions::conditions(observed, plan, problems, failure, &status, before);
@@ -117,7 +119,9 @@ fn phase(
         .members
         .values()
         .any(|member| member.pod.as_ref().is_some_and(|pod| pod.template != observed.cluster.template));
-    if !plan.replacing.is_empty() {
+    if observed.cluster.spec.restore.is_some() {
+        "Restoring"
+    } else if !plan.replacing.is_empty() {
         "Replacing"
     } else if stay != wanted || i64::from(view.replication_factor()) != i64::from(spec_factor) {
         "Scaling"

@@ -132,7 +132,10 @@ async fn the_network_policy_never_opens_a_client_port_that_the_user_has_closed()
     let client_sources = async |scene: &mut Scene| {
         scene.round().await;
         let rules = scene.cluster.get::<NetworkPolicy>(NAMESPACE, NAME).unwrap().spec.unwrap().ingress.unwrap();
-        rules.into_iter().find(|rule| rule.ports.as_ref().unwrap().len() == 1).map(|rule| json!(rule.from))
+        rules
+            .into_iter()
+            .find(|rule| json!(rule.ports) == json!([{"port": "client", "protocol": "TCP"}]))
+            .map(|rule| json!(rule.from))
     };
     scene.change(json!({"networkPolicy": {"enabled": true}}));
     let listed =

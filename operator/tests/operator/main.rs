@@ -7,6 +7,7 @@
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
 //!  access, certificates, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
+//!  backups, restoring ─▶ backup_jobs ─▶ scene   the backup rounds
 //!  transport                            requests to members over sockets
 //!  settings                             the command line and its variables
 //! ```
@@ -15,6 +16,8 @@
 
 mod access;
 mod adopting;
+mod backup_jobs;
+mod backups;
 mod certificates;
 mod injecting;
 mod member_security;
@@ -22,6 +25,7 @@ mod nodes;
 mod objects;
 mod planner;
 mod reconciler;
+mod restoring;
 mod scene;
 mod settings;
 mod store;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use annulus_crds::security::SecurityStatus;
 use annulus_crds::{StorageCluster, StorageClusterStatus};
+use annulus_operator::backups;
 use annulus_operator::caches::Caches;
 use annulus_operator::metrics::Metrics;
 use annulus_operator::observe::Defaults;
@@ -33,6 +34,9 @@ pub struct Scene {
     pub lag: usize,
     /// `None`: the operator runs no security rounds, as an older release.
     pub security: Option<Arc<security::State>>,
+    /// Whether each round has a new operator that crashes after its first write.
+    pub crashes: bool,
+    pub metrics: Arc<Metrics>,
     past: Vec<Caches>,
     /// The resource as it was first created.
     pub created: StorageCluster,
@@ -49,7 +53,18 @@ impl Scene {
         cluster.create::<StorageCluster>(&created).unwrap();
         let nodes = Nodes::new(&cluster);
         let session = cluster.session();
-        Self { cluster, nodes, session, fence: 1, lag: 0, security: None, past: Vec::new(), created }
+        Self {
+            cluster,
+            nodes,
+            session,
+            fence: 1,
+            lag: 0,
+            security: None,
+            crashes: false,
+            metrics: Arc::default(),
+            past: Vec::new(),
+            created,
+        }
     }
 
     /// A scene with security rounds.
@@ -180,7 +195,11 @@ impl Scene {
         self.cluster.step();
         self.nodes.round();
         let caches = self.caches();
-        let resource = caches.clusters.state().first().cloned()?;
+        let resource = caches.clusters.state().first().cloned();
+        if self.crashes {
+            self.session = self.cluster.session();
+            self.session.cut_after(1);
+        }
         let client = self.session.client();
         let clock = self.cluster.clone();
         let context = Context {
@@ -196,8 +215,10 @@ impl Scene {
             },
             fence: self.fence,
             security: self.security.clone().unwrap_or_default(),
-            metrics: Arc::new(Metrics::default()),
+            metrics: Arc::clone(&self.metrics),
         };
+        backups::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;
+        let resource = resource?;
         if let Some(state) = &self.security {
             state.set_signer(discovery::read(&context.client).await);
             security::reconcile(&context, &(NAMESPACE.to_owned(), NAME.to_owned())).await;

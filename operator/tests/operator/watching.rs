@@ -273,6 +273,31 @@ async fn rules_change_within_two_seconds_while_a_member_does_not_respond() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_operator_without_the_backup_resources_creates_a_store() {
+    let scene = Scene::new(1);
+    scene.cluster.inject(Rule::new(Fault::Missing).of::<annulus_crds::StorageBackup>());
+    scene.cluster.inject(Rule::new(Fault::forbidden()).of::<annulus_crds::StorageBackupSchedule>());
+    scene.operated(scene.settle("without the CRDs")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_schedule_gets_its_first_job() {
+    let scene = Scene::new(1);
+    let spec =
+        json!({"cluster": NAME, "destination": {"url": "s3://b"}, "schedule": "@daily", "retention": {"count": 1}});
+    let body = async {
+        scene.settle("at first").await;
+        let schedule = annulus_crds::StorageBackupSchedule::new("daily", serde_json::from_value(spec).unwrap());
+        scene.cluster.create(&schedule).unwrap();
+        for _ in 0..10 {
+            scene.second().await;
+        }
+        assert_eq!(scene.cluster.names::<k8s_openapi::api::batch::v1::Job>(NAMESPACE).len(), 1);
+    };
+    scene.operated(body).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_operator_that_cannot_list_rules_keeps_them_and_scales_the_store() {
     let scene = Scene::new(1);
     scene.change(&json!({"security": {"clients": "Authenticated"}}));

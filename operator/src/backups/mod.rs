@@ -1,0 +1,39 @@
+//! Runs the backups, the schedules, the restore and the final backup of each store.
+//!
+//! ```text
+//!  schedule ─▶ StorageBackup ◀─ cluster: final backup
+//!     │             │              │
+//!     │           backup           │            planners: pure
+//!     ▼             ▼              ▼
+//!  archive    create, delete    restore         Jobs that run `annulus backup`
+//! ```
+//!
+//! These rounds have their own queue. One round handles all resources that name one store, which does not have to exist.
+//!
+//! # Invariants
+//!
+//! - The operator never accesses the storage of backups. Only the Jobs do.
+//! - The result of a Job is in a status before the Job is deleted.
+//! - The data of a complete backup is deleted only if its `deletionPolicy` is `Delete`.
+//! - A store without backups causes no requests, and neither does a finished backup.
+//!
+//! # Why Jobs have a token and no certificate
+//!
+//! The members' certificate would also open the peer port. A ServiceAccount token has only the right `admin`, and expires.
+
+mod backup;
+mod cluster;
+mod cron;
+mod job;
+pub mod metrics;
+mod outcome;
+mod report;
+mod requests;
+mod retention;
+mod round;
+mod schedule;
+mod store;
+
+pub use cluster::{awaits_final_backup, awaits_restore};
+pub use job::pod_selector;
+pub use round::reconcile;

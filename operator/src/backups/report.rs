@@ -1,0 +1,76 @@
+//! Reasons, conditions, times and sizes in the status of backups.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
+
+/// Time until a failed restore, final backup or deletion of data starts again.
+pub(super) const RETRY_AFTER_S: i64 = 60;
+
+/// The reason of a condition, and its explanation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Cause {
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+}
+
+impl Cause {
+    pub(super) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into() }
+    }
+}
+
+pub(super) fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
+    conditions.iter().find(|condition| condition.type_ == kind)
+}
+
+/// Adds or updates a condition. Its time changes only with its status.
+pub(super) fn set(conditions: &mut Vec<Condition>, kind: &str, holds: bool, cause: &Cause, now_s: i64) {
+    let status = if holds { "True" } else { "False" };
+    let since = find(conditions, kind).filter(|it| it.status == status).map(|it| it.last_transition_time.clone());
+    let condition = Condition {
+        type_: kind.to_owned(),
+        status: status.to_owned(),
+        reason: cause.reason.to_owned(),
+        message: cause.message.clone(),
+        observed_generation: None,
+        last_transition_time: since.unwrap_or_else(|| Time(timestamp(now_s))),
+    };
+    match conditions.iter_mut().find(|known| known.type_ == kind) {
+        Some(known) => *known = condition,
+        None => conditions.push(condition),
+    }
+}
+
+pub(super) fn timestamp(time_s: i64) -> Timestamp {
+    Timestamp::from_second(time_s).unwrap_or_default()
+}
+
+/// Formats Unix time as RFC 3339.
+pub(super) fn time(time_s: i64) -> String {
+    timestamp(time_s).to_string()
+}
+
+/// Parses RFC 3339 to Unix time.
+pub(super) fn seconds(text: Option<&str>) -> Option<i64> {
+    text?.parse().ok().map(Timestamp::as_second)
+}
+
+/// Formats a size, such as `1.5 GiB`.
+pub(super) fn size(bytes: i64) -> String {
+    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
+    let Some((unit, shift)) = units.into_iter().find(|(_, shift)| bytes >> shift > 0) else {
+        return format!("{bytes} B");
+    };
+    let tenths = bytes.saturating_mul(10) >> shift;
+    format!("{}.{} {unit}", tenths / 10, tenths % 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_has_the_largest_unit_that_fits() {
+        assert_eq!([0, 1023, 1536, 5 << 30].map(size), ["0 B", "1023 B", "1.5 KiB", "5.0 GiB"]);
+    }
+}

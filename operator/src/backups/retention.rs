@@ -1,0 +1,103 @@
+//! Chooses the backups of a schedule that have expired. Pure.
+//!
+//! # Why each store id is counted separately
+//!
+//! A store that was deleted and created again can be empty. Its backups must not displace those of the earlier store.
+
+use std::collections::BTreeMap;
+
+use annulus_crds::storage_backup_schedule::Retention;
+use annulus_crds::{StorageBackup, StorageBackupStatus};
+
+use super::backup::is_deleting;
+use super::report::seconds;
+
+/// Number of failed backups that are kept until a backup succeeds.
+const MAX_FAILED: usize = 3;
+
+/// Parses `maxAge`. An invalid value is no limit.
+fn max_age_s(retention: &Retention) -> Option<i64> {
+    let text = retention.max_age.as_deref()?;
+    let (number, unit_s) = text.strip_suffix('h').zip(Some(3600)).or(text.strip_suffix('d').zip(Some(86_400)))?;
+    number.parse::<i64>().ok().filter(|number| *number > 0)?.checked_mul(unit_s)
+}
+
+/// Returns the time of a complete backup's content, or the time of a failure.
+pub(super) fn time_s(status: &StorageBackupStatus) -> Option<i64> {
+    seconds(status.time.as_deref()).or_else(|| seconds(status.finished_at.as_deref()))
+}
+
+/// Returns the expired backups, the oldest first.
+pub(super) fn expired<'a>(retention: &Retention, backups: &[&'a StorageBackup], now_s: i64) -> Vec<&'a StorageBackup> {
+    let remaining = backups.iter().filter(|backup| !is_deleting(backup));
+    let mut finished: Vec<_> = remaining
+        .filter_map(|backup| backup.status.as_ref().and_then(|status| Some((time_s(status)?, status, *backup))))
+        .collect();
+    finished.sort_by_key(|(time_s, _, backup)| std::cmp::Reverse((*time_s, &backup.metadata.name)));
+    let max_count = retention.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
+    let (mut complete, mut failed, mut expired) = (BTreeMap::new(), 0, Vec::new());
+    for (time_s, status, backup) in finished {
+        let is_expired = if status.is_complete() {
+            let count: &mut usize = complete.entry(&status.cluster_id).or_default();
+            *count += 1;
+            *count > 1 && (*count > max_count || max_age_s(retention).is_some_and(|max_s| now_s - time_s > max_s))
+        } else {
+            failed += 1;
+            failed > MAX_FAILED || !complete.is_empty()
+        };
+        if is_expired {
+            expired.push(backup);
+        }
+    }
+    expired.reverse();
+    expired
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::ResourceExt;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::backups::report::time;
+
+    /// Each letter is the backup of one day, and names its store. `-` is a failed backup. Returns the expired days.
+    fn expired_days(retention: Value, history: &str) -> String {
+        let backup = |(day, store): (i64, char)| {
+            let complete = json!({
+                "type": "Complete", "status": if store == '-' { "False" } else { "True" },
+                "reason": "", "message": "", "lastTransitionTime": time(0),
+            });
+            let status = json!({"finishedAt": time(day * 86_400), "clusterId": store, "conditions": [complete]});
+            let status = Some(serde_json::from_value(status).unwrap());
+            StorageBackup { status, ..StorageBackup::new(&day.to_string(), Default::default()) }
+        };
+        let backups: Vec<StorageBackup> = (0..).zip(history.chars()).map(backup).collect();
+        let now_s = i64::try_from(backups.len()).unwrap() * 86_400;
+        let expired = expired(&serde_json::from_value(retention).unwrap(), &Vec::from_iter(&backups), now_s);
+        expired.iter().map(|backup| backup.name_any()).collect()
+    }
+
+    #[test]
+    fn a_backup_expires_by_number_or_by_age() {
+        assert_eq!(expired_days(json!({"count": 3}), "aaaaa"), "01");
+        assert_eq!(expired_days(json!({"count": 3, "maxAge": "2d"}), "aaaaa"), "012");
+        assert_eq!(expired_days(json!({"count": 5, "maxAge": "120h"}), "aaaaa"), "");
+    }
+
+    #[test]
+    fn the_newest_complete_backup_of_each_store_never_expires() {
+        assert_eq!(expired_days(json!({"maxAge": "1h"}), "aabb-"), "02");
+    }
+
+    #[test]
+    fn backups_of_a_new_store_do_not_displace_those_of_the_earlier_one() {
+        assert_eq!(expired_days(json!({"count": 2}), "aabbbb"), "23");
+    }
+
+    #[test]
+    fn failed_backups_expire_after_a_success_or_three_more_failures() {
+        assert_eq!(expired_days(json!({"count": 1}), "-a-"), "0");
+        assert_eq!(expired_days(json!({"count": 1}), "a----"), "1");
+    }
+}

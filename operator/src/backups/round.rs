@@ -1,0 +1,301 @@
+//! One round for all backup resources of a store: observe, plan, write the status, and change the Jobs. A failure of one
+//! resource does not stop the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_crds::backup::{Progress, SCHEDULE_LABEL, phases};
+use annulus_crds::storage_cluster::PodTemplate;
+use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageCluster};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt;
+use kube::runtime::events::EventType;
+use kube::runtime::reflector::ObjectRef;
+use serde_json::json;
+
+use super::job::Task;
+use super::metrics::Sample;
+use super::outcome::{Run, Step};
+use super::report::{self, Cause};
+use super::requests::{Object, Requests, rejected};
+use super::store::Store;
+use super::{backup, cluster, schedule};
+use crate::events;
+use crate::queue::{Key, Outcome};
+use crate::reconcile::{Context, chain};
+
+/// Time until the next round while a Job exists or is needed. Jobs and Secrets are polled.
+const BUSY: Duration = Duration::from_secs(2);
+/// Replaces [`BUSY`] while the user has to act.
+const WAITING: Duration = Duration::from_secs(10);
+const QUIET: Duration = Duration::from_secs(60);
+/// Reasons that need no event.
+const USUAL: [&str; 7] =
+    ["PodStarting", "Running", "Removing", "ClusterNotReady", "ArchiveBehind", "Scheduled", "Suspended"];
+
+/// The time until a resource needs its next round. `None`: only after a change.
+type Again = kube::Result<Option<Duration>>;
+
+/// Runs one round. The store does not have to exist.
+pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
+    let ((namespace, name), caches) = (key, &context.caches);
+    if !caches.clusters.is_complete() {
+        return Outcome::Again(BUSY);
+    }
+    let resource = caches.clusters.get(&ObjectRef::new(name).within(namespace));
+    let (mut backups, mut schedules) = (caches.backups.state(), caches.schedules.state());
+    backups.retain(|it| it.metadata.namespace.as_ref() == Some(namespace) && it.spec.cluster == *name);
+    schedules.retain(|it| it.metadata.namespace.as_ref() == Some(namespace) && it.spec.cluster == *name);
+    let round = Round {
+        requests: Requests { context, namespace },
+        store: Store::with_data(name, resource.as_deref()),
+        now_s: (context.defaults.clock)().as_second(),
+    };
+    let (mut results, mut samples) = (Vec::new(), Vec::new());
+    for backup in backups.iter().filter(|backup| !backup::is_settled(backup)) {
+        results.push(round.backup(backup).await);
+    }
+    if let Some(resource) = &resource {
+        results.push(round.cluster(resource).await);
+    }
+    for schedule in schedules.iter().filter(|schedule| schedule.metadata.deletion_timestamp.is_none()) {
+        // Without the complete list, backups could overlap.
+        let is_known = caches.backups.is_complete();
+        results.push(if is_known { round.schedule(schedule, &backups, &mut samples).await } else { Ok(Some(BUSY)) });
+    }
+    context.metrics.backups().record(key, &samples);
+    let (mut delays, mut has_failed) = (Vec::new(), false);
+    for result in results {
+        match result {
+            Ok(delay) => delays.extend(delay),
+            Err(kube::Error::Api(status)) if status.is_conflict() => delays.push(BUSY),
+            Err(error) => {
+                tracing::warn!(namespace, cluster = name, error = chain(&error), "a backup round failed; retrying");
+                has_failed = true;
+            }
+        }
+    }
+    if has_failed { Outcome::Failed } else { delays.into_iter().min().map_or(Outcome::Gone, Outcome::Again) }
+}
+
+struct Round<'a> {
+    requests: Requests<'a>,
+    /// The store, or the reason why it can't be backed up.
+    store: Result<Store, Cause>,
+    now_s: i64,
+}
+
+impl Round<'_> {
+    async fn backup(&self, cached: &StorageBackup) -> Again {
+        let requests = self.requests;
+        let Some(mut resource) = requests.refresh(cached).await? else { return Ok(None) };
+        let before = resource.status.clone().unwrap_or_default();
+        let task = backup::next_task(&resource);
+        let store = match (task, &self.store) {
+            (Some(Task::Delete), Err(_)) => Ok(Store {
+                name: resource.spec.cluster.clone(),
+                image: before.image.clone().unwrap_or_default(),
+                template: PodTemplate { image_pull_secrets: before.image_pull_secrets.clone(), ..Default::default() },
+                ..Store::default()
+            }),
+            (_, store) => store.clone(),
+        };
+        let (location, options) =
+            (&resource.spec.destination, [format!("--name={}", backup::name_in_destination(&resource))]);
+        let work = task.zip(store.as_ref().ok());
+        let wanted = work.map(|(task, store)| task.job(&resource, store, location, &options));
+        let writer = requests.run(&Task::Create.job_name(&resource), wanted.as_ref()).await?;
+        let remover = requests.run(&Task::Delete.job_name(&resource), wanted.as_ref()).await?;
+        let blocker = match work.zip(wanted.as_ref()) {
+            Some(((task, store), job)) if writer.is_none() && remover.is_none() => {
+                requests.blocker(job, location, task.has_token(store).then_some(store)).await
+            }
+            _ => store.clone().err(),
+        };
+        let again = if blocker.is_some() && writer.is_none() { WAITING } else { BUSY };
+        let observed = backup::Observed { store: store.ok(), writer, remover, blocker, now_s: self.now_s };
+        let plan = backup::plan(&resource, &observed);
+        if plan.has_finalizer && !backup::is_deleting(&resource) {
+            resource = requests.set_finalizer(resource, true).await?;
+        }
+        if plan.status != before {
+            resource = requests.write_status(&resource, &plan.status).await?;
+            self.publish_conditions(&resource, &before.conditions, &plan.status.conditions).await;
+        }
+        requests.take(plan.step.as_ref(), wanted.as_ref()).await?;
+        if !plan.has_finalizer {
+            requests.set_finalizer(resource, false).await?;
+        }
+        Ok(Some(again))
+    }
+
+    async fn schedule(
+        &self,
+        resource: &StorageBackupSchedule,
+        backups: &[Arc<StorageBackup>],
+        samples: &mut Vec<Sample>,
+    ) -> Again {
+        let (requests, name, location) = (self.requests, resource.name_any(), &resource.spec.destination);
+        let before = resource.status.clone().unwrap_or_default();
+        let options = schedule::archive_options(resource);
+        let wanted = self.store.as_ref().ok().map(|store| Task::Archive.job(resource, store, location, &options));
+        let archiver = requests.run(&Task::Archive.job_name(resource), wanted.as_ref()).await?;
+        let with_token = self.store.as_ref().ok().filter(|store| store.needs_token);
+        let blocker = match &wanted {
+            None => self.store.clone().err(),
+            Some(job) if resource.spec.continuous && archiver.is_none() => {
+                requests.blocker(job, location, with_token).await
+            }
+            Some(_) => requests.check(location, with_token).await.err(),
+        };
+        let clusters = requests.context.caches.clusters.state();
+        let restoring =
+            clusters.iter().filter(|it| it.namespace() == resource.namespace() && cluster::awaits_restore(it));
+        let observed = schedule::Observed {
+            backups: backups
+                .iter()
+                .map(|it| &**it)
+                .filter(|it| it.labels().get(SCHEDULE_LABEL) == Some(&name))
+                .collect(),
+            in_use: restoring.filter_map(|it| it.spec.restore.as_ref()?.backup.clone()).collect(),
+            has_store: self.store.is_ok(),
+            blocker,
+            archiver,
+            now_s: self.now_s,
+        };
+        let plan = schedule::plan(resource, &observed);
+        let is_archiving = report::find(&plan.status.conditions, schedule::ARCHIVING).map(|it| it.status == "True");
+        let success_s = report::seconds(plan.status.last_success_at.as_deref());
+        samples.push(Sample { schedule: name, success_s, due_s: plan.due_s, is_archiving });
+        if let Some(backup) = &plan.create {
+            requests.create(backup).await?;
+            self.publish(resource, true, "BackupCreated", &format!("created StorageBackup {}", backup.name_any()))
+                .await;
+        }
+        if plan.status != before {
+            requests.write_status(resource, &plan.status).await?;
+            self.publish_conditions(resource, &before.conditions, &plan.status.conditions).await;
+        }
+        requests.take(plan.archiver.as_ref(), wanted.as_ref()).await?;
+        if let Some(backup) = plan.expire {
+            requests.expire(backup).await?;
+            let note = format!("deleting StorageBackup {} and its data", backup.name_any());
+            self.publish(resource, true, "BackupExpired", &note).await;
+        }
+        let is_waiting = !resource.spec.suspend && (observed.blocker.is_some() || is_archiving == Some(false));
+        let delay = if plan.archiver.is_some() {
+            BUSY
+        } else if is_waiting {
+            WAITING
+        } else {
+            QUIET
+        };
+        let next_s = report::seconds(plan.status.next_backup_at.as_deref());
+        Ok(Some(next_s.map_or(delay, |next_s| delay.min(Duration::from_secs(next_s.abs_diff(self.now_s).max(1))))))
+    }
+
+    /// Advances the restore and the final backup.
+    async fn cluster(&self, cached: &StorageCluster) -> Again {
+        let has_work = |it: &StorageCluster| cluster::awaits_restore(it) || cluster::final_backup(it).is_some();
+        if !has_work(cached) {
+            return Ok(None);
+        }
+        let Some(resource) = self.requests.refresh(cached).await?.filter(has_work) else { return Ok(None) };
+        let status = resource.status.clone().unwrap_or_default();
+        if let Some(wanted) = cluster::final_backup(&resource) {
+            let progress = self.final_backup(&wanted).await?;
+            self.write_progress(&resource, "finalBackup", status.final_backup.as_ref(), &progress).await?;
+            return Ok(Some(BUSY));
+        }
+        let (wanted, run, blocker) = self.observe_restore(&resource).await?;
+        let (progress, step) = cluster::plan_restore(&resource, run.as_ref(), blocker, self.now_s);
+        self.write_progress(&resource, "restore", status.restore.as_ref(), &progress).await?;
+        // No later round looks at a finished restore. If this request fails, the Job is deleted with the store.
+        let finished = run.as_ref().filter(|_| progress.is_finished()).and_then(Run::stop);
+        let step: Option<Step> = step.or(finished);
+        self.requests.take(step.as_ref(), wanted.as_ref()).await?;
+        Ok(Some(BUSY))
+    }
+
+    /// Returns the wanted Job, the existing one, and the reason why none can be created.
+    async fn observe_restore(
+        &self,
+        resource: &StorageCluster,
+    ) -> kube::Result<(Option<Job>, Option<Run>, Option<Cause>)> {
+        let restore = resource.spec.restore.clone().unwrap_or_default();
+        let backup = match &restore.backup {
+            Some(name) => self.requests.get::<StorageBackup>(name).await?,
+            None => None,
+        };
+        let inputs = cluster::source(&restore, backup.as_ref())
+            .and_then(|source| Ok((source, cluster::restore_target(resource)?)));
+        let wanted = inputs
+            .as_ref()
+            .ok()
+            .map(|((location, options), store)| Task::Restore.job(resource, store, location, options));
+        let run = self.requests.run(&Task::Restore.job_name(resource), wanted.as_ref()).await?;
+        let blocker = match (&inputs, &wanted) {
+            (Ok(((location, _), store)), Some(job)) if run.is_none() => {
+                self.requests.blocker(job, location, store.needs_token.then_some(store)).await
+            }
+            _ => inputs.err(),
+        };
+        Ok((wanted, run, blocker))
+    }
+
+    async fn final_backup(&self, wanted: &StorageBackup) -> kube::Result<Progress> {
+        let Some(existing) = self.requests.get::<StorageBackup>(&wanted.name_any()).await? else {
+            return Ok(match self.requests.create(wanted).await {
+                Ok(()) => cluster::plan_final_backup(wanted, wanted, self.now_s).0,
+                Err(error) => cluster::rejected_final_backup(rejected("the StorageBackup can't be created", &error)),
+            });
+        };
+        let (progress, restarts) = cluster::plan_final_backup(wanted, &existing, self.now_s);
+        if restarts {
+            self.requests.delete(&existing).await?;
+        }
+        Ok(progress)
+    }
+
+    async fn write_progress(
+        &self,
+        resource: &StorageCluster,
+        field: &str,
+        before: Option<&Progress>,
+        now: &Progress,
+    ) -> kube::Result<()> {
+        if before == Some(now) {
+            return Ok(());
+        }
+        // An apply removes the fields that it omits.
+        let mut status = json!({field: now});
+        if let Some(restore) =
+            resource.status.as_ref().and_then(|it| it.restore.as_ref()).filter(|_| field != "restore")
+        {
+            status["restore"] = json!(restore);
+        }
+        self.requests.write_status(resource, &status).await?;
+        if before.is_none_or(|before| before.reason != now.reason) && !USUAL.contains(&&*now.reason) {
+            let subject = if field == "restore" { "Restore" } else { "FinalBackup" };
+            let reason = format!("{subject}{}", now.phase);
+            self.publish(resource, now.phase == phases::COMPLETED, &reason, &now.message).await;
+        }
+        Ok(())
+    }
+
+    /// Publishes an event for each condition that has a new reason.
+    async fn publish_conditions(&self, resource: &impl Object, before: &[Condition], now: &[Condition]) {
+        for condition in now.iter().filter(|condition| !USUAL.contains(&&*condition.reason)) {
+            if report::find(before, &condition.type_).is_none_or(|known| known.reason != condition.reason) {
+                self.publish(resource, condition.status == "True", &condition.reason, &condition.message).await;
+            }
+        }
+    }
+
+    async fn publish(&self, resource: &impl Object, is_normal: bool, reason: &str, note: &str) {
+        tracing::info!(namespace = self.requests.namespace, name = resource.name_any(), reason, "{note}");
+        let kind = if is_normal { EventType::Normal } else { EventType::Warning };
+        events::publish(&self.requests.context.recorder, &resource.object_ref(&()), kind, reason, note).await;
+    }
+}
