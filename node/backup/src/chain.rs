@@ -27,7 +27,7 @@ pub(crate) struct Timeline<'a> {
 }
 
 impl Timeline<'_> {
-    pub fn period(&self) -> Chain {
+    pub(crate) fn period(&self) -> Chain {
         let first = self.candidates[0];
         let later = || self.candidates[1..].iter().filter(|candidate| candidate.missing.is_none());
         Chain {
@@ -40,7 +40,7 @@ impl Timeline<'_> {
     }
 
     /// Returns the first number that has neither a backup nor a mark, although a later number has one.
-    pub fn first_gap(&self) -> Option<u64> {
+    pub(crate) fn first_gap(&self) -> Option<u64> {
         self.candidates.windows(2).find(|pair| pair[0].number + 1 != pair[1].number).map(|pair| pair[0].number + 1)
     }
 }

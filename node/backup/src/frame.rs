@@ -40,12 +40,12 @@ pub(crate) struct Codec {
 }
 
 impl Codec {
-    pub fn new(keys: &Keys, name: String) -> Self {
+    pub(crate) fn new(keys: &Keys, name: String) -> Self {
         Self { key: keys.of_object(&name), name }
     }
 
     /// Returns the frame for this content at this offset of the object.
-    pub fn encode(&self, offset: u64, content: &[u8]) -> Vec<u8> {
+    pub(crate) fn encode(&self, offset: u64, content: &[u8]) -> Vec<u8> {
         assert!(content.len() <= MAX_CONTENT_BYTES, "writers limit their frames");
         let compressed = COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(content)).ok();
         let compressed = compressed.filter(|compressed| compressed.len() + LENGTH_BYTES < content.len());
@@ -75,12 +75,12 @@ impl Codec {
     }
 
     /// Returns the first frame of an object, with a value as JSON.
-    pub fn encode_json(&self, value: &impl Serialize) -> Vec<u8> {
+    pub(crate) fn encode_json(&self, value: &impl Serialize) -> Vec<u8> {
         self.encode(0, &serde_json::to_vec(value).expect("descriptions have no maps"))
     }
 
     /// Checks a frame and returns its content.
-    pub fn decode(&self, storage: &Storage, offset: u64, frame: Bytes) -> Result<Bytes, Error> {
+    pub(crate) fn decode(&self, storage: &Storage, offset: u64, frame: Bytes) -> Result<Bytes, Error> {
         let content = self.payload(offset, frame).and_then(decompress);
         content.ok_or_else(|| storage.damaged(&self.name, &format!("the checksum at byte {offset} is wrong")))
     }
@@ -142,21 +142,21 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// Fetches up to `first_bytes`. Returns `None` if the object is missing.
-    pub async fn open(storage: Arc<Storage>, codec: Codec, first_bytes: u64) -> Result<Option<Self>, Error> {
+    pub(crate) async fn open(storage: Arc<Storage>, codec: Codec, first_bytes: u64) -> Result<Option<Self>, Error> {
         let start = storage.get(&codec.name, 0..first_bytes).await?;
         Ok(start.map(|(buffer, bytes)| Self { storage, codec, bytes, offset: 0, buffer }))
     }
 
-    pub fn is_at_end(&self) -> bool {
+    pub(crate) fn is_at_end(&self) -> bool {
         self.offset >= self.bytes
     }
 
-    pub fn damaged(&self, reason: &str) -> Error {
+    pub(crate) fn damaged(&self, reason: &str) -> Error {
         self.storage.damaged(&self.codec.name, reason)
     }
 
     /// Returns the content of the next frame, which must exist.
-    pub async fn next(&mut self) -> Result<Bytes, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Bytes, Error> {
         self.fill(LENGTH_BYTES).await?;
         let length = LENGTH_BYTES + (&self.buffer[..]).get_u32_le() as usize;
         self.fill(length).await?;
@@ -166,12 +166,12 @@ impl Reader {
     }
 
     /// Parses the next frame as JSON.
-    pub async fn next_json<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
+    pub(crate) async fn next_json<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
         serde_json::from_slice(&self.next().await?).map_err(|_| self.damaged("its description is invalid"))
     }
 
     /// Checks that no bytes follow the last frame.
-    pub fn expect_end(&self) -> Result<(), Error> {
+    pub(crate) fn expect_end(&self) -> Result<(), Error> {
         if self.is_at_end() { Ok(()) } else { Err(self.damaged("it has bytes after its end")) }
     }
 

@@ -31,13 +31,13 @@ impl Keys {
     }
 
     /// Returns the name of a chunk. With encryption, the name does not confirm a guess of the content.
-    pub fn chunk_hash(&self, content: &[u8]) -> Hash {
+    pub(crate) fn chunk_hash(&self, content: &[u8]) -> Hash {
         let Some(secrets) = &self.0 else { return sha256(&[content]) };
         hmac::sign(&secrets.chunks, content).as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 
     /// Returns the key of one object, so that its frames are invalid under any other name.
-    pub fn of_object(&self, name: &str) -> Option<aead::LessSafeKey> {
+    pub(crate) fn of_object(&self, name: &str) -> Option<aead::LessSafeKey> {
         let key = expand(&self.0.as_ref()?.root, "object ", name);
         Some(aead::LessSafeKey::new(aead::UnboundKey::new(&aead::AES_256_GCM, &key).expect("the key has 32 bytes")))
     }

@@ -52,7 +52,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    pub fn may_have_prefix(&self, prefix: &[u8]) -> bool {
+    pub(crate) fn may_have_prefix(&self, prefix: &[u8]) -> bool {
         self.prefix.starts_with(prefix) || prefix.starts_with(&self.prefix)
     }
 
@@ -74,7 +74,7 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    pub fn push(&mut self, hash: &Hash, place: Place, prefix: &[u8]) {
+    pub(crate) fn push(&mut self, hash: &Hash, place: Place, prefix: &[u8]) {
         if self.frames.last().is_none_or(|frame| frame.len() >= FRAME_BYTES) {
             self.frames.push(Vec::new());
         }
@@ -87,7 +87,7 @@ impl Builder {
         self.summary.packs[place.pack as usize].used_bytes += u64::from(place.length);
     }
 
-    pub fn encode(self, codec: &Codec) -> Bytes {
+    pub(crate) fn encode(self, codec: &Codec) -> Bytes {
         let mut object = codec.encode_json(&self.summary);
         for frame in self.frames {
             object.extend_from_slice(&codec.encode(object.len() as u64, &frame));
@@ -106,13 +106,13 @@ pub(crate) struct Index {
 
 impl Index {
     /// Reads the summary. Returns `None` if the index is missing.
-    pub async fn open(repository: &Repository, name: String) -> Result<Option<Self>, Error> {
+    pub(crate) async fn open(repository: &Repository, name: String) -> Result<Option<Self>, Error> {
         let Some(mut reader) = repository.reader(name, FIRST_READ_BYTES).await? else { return Ok(None) };
         Ok(Some(Self { summary: reader.next_json().await?, reader, frame: Bytes::new(), chunks_read: 0 }))
     }
 
     /// Opens the index of a part of a complete backup.
-    pub async fn of_part(repository: &Repository, id: &str, part: &Part) -> Result<Self, Error> {
+    pub(crate) async fn of_part(repository: &Repository, id: &str, part: &Part) -> Result<Self, Error> {
         let name = names::index(id, part.partition);
         let index = Self::open(repository, name.clone()).await?.ok_or_else(|| repository.storage.missing(&name))?;
         if (index.summary.keys, index.summary.bytes) != (part.keys, part.bytes) {
@@ -122,7 +122,7 @@ impl Index {
     }
 
     /// Returns the counts of the part. `id` is the backup that owns the index.
-    pub fn part(&self, id: &str, partition: u32) -> Part {
+    pub(crate) fn part(&self, id: &str, partition: u32) -> Part {
         let Summary { keys, bytes, ref packs, .. } = self.summary;
         let new_packs = packs.iter().filter(|pack| names::parse_data(&pack.name) == Some(id));
         let stored_bytes = self.reader.bytes + packs.iter().map(|pack| pack.used_bytes).sum::<u64>();
@@ -131,7 +131,7 @@ impl Index {
     }
 
     /// Returns the next chunk in key order.
-    pub async fn next(&mut self) -> Result<Option<Entry>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Entry>, Error> {
         if self.chunks_read == self.summary.chunks && self.frame.is_empty() {
             return self.reader.expect_end().map(|()| None);
         }

@@ -120,7 +120,8 @@ impl Location {
     pub(crate) fn check(&self) -> Result<(), Error> {
         if let Some(key) = self.key.as_ref().filter(|key| key.len() < MIN_KEY_BYTES) {
             return Err(Error::Invalid(format!(
-                "the encryption key has {} bytes, but needs at least {MIN_KEY_BYTES}; create one with `openssl rand -hex 32`",
+                "the encryption key has {} bytes, but needs at least {MIN_KEY_BYTES}; \
+                 create one with `openssl rand -hex 32`",
                 key.len()
             )));
         }

@@ -89,7 +89,7 @@ pub(crate) struct MarkReader {
 
 impl MarkReader {
     /// Reads the moment of a mark, which must have this number of partitions if it is given.
-    pub async fn open(
+    pub(crate) async fn open(
         repository: &Repository,
         chain: &str,
         mark: Mark,
@@ -106,7 +106,7 @@ impl MarkReader {
     }
 
     /// Returns the next changes with their partition. The caller stops at the first `None`.
-    pub async fn next(&mut self) -> Result<Option<(u32, Vec<Record>)>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<(u32, Vec<Record>)>, Error> {
         if self.frame.is_empty() {
             self.frame = self.reader.next().await?;
         }

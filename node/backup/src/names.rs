@@ -19,7 +19,8 @@ pub fn check_name(name: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Invalid(format!(
-        "the name {name:?} is invalid; use 1 to {MAX_NAME_BYTES} letters, digits, `.`, `_` and `-`, without a dot at the start"
+        "the name {name:?} is invalid; use 1 to {MAX_NAME_BYTES} letters, digits, `.`, `_` and `-`, \
+         without a dot at the start"
     )))
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Sends no request. Creates a missing folder only if `may_create` is true.
-    pub fn new(location: &Location, may_create: bool) -> Result<Self, Error> {
+    pub(crate) fn new(location: &Location, may_create: bool) -> Result<Self, Error> {
         location.check()?;
         let url = location.to_string();
         let mut root = Path::default();
@@ -60,19 +60,19 @@ impl Storage {
         Ok(Self { store, backend, url, root, retry_limit: Duration::from_millis(location.retry_limit_ms) })
     }
 
-    pub fn path(&self, name: &str) -> Path {
+    pub(crate) fn path(&self, name: &str) -> Path {
         self.root.parts().chain(Path::from(name).parts()).collect()
     }
 
-    pub fn damaged(&self, name: &str, reason: &str) -> Error {
+    pub(crate) fn damaged(&self, name: &str, reason: &str) -> Error {
         Error::Damaged { object: self.url_of(name), reason: reason.to_owned() }
     }
 
-    pub fn missing(&self, name: &str) -> Error {
+    pub(crate) fn missing(&self, name: &str) -> Error {
         self.damaged(name, "it is missing")
     }
 
-    pub fn failure(&self, name: &str, error: &object_store::Error) -> Error {
+    pub(crate) fn failure(&self, name: &str, error: &object_store::Error) -> Error {
         match self.backend {
             Backend::Bucket(_) => failure::of_bucket(self.url_of(name), error),
             Backend::Folder(_) => failure::of_folder(self.url_of(name), error),
@@ -80,7 +80,7 @@ impl Storage {
     }
 
     /// Repeats an idempotent request until it succeeds, fails permanently, or reaches the time limit.
-    pub async fn retry<'a, T>(
+    pub(crate) async fn retry<'a, T>(
         &self,
         name: &str,
         request: &(dyn Fn() -> BoxFuture<'a, object_store::Result<T>> + Sync),
@@ -103,7 +103,7 @@ impl Storage {
     }
 
     /// Returns the bytes that exist in the range, and the size of the object. Returns `None` for a missing object.
-    pub async fn get(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>, Error> {
+    pub(crate) async fn get(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>, Error> {
         let path = self.path(name);
         let get = || async {
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
@@ -115,24 +115,24 @@ impl Storage {
     }
 
     /// Returns exactly the bytes of the range.
-    pub async fn get_exact(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
+    pub(crate) async fn get_exact(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
         let length = range.end - range.start;
         let (bytes, _) = self.get(name, range).await?.ok_or_else(|| self.missing(name))?;
         if bytes.len() as u64 == length { Ok(bytes) } else { Err(self.damaged(name, "it is truncated")) }
     }
 
     /// Returns `None` for a missing object.
-    pub async fn size(&self, name: &str) -> Result<Option<u64>, Error> {
+    pub(crate) async fn size(&self, name: &str) -> Result<Option<u64>, Error> {
         // The response to HEAD has no body, so it would not show the reason for a failure.
         Ok(self.get(name, 0..1).await?.map(|(_, size)| size))
     }
 
-    pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         self.put_with_mode(name, bytes, PutMode::Overwrite).await
     }
 
     /// Writes an object unless it exists. The caller must read it to find out which writer was first.
-    pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+    pub(crate) async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
         match self.put_with_mode(name, bytes.clone(), PutMode::Create).await {
             // Some buckets have no conditional writes, and some file systems have no hard links.
             Err(Error::Storage { .. }) if self.size(name).await?.is_some() => Ok(()),
@@ -142,7 +142,7 @@ impl Storage {
     }
 
     /// Returns the objects below a folder, sorted by name. On a disk, this includes unfinished files.
-    pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, Error> {
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Object>, Error> {
         let mut objects = match &self.backend {
             Backend::Bucket(bucket) => self.list_pages(bucket.as_ref(), prefix).await?,
             Backend::Folder(root) => {
@@ -155,7 +155,7 @@ impl Storage {
     }
 
     /// Removes objects in any order, and ignores missing ones.
-    pub async fn remove(&self, names: Vec<String>) -> Result<(), Error> {
+    pub(crate) async fn remove(&self, names: Vec<String>) -> Result<(), Error> {
         let Some(first) = names.first().cloned() else { return Ok(()) };
         if let Backend::Folder(root) = &self.backend {
             let root = root.clone();

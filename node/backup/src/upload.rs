@@ -29,16 +29,16 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    pub fn new(storage: Arc<Storage>, name: String) -> Self {
+    pub(crate) fn new(storage: Arc<Storage>, name: String) -> Self {
         Self { storage, name, buffer: Vec::new(), bytes: 0, id: None, parts: Vec::new(), file: None }
     }
 
     /// Returns the number of bytes written.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+    pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         self.bytes += bytes.len() as u64;
         while !bytes.is_empty() {
             if self.buffer.len() == PART_BYTES {
@@ -53,7 +53,7 @@ impl Upload {
         Ok(())
     }
 
-    pub async fn finish(&mut self) -> Result<(), Error> {
+    pub(crate) async fn finish(&mut self) -> Result<(), Error> {
         if self.id.is_none() && self.file.is_none() {
             return self.storage.put(&self.name, std::mem::take(&mut self.buffer).into()).await;
         }
@@ -76,7 +76,7 @@ impl Upload {
     }
 
     /// Tries to remove the parts of an unfinished object.
-    pub async fn abort(&mut self) {
+    pub(crate) async fn abort(&mut self) {
         if let Some(mut file) = self.file.take() {
             let _ = file.abort().await;
         }

@@ -59,18 +59,18 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub fn counts(&self) -> MutexGuard<'_, Counts> {
+    pub(crate) fn counts(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().expect("no thread panics with this lock")
     }
 
-    pub fn set_faults(&self, faults: Faults) {
+    pub(crate) fn set_faults(&self, faults: Faults) {
         let mut counts = self.counts();
         *counts = Counts { faults, stalled: 0, requests: 0, uploaded_bytes: 0, ..*counts };
         self.faults_changed.notify_waiters();
     }
 
     /// Counts a request, and chooses its fault.
-    pub fn admit(&self, is_upload: bool, bytes: u64) -> Action {
+    pub(crate) fn admit(&self, is_upload: bool, bytes: u64) -> Action {
         let mut counts = self.counts();
         counts.total_requests += 1;
         counts.total_bytes += bytes;

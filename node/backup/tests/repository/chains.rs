@@ -5,7 +5,7 @@ use futures_util::stream;
 
 use crate::support::{Place, Restored, Store, assert_restores, noise, position, restore, restore_prefix};
 
-/// Writes the marks 1 to 9 at 2000 to 10000 ms, and backups at the numbers 0, 3 and 6. Returns the state at each number.
+/// Writes the marks 1 to 9 at 2000 to 10000 ms, and backups at the numbers 0, 3 and 6. Returns each state.
 async fn write_chain(repository: &Repository) -> Vec<Restored> {
     let mut store = Store::filled(3, 50, 100);
     store.put("lease", "expires", Some(4500));
