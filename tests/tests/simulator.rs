@@ -1,6 +1,6 @@
 //! The simulator over many seeds, and the known bugs that it must catch.
 //!
-//! - `ANNULUS_SEEDS=200`: number of seeds for `safety_and_liveness_hold_for_every_seed` (default 20).
+//! - `ANNULUS_SEEDS=200`: number of seeds for `safety_and_liveness_hold_for_every_seed` (default 20). Other tests run a share.
 //! - `ANNULUS_SEED=17`: the seed for `replay`, which does nothing without it.
 //! - `ANNULUS_BUG=vote-not-persisted`: enables a known bug in `replay`.
 //! - `ANNULUS_PROFILE=Leases`: the profile for both tests (default `General`).
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use annulus_core::bugs::{self, Bug};
 use annulus_tests::simulator::faults::{self, Counters};
-use annulus_tests::simulator::{Profile, Report, run, seeds};
+use annulus_tests::simulator::{Profile, Report, moments, run, seeds};
 
 /// Default for `ANNULUS_SEEDS`.
 const SEEDS: u64 = 20;
@@ -89,6 +89,24 @@ fn targeted_profiles_pass_without_planted_bugs() {
 }
 
 #[test]
+fn moments_match_the_history() {
+    let count = number("ANNULUS_SEEDS").unwrap_or(SEEDS).div_ceil(5);
+    let (mut counts, mut failures) = (moments::Counts::default(), Vec::new());
+    for ran in seeds::each(count, |seed| run_seed(seed, Profile::Moments).map(|report| report.moments)) {
+        match ran {
+            Ok(more) => counts += more,
+            Err(failure) => failures.push(failure),
+        }
+    }
+    println!("{count} seeds: {counts:?}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let moments::Counts { failed_attempts, checked, with_prepared, repeated_reads, reads_of_changes } = counts;
+    assert!(checked >= 10 * count, "too few moments were created: {counts:?}");
+    let rarest = failed_attempts.min(with_prepared).min(repeated_reads).min(reads_of_changes);
+    assert!(rarest >= count, "a case is too rare: {counts:?}");
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     let twice = [
         (1, Profile::General),
@@ -102,6 +120,7 @@ fn the_same_seed_gives_the_same_trace() {
         (9, Profile::Transactions),
         (10, Profile::Releases),
         (11, Profile::Watches),
+        (12, Profile::Moments),
     ];
     for (seed, profile) in twice {
         let (first, second) = (run(seed, profile), run(seed, profile));
@@ -328,6 +347,21 @@ fn a_watch_that_ignores_skipped_changes_is_caught() {
 #[test]
 fn an_event_that_a_read_would_not_show_is_caught() {
     is_caught(Bug::FollowerAppliesFirst, Profile::Watches);
+}
+
+#[test]
+fn a_mark_after_newer_writes_is_caught() {
+    is_caught(Bug::MarkAfterWrites, Profile::Moments);
+}
+
+#[test]
+fn a_moment_without_a_prepared_transaction_is_caught() {
+    is_caught(Bug::MomentMissesPrepared, Profile::Moments);
+}
+
+#[test]
+fn a_moment_with_a_partly_prepared_transaction_is_caught() {
+    is_caught(Bug::MomentIncludesUnprepared, Profile::Moments);
 }
 
 #[test]

@@ -384,6 +384,9 @@ impl Client {
                 return Err(RunError::BadResponse("a key-value client received a transaction response"));
             }
             Reply::Watch(_) => return Err(RunError::BadResponse("a key-value client received a watch response")),
+            Reply::Moment(_) | Reply::Restore(_) => {
+                return Err(RunError::BadResponse("a key-value client received a backup response"));
+            }
             Reply::Map(_)
             | Reply::Changed(_)
             | Reply::Plan(_)

@@ -34,6 +34,7 @@ pub mod lane;
 pub mod linearizability;
 pub mod locks;
 mod membership;
+pub mod moments;
 mod nemesis;
 pub mod network;
 pub mod node;

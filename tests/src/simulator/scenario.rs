@@ -51,6 +51,8 @@ pub enum Profile {
     Releases,
     /// Watches during all kinds of faults and changes of members.
     Watches,
+    /// Moments during transactions, all kinds of faults and changes of members.
+    Moments,
 }
 
 /// A kind of fault that is drawn.
@@ -200,6 +202,7 @@ pub struct Scenario {
     pub locks: Plan,
     pub txns: txns::Plan,
     pub watches: watches::Plan,
+    pub moment_clients: usize,
 }
 
 const MILLI: u64 = 1000;
@@ -255,6 +258,7 @@ impl Scenario {
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
+            moment_clients: 0,
         };
         scenario.draw_ring(rng);
         scenario.draw_log(rng);
@@ -336,6 +340,7 @@ impl Scenario {
             locks: Plan::NONE,
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
+            moment_clients: 0,
         }
     }
 
@@ -434,6 +439,7 @@ impl Scenario {
             Profile::Elections | Profile::SlowDisks | Profile::Checkpoints => self.tune_disks(profile),
             Profile::Locks => self.tune_locks(rng),
             Profile::Watches => self.tune_watches(rng),
+            Profile::Moments => self.tune_moments(rng),
             Profile::Transactions => self.tune_transactions(rng),
             _ => self.tune_rings(profile),
         }
@@ -492,6 +498,22 @@ impl Scenario {
         self.think_us = MILLI..=30 * MILLI;
         self.mix.delete += 15;
         self.faults.push((3, Kind::SlowDisk));
+    }
+
+    /// Enables all faults, with gaps in which all partitions have a leader.
+    fn tune_moments(&mut self, rng: &mut Rng) {
+        self.tune_transactions(rng);
+        self.moment_clients = *rng.pick(&[1, 2]);
+        self.faulty_us = 15 * SECOND;
+        self.fault_gap_us = 300 * MILLI..=3000 * MILLI;
+        self.clients = 4;
+        self.keys = 8;
+        self.partitions = *rng.pick(&[2, 4, 4]);
+        self.think_us = MILLI..=30 * MILLI;
+        self.older_releases = *rng.pick(&[0, 0, 0, 200]);
+        // Each moment multiplies the size of a write. With a small overlay, the lanes would reject most writes.
+        self.value_bytes = 0..=64;
+        self.limits.overlay_bytes = 64 << 10;
     }
 
     fn tune_rings(&mut self, profile: Profile) {
@@ -652,7 +674,7 @@ impl Kind {
 
 impl Profile {
     /// All variants of [`Profile`].
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::General,
         Self::Crashes,
         Self::Leases,
@@ -671,5 +693,6 @@ impl Profile {
         Self::Transactions,
         Self::Releases,
         Self::Watches,
+        Self::Moments,
     ];
 }

@@ -33,6 +33,8 @@ use super::locks;
 use super::locks::lock_client::{LockClient, Shared};
 use super::locks::observations::Observations;
 use super::locks::record::Record;
+use super::moments;
+use super::moments::moment_client::{self, MomentClient};
 use super::network::Network;
 use super::node::{CLUSTER, Member};
 use super::operator::{Fences, Goal, Operator, Slot, View};
@@ -137,6 +139,8 @@ pub enum RunError {
     Txns(#[from] txns::checks::Violation),
     #[error(transparent)]
     Watches(#[from] watcher::Violation),
+    #[error(transparent)]
+    Moments(#[from] moments::checks::Violation),
     #[error("the ring had not settled {0} s after the last fault: {1}")]
     RingNotSettled(u64, String),
     #[error("member {member} stopped: {}", chain(source))]
@@ -177,6 +181,7 @@ pub struct Report {
     pub counters: Counters,
     /// Number of completed client operations.
     pub answered: usize,
+    pub moments: moments::Counts,
     /// `None` if the run passed.
     pub failure: Option<RunError>,
 }
@@ -205,6 +210,7 @@ pub(super) struct World {
     operators: Vec<Operator>,
     lock_clients: Vec<LockClient>,
     pub(super) txn_clients: Vec<TxnClient>,
+    moment_clients: Vec<MomentClient>,
     pub(super) watchers: Vec<Watcher>,
     /// Number of connections that watchers have opened.
     pub(super) watch_connections: u64,
@@ -215,6 +221,7 @@ pub(super) struct World {
     locks: Record,
     observations: Observations,
     pub(super) txns: TxnRecord,
+    moments: moments::checks::Record,
     /// Deadline for all transactions to finish.
     txns_end: u64,
     pub(super) phase: Phase,
@@ -294,6 +301,8 @@ impl World {
         let first = first + lock_clients.len();
         let txn_clients =
             first..if scenario.txns.txn_clients == 0 { first } else { first + scenario.txns.txn_clients + 1 };
+        let moment_clients = txn_clients.end..txn_clients.end + scenario.moment_clients;
+        let moment_clients = moment_clients.map(|number| MomentClient::new(number, rng.fork())).collect();
         let txn_clients = txn_clients.map(|number| TxnClient::new(number, &scenario, rng.fork())).collect();
         let watchers =
             (0..scenario.watches.watchers).map(|number| Watcher::new(number, scenario.keys, rng.fork())).collect();
@@ -312,6 +321,7 @@ impl World {
             operators,
             lock_clients,
             txn_clients,
+            moment_clients,
             watchers,
             watch_connections: 0,
             fences: Fences::default(),
@@ -323,6 +333,7 @@ impl World {
             locks: Record::default(),
             observations: Observations::default(),
             txns,
+            moments: moments::checks::Record::default(),
             txns_end: 0,
             phase: Phase::Faulty,
         }
@@ -345,7 +356,7 @@ impl World {
         }
         let answered = self.history.reads.len() + self.history.writes.iter().filter(|w| w.answer.is_some()).count();
         let answered = answered + self.locks.answered() + self.txns.answered();
-        Report { trace: self.env.trace, counters: self.env.counters, answered, failure }
+        Report { trace: self.env.trace, counters: self.env.counters, answered, moments: self.moments.counts, failure }
     }
 
     /// Starts the members, and schedules the first client, fault and check events.
@@ -369,7 +380,7 @@ impl World {
         if let Some(last) = self.txn_clients.last_mut() {
             last.free = false;
         }
-        for client in first..first + self.lock_clients.len() + self.txn_clients.len() {
+        for client in first..first + self.lock_clients.len() + self.txn_clients.len() + self.moment_clients.len() {
             self.env.events.after(300_000, Event::Client { client, what: ClientEvent::Next });
         }
         for watcher in 0..self.watchers.len() {
@@ -381,14 +392,15 @@ impl World {
         Ok(())
     }
 
-    /// Checks the histories of keys, locks and transactions.
+    /// Checks the histories of keys, locks, transactions and moments.
     pub(super) fn check_history(&mut self) -> Result<(), RunError> {
         let found = locks::checks::places_found_again(&self.locks, &self.observations);
         self.env.counters.add(Fault::PlaceFoundAgain, found);
         let versions = checks::check_history(&self.history, self.scenario.keys)?;
         locks::checks::check(&self.locks, &self.observations, &self.history, &versions, &self.map)?;
         txns::checks::check(&self.txns)?;
-        Ok(txns::checks::check_keys(&self.txns, &versions)?)
+        txns::checks::check_keys(&self.txns, &versions)?;
+        moments::checks::check(&self.moments, &self.scenario, &mut self.history, &mut self.txns)
     }
 
     /// Handles one event. Returns whether the run is over.
@@ -473,9 +485,12 @@ impl World {
         Ok(())
     }
 
-    /// Passes an event to a lock client or a transaction client.
+    /// Passes an event to a client of locks, transactions or moments.
     fn user_event(&mut self, number: usize, what: ClientEvent) -> Result<(), RunError> {
-        let Self { scenario, map, locks, txns, history, env, .. } = self;
+        let Self { scenario, map, locks, txns, moments, history, env, .. } = self;
+        if let Some(number) = number.checked_sub(self.lock_clients.len() + self.txn_clients.len()) {
+            return self.moment_clients[number].handle(what, &mut moment_client::Shared { map, record: moments, env });
+        }
         if let Some(number) = number.checked_sub(self.lock_clients.len()) {
             let record = txns;
             return self.txn_clients[number]
@@ -569,6 +584,7 @@ impl World {
                 self.clients.iter_mut().for_each(|client| client.free = false);
                 self.lock_clients.iter_mut().for_each(|lock_client| lock_client.free = false);
                 self.txn_clients.iter_mut().for_each(|txn_client| txn_client.free = false);
+                self.moment_clients.iter_mut().for_each(|moment_client| moment_client.healed_at = Some(now));
                 let keys = 0..self.scenario.keys;
                 self.order(keys.flat_map(|key| [Order::Read(key, Consistency::Linearizable), Order::Put(key, None)]));
                 self.set_goal();
@@ -659,6 +675,7 @@ impl World {
 
     fn are_idle(&self) -> bool {
         let are_idle = self.clients.iter().all(Client::is_idle) && self.lock_clients.iter().all(LockClient::is_idle);
+        let are_idle = are_idle && self.moment_clients.iter().all(MomentClient::is_idle);
         are_idle && self.txn_clients.iter().all(TxnClient::is_idle)
     }
 
