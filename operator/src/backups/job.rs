@@ -175,6 +175,10 @@ impl Task {
             arguments.push(format!("--ca={CREDENTIALS_PATH}/{}", security::CA_KEY));
             arguments.push(format!("--token-file={CREDENTIALS_PATH}/{}", security::TOKEN_KEY));
         }
+        if self == Self::Restore {
+            // An earlier pod may have finished the restore without reporting it.
+            arguments.push("--skip-if-restored".to_owned());
+        }
         if self == Self::Archive {
             arguments.push(format!("--listen=0.0.0.0:{PROBE_PORT}"));
         }

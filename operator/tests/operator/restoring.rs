@@ -62,6 +62,7 @@ async fn the_volumes_of_an_unfinished_restore_are_not_reused() {
     scene.end_job("restore", Some("damaged")).await;
     let first = scene.status().cluster_id;
     scene.recreate(|_| {}).await;
+    scene.nodes.forget_store();
     scene.end_job("restore", None).await;
     assert!(
         scene.status().cluster_id != first && reason(&scene, "Restored") == "Completed" && scene.backups().is_empty()
@@ -84,6 +85,7 @@ async fn a_deletion_waits_for_a_final_backup_that_restores_the_store() {
     scene.end_job("backup", None).await;
     scene.until("the store is deleted", |scene| scene.resource().is_none()).await;
     scene.cluster.settle();
+    scene.nodes.forget_store();
 
     let name = scene.backups().remove(0);
     let mut restored = scene.created.clone();

@@ -326,6 +326,14 @@ spec:
   - ports:
     - port: client
       protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/instance: demo
+          app.kubernetes.io/name: annulus-backup
+    ports:
+    - port: admin
+      protocol: TCP
   podSelector:
     matchLabels:
       app.kubernetes.io/component: member

@@ -379,6 +379,14 @@ spec:
       protocol: TCP
     - port: admin
       protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/instance: demo
+          app.kubernetes.io/name: annulus-backup
+    ports:
+    - port: admin
+      protocol: TCP
   podSelector:
     matchLabels:
       app.kubernetes.io/component: member
