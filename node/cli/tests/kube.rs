@@ -20,6 +20,8 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+#[path = "kube/backups.rs"]
+mod backups;
 #[path = "kube/environment.rs"]
 mod environment;
 #[path = "kube/security.rs"]

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use k8s_openapi::jiff::Timestamp;
 
 use crate::args::Confirm;
 use crate::args::DOCUMENTATION;
@@ -70,6 +71,12 @@ pub(crate) enum KubeCommand {
     Sidecars(Sidecars),
     /// Recover from the remaining replicas after a majority of volumes is permanently lost
     Recover(Recover),
+    /// Back up a store, and wait until the backup is complete
+    Backup(Backup),
+    /// List backups and their schedules
+    Backups(Backups),
+    /// Create a store from a backup, and wait until it is available
+    Restore(Restore),
     /// Collect resources, logs and metrics into an archive for troubleshooting
     Report(Report),
 }
@@ -157,6 +164,83 @@ pub(crate) struct Report {
     /// Tar archive to create [default: ./annulus-report-NAMESPACE-CLUSTER-TIME.tar]
     #[arg(long, value_name = "FILE")]
     pub(crate) to: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Creates a StorageBackup, and prints its name. The retention of a schedule does not delete it.")]
+pub(crate) struct Backup {
+    #[command(flatten)]
+    pub(crate) selection: ClusterName,
+    /// Name of the StorageBackup [default: CLUSTER and a random suffix]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<String>,
+    /// Use the destination of this StorageBackupSchedule [default: the only one of the store]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["to", "credentials_secret", "encryption_secret"])]
+    pub(crate) schedule: Option<String>,
+    /// Use this destination, such as s3://backups/demo
+    #[arg(long, value_name = "URL")]
+    pub(crate) to: Option<String>,
+    /// Secret with the credentials for --to
+    #[arg(long, value_name = "NAME", requires = "to")]
+    pub(crate) credentials_secret: Option<String>,
+    /// Secret with the encryption key for --to
+    #[arg(long, value_name = "NAME", requires = "to")]
+    pub(crate) encryption_secret: Option<String>,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Backups {
+    /// The StorageCluster, which may have been deleted [default: all stores of the namespace]
+    pub(crate) cluster: Option<String>,
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
+    pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The new store copies the spec of the original store. If that no longer exists, it has the defaults, and its \
+     clients must authenticate. It never uses the volumes of an earlier store."
+)]
+pub(crate) struct Restore {
+    /// Name of the new StorageCluster
+    pub(crate) name: String,
+    /// Restore this StorageBackup
+    #[arg(long, value_name = "NAME", required_unless_present = "schedule", conflicts_with_all = ["schedule", "time"])]
+    pub(crate) backup: Option<String>,
+    /// Restore the newest state in the destination of this StorageBackupSchedule
+    #[arg(long, value_name = "NAME")]
+    pub(crate) schedule: Option<String>,
+    /// With --schedule: restore the state at this time, such as 2026-12-01T10:00:00Z
+    #[arg(long, value_name = "TIME")]
+    pub(crate) time: Option<Timestamp>,
+    /// Number of members. The replication factor is lowered if it does not fit
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub(crate) replicas: Option<u16>,
+    /// Size of each member's volume, such as 50Gi
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) size: Option<String>,
+    /// Let all clients use the new store without authentication
+    #[arg(long)]
+    pub(crate) open: bool,
+    /// Print the StorageCluster as JSON instead of creating it
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+/// Options of the commands that wait by default.
+#[derive(Debug, Args)]
+pub(crate) struct Wait {
+    /// Exit when the resource is created
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+    /// Maximum time to wait
+    #[arg(long, default_value = "1h", value_parser = input::duration, value_name = "DURATION")]
+    pub(crate) timeout: Duration,
 }
 
 #[cfg(test)]

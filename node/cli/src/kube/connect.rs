@@ -140,7 +140,7 @@ impl Server {
         })
     }
 
-    fn failure(&self, what: &str, error: ApiError) -> Failure {
+    pub(super) fn failure(&self, what: &str, error: ApiError) -> Failure {
         match error {
             ApiError::Timeout => Failure::Unavailable(format!(
                 "the API server {} did not respond within {} s to a request to {what}",

@@ -7,6 +7,7 @@
 //!  pause, resume  ──▶ a field of its spec ─┴─▶ the operator acts
 //!  sidecars       ◀── pods that have one or request one, and the sidecars' locks
 //!  recover        ──▶ a member, because the operator never decides to lose data
+//!  backup, restore ─▶ a new StorageBackup or StorageCluster
 //!  report         ◀── resources, logs and metrics
 //! ```
 //!
@@ -18,6 +19,7 @@
 
 mod access;
 pub(crate) mod args;
+mod backup;
 mod checks;
 mod cluster;
 mod connect;
@@ -32,6 +34,7 @@ mod ports;
 mod recover;
 mod redact;
 mod report;
+mod restore;
 mod security;
 mod sidecars;
 mod sources;
@@ -57,6 +60,9 @@ pub(crate) async fn run(kube: Kube) -> Result<(), Failure> {
         KubeCommand::Resume(selection) => pause::run(&server, &selection, false).await,
         KubeCommand::Sidecars(selection) => sidecars::run(&server, &selection).await,
         KubeCommand::Recover(recover) => recover::run(&server, &recover).await,
+        KubeCommand::Backup(arguments) => backup::create(&server, &arguments).await,
+        KubeCommand::Backups(arguments) => backup::show(&server, &arguments).await,
+        KubeCommand::Restore(arguments) => restore::run(&server, &arguments).await,
         KubeCommand::Report(report) => report::run(&server, &report).await,
     }
 }
