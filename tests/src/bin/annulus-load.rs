@@ -2,6 +2,7 @@
 //! stopped, and then checks the history for linearizability. See `processes/load_server.rs` for its HTTP API.
 
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Parser)]
 struct Arguments {
     /// Client addresses of the store, separated by commas
-    #[arg(long, value_delimiter = ',', required_unless_present = "count")]
+    #[arg(long, value_delimiter = ',', required_unless_present_any = ["count", "s3"])]
     endpoints: Vec<String>,
     #[command(flatten)]
     credentials: Credentials,
@@ -40,7 +41,10 @@ struct Arguments {
     /// Exit after this number of increments (0: never)
     #[arg(long, default_value_t = 0)]
     times: u64,
-    /// Listen address for /progress, /reset and /stop
+    /// Serve S3 from this folder instead of generating load
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["endpoints", "count"])]
+    s3: Option<PathBuf>,
+    /// Listen address for /progress, /reset and /stop, or for S3
     #[arg(long, default_value = "0.0.0.0:7080")]
     listen: SocketAddr,
 }
@@ -51,9 +55,10 @@ async fn main() -> ExitCode {
     // PID 1 of a container has no default action for SIGTERM.
     let Ok(mut terminate) = signal(SignalKind::terminate()) else { return ExitCode::FAILURE };
     let work = async {
-        match &arguments.count {
-            Some(name) => count(name, &arguments).await,
-            None => load(&arguments).await,
+        match (&arguments.count, &arguments.s3) {
+            (Some(name), _) => count(name, &arguments).await,
+            (None, Some(folder)) => serve_s3(folder, arguments.listen).await,
+            (None, None) => load(&arguments).await,
         }
     };
     tokio::select! {
@@ -85,6 +90,11 @@ async fn load(arguments: &Arguments) -> Result<(), String> {
     let listen = arguments.listen;
     let listener = TcpListener::bind(listen).await.map_err(|error| format!("can't listen on {listen}: {error}"))?;
     serve_with_credentials(listener, config, arguments.credentials.clone()).await.map_err(|error| error.to_string())
+}
+
+async fn serve_s3(folder: &Path, listen: SocketAddr) -> Result<(), String> {
+    let listener = TcpListener::bind(listen).await.map_err(|error| format!("can't listen on {listen}: {error}"))?;
+    Err(format!("the S3 server has stopped: {:?}", annulus_test_s3::serve(listener, folder).await))
 }
 
 async fn count(name: &str, arguments: &Arguments) -> Result<(), String> {

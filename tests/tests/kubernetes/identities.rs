@@ -31,7 +31,7 @@ async fn the_first_store_accepts_only_known_identities() {
 }
 
 /// The objects of a file in `charts/examples`.
-async fn example(scenario: &Scenario, name: &str) -> Vec<Value> {
+pub(crate) async fn example(scenario: &Scenario, name: &str) -> Vec<Value> {
     let yaml = std::fs::read_to_string(root().join("charts/examples").join(name)).expect("the example exists");
     let args = ["create", "--dry-run=client", "--output", "json", "--namespace", &scenario.namespace, "-f", "-"];
     let objects = scenario.kubernetes.kubectl(&args, &yaml).await;

@@ -16,6 +16,7 @@
 //! - [`recovery`]: two of three volumes are lost.
 //! - [`zones`]: members return to a zone that was unavailable.
 //! - [`deletion`]: volume retention.
+//! - [`backups`]: a schedule, a final backup, a restore with five members, and a backup to a volume.
 //! - [`sidecars`]: applications whose locks are released when their pods end.
 //! - [`injection`]: the webhook that adds sidecars.
 //! - [`identities`]: the README's store rejects unknown pods; valid and invalid tokens; the permissions of `kubectl annulus`.
@@ -48,6 +49,7 @@
 //! ```
 
 mod application;
+mod backups;
 mod broken;
 mod caller;
 mod cluster;

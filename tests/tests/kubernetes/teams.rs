@@ -156,6 +156,7 @@ async fn deny_the_data(caller: &Caller<'_>, team: &Team<'_>, other: &Team<'_>) {
     let result = format!("GET /v1/txn/{}", other.namespace);
     caller.expect(404, &result, "").await;
     sent.push(result);
+    sent.extend(deny_the_data_of_a_moment(caller, other).await);
     for (line, has_own) in [
         ("GET /v1/kv?values=true&limit=1000", true),
         ("GET /v1/locks", true),
@@ -170,6 +171,21 @@ async fn deny_the_data(caller: &Caller<'_>, team: &Team<'_>, other: &Team<'_>) {
         let mut paths = sent.iter().filter_map(|line| line.strip_prefix(method)?.trim().split('?').next());
         assert!(paths.any(|path| Route::of(Port::Client, path) == route), "{method} of {route:?} is not tested");
     }
+}
+
+/// A team can create a moment of the whole store, but reads only its own keys in it. Returns the requests.
+async fn deny_the_data_of_a_moment(caller: &Caller<'_>, other: &Team<'_>) -> [String; 3] {
+    let create = "POST /v1/moments".to_owned();
+    let created = caller.try_send(&create, r#"{"keep_ms": 60000}"#).await.unwrap_or_else(|error| panic!("{error}"));
+    assert!(matches!(created.status, 200 | 201), "{created:?}");
+    let id = text(&created.json(), "/id").to_owned();
+    caller.expect(403, &format!("{}?moment={id}", other.read_secret()), "").await;
+    let page = caller.expect(200, &format!("GET /v1/kv?values=true&limit=1000&moment={id}"), "").await.text();
+    assert!(!page.contains(other.namespace), "{page}");
+    let [read, delete] = ["GET", "DELETE"].map(|method| format!("{method} /v1/moments/{id}"));
+    caller.expect(200, &read, "").await;
+    caller.expect(204, &delete, "").await;
+    [create, read, delete]
 }
 
 /// The methods of all routes with this prefix.
