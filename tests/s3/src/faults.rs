@@ -47,7 +47,7 @@ pub(crate) struct Counts {
     pub total_requests: u64,
     pub total_bytes: u64,
     pub stalled: u64,
-    requests: u64,
+    last_number: u64,
     uploaded_bytes: u64,
 }
 
@@ -65,7 +65,7 @@ impl State {
 
     pub(crate) fn set_faults(&self, faults: Faults) {
         let mut counts = self.counts();
-        *counts = Counts { faults, stalled: 0, requests: 0, uploaded_bytes: 0, ..*counts };
+        *counts = Counts { faults, stalled: 0, last_number: 0, uploaded_bytes: 0, ..*counts };
         self.faults_changed.notify_waiters();
     }
 
@@ -74,9 +74,9 @@ impl State {
         let mut counts = self.counts();
         counts.total_requests += 1;
         counts.total_bytes += bytes;
-        counts.requests += 1;
+        counts.last_number += 1;
         counts.uploaded_bytes += if is_upload { bytes } else { 0 };
-        let (faults, number) = (counts.faults, counts.requests);
+        let (faults, number) = (counts.faults, counts.last_number);
         let is_due = |every: Option<u64>| every.is_some_and(|every| number.is_multiple_of(every));
         if faults.stall_from_request.is_some_and(|first| number >= first) {
             counts.stalled += 1;
