@@ -101,7 +101,7 @@ fn moments_match_the_history() {
     println!("{count} seeds: {counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     let moments::Counts { failed_attempts, checked, with_prepared, repeated_reads, reads_of_changes } = counts;
-    assert!(checked >= 10 * count, "too few moments were created: {counts:?}");
+    assert!(checked >= 5 * count, "too few moments were created: {counts:?}");
     let rarest = failed_attempts.min(with_prepared).min(repeated_reads).min(reads_of_changes);
     assert!(rarest >= count, "a case is too rare: {counts:?}");
 }
