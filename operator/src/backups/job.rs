@@ -180,7 +180,7 @@ impl Task {
             arguments.push("--skip-if-restored".to_owned());
         }
         if self == Self::Archive {
-            arguments.push(format!("--listen=0.0.0.0:{PROBE_PORT}"));
+            arguments.push(format!("--listen=[::]:{PROBE_PORT}"));
         }
         arguments
     }

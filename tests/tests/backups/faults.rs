@@ -50,10 +50,13 @@ async fn a_backup_that_is_killed_at_any_request_is_resumed_or_removed() {
         storage.check(Some(&dev), &format!("create URL --name {name}"), 0, "40 keys");
         assert!(!storage.check(None, "list URL", 0, name).contains("incomplete"), "request {request}");
         storage.check(None, "verify URL", 0, "no damage");
-        for name in ["killed", "next"] {
-            storage.check(None, &format!("delete URL --name {name}"), 0, name);
-        }
-        assert_eq!(files(&storage.server.folder().join("shop")).len(), 1, "request {request}: only the header remains");
+        storage.check(None, "delete URL --name next", 0, "next");
+        // The member can still finish an upload of the killed command.
+        until("only the header remains", WAIT_LIMIT, async || {
+            storage.check(None, "delete URL --name killed", 0, "killed");
+            (files(&storage.server.folder().join("shop")).len() == 1).then_some(())
+        })
+        .await;
         end_moments(&dev).await;
         assert_eq!(content(&dev).await, before);
     }
