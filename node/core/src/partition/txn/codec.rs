@@ -24,13 +24,13 @@ pub fn read_name(reader: &mut Reader) -> Result<Name> {
     Name::stored(bytes).map_err(|_| reader.out_of_range())
 }
 
-pub(in crate::partition) fn write_id(writer: &mut Writer, id: &Id) {
+pub(crate) fn write_id(writer: &mut Writer, id: &Id) {
     write_name(writer, &id.name);
     writer.u64(id.coordinator);
     writer.u32(id.attempt);
 }
 
-pub(in crate::partition) fn read_id(reader: &mut Reader) -> Result<Id> {
+pub(crate) fn read_id(reader: &mut Reader) -> Result<Id> {
     Ok(Id { name: read_name(reader)?, coordinator: reader.u64()?, attempt: reader.u32()? })
 }
 
@@ -77,11 +77,11 @@ pub(super) fn read_digest(reader: &mut Reader) -> Result<[u8; 32]> {
     digest[..].try_into().map_err(|_| reader.out_of_range())
 }
 
-pub(in crate::partition) fn write_participants(writer: &mut Writer, participants: &[PartitionId]) {
+pub(crate) fn write_participants(writer: &mut Writer, participants: &[PartitionId]) {
     writer.list(participants, |writer, partition| writer.u32(partition.0));
 }
 
-pub(in crate::partition) fn read_participants(reader: &mut Reader) -> Result<Vec<PartitionId>> {
+pub(crate) fn read_participants(reader: &mut Reader) -> Result<Vec<PartitionId>> {
     let participants = reader.list(|reader| Ok(PartitionId(reader.u32()?)))?;
     let in_order = participants.is_sorted_by(|a, b| a < b);
     if in_order && participants.len() <= MAX_OPERATIONS { Ok(participants) } else { Err(reader.out_of_range()) }
