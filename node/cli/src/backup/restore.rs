@@ -25,6 +25,9 @@ use crate::output::{self, keys, span};
 
 /// Number of ordinary writes that each list of records sends at the same time.
 const CONCURRENT_PUTS: usize = 16;
+/// These bits of a restore's id are random, and the others identify the point. So the store rejects the delayed requests of a
+/// restore that was cancelled, also if the same point is restored again.
+const RUN_BITS: u64 = (1 << 24) - 1;
 
 /// Restores a backup, or a part of it.
 pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
@@ -42,7 +45,10 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
         Some(point) => point,
         None => repository.resolve(&target).await?,
     };
-    let restore = admin.begin_restore(point.id, point.time_ms).await?;
+    let continues = is_restore_of(&before, &point)
+        && (before.stage == Stage::Loading || before.stage == Stage::Finished && before.bytes > 0);
+    let id = if continues { before.id } else { point.id & !RUN_BITS | rand::random::<u64>() & RUN_BITS };
+    let restore = admin.begin_restore(id, point.time_ms).await?;
     if restore.stage == Stage::Finished {
         let text =
             format!("the store was already restored from `{}`, and has keys; nothing was changed", point.backup.name);
@@ -60,7 +66,7 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     );
     load(&repository, &point, &admin, &restore).await?;
     let bytes = admin.restore().await?.bytes;
-    admin.finish_restore(point.id, point.highest_version).await?;
+    admin.finish_restore(id, point.highest_version).await?;
     let changes = if point.marks.is_empty() { "" } else { " and the changes after it" };
     let text = format!(
         "restored `{}` with {}{changes} in {}; the store has {} as of {}",
@@ -89,7 +95,11 @@ async fn started_point(repository: &Repository, target: &Target, restore: &Resto
     if !fits || restore.stage == Stage::None {
         return None;
     }
-    repository.resolve(&Target::Time(restore.time_ms)).await.ok().filter(|point| point.id == restore.id)
+    repository.resolve(&Target::Time(restore.time_ms)).await.ok().filter(|point| is_restore_of(restore, point))
+}
+
+fn is_restore_of(restore: &Restore, point: &Point) -> bool {
+    restore.time_ms == point.time_ms && restore.id & !RUN_BITS == point.id & !RUN_BITS
 }
 
 /// Sends the remaining steps.
@@ -105,7 +115,7 @@ async fn load(repository: &Repository, point: &Point, admin: &Admin, restore: &R
         let send = async |records: Vec<Record>| {
             let Some(first) = records.first() else { return Ok(()) };
             let leader = &restore.leaders[partition_of(first.key.bytes(), partitions).0 as usize];
-            leaders[leader].restore_keys(point.id, step, &records).await.map_err(|error| failure.keep(error))?;
+            leaders[leader].restore_keys(restore.id, step, &records).await.map_err(|error| failure.keep(error))?;
             meter.add(content_bytes(&records));
             Ok(())
         };

@@ -177,8 +177,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
     let driver = Arc::new(Driver::new(rounds, on_failure));
     let weak = Arc::downgrade(&driver);
     let events = Events { queue: event_sender, driver: weak.clone() };
-    let (number, identity) = (setup.lane, setup.identity);
-    let (events_of_wal, postponed) = (events.clone(), VecDeque::new());
+    let (number, identity, events_of_wal, postponed) = (setup.lane, setup.identity, events.clone(), VecDeque::new());
     let wal_thread =
         WalThread { lane: number, wal: files, identity, commands, checkpoints, events: events_of_wal, postponed };
     let checkpoint_thread = CheckpointThread { lane: number, checkpointer, frozen, wal, events };
