@@ -88,7 +88,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Export(export) => block_on(export::export(export)),
         Command::Import(import) => block_on(import::import(import)),
         Command::Backup(backup) => block_on(backup::run(backup.command)),
-Command::Lock(lock) => block_on(lock::lock(lock)),
+        Command::Lock(lock) => block_on(lock::lock(lock)),
         Command::Elect(elect) => block_on(lock::elect(elect)),
         Command::Locks(locks) => block_on(lock::list(locks)),
         Command::Txn(txn) => block_on(txn::run(*txn)),

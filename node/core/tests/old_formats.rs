@@ -253,7 +253,7 @@ fn the_records_of_a_moment_and_of_a_restore_are_read() {
         let entry = partition::Entry { clock_ms, rules: partition::Rules::Second, command };
         partition.apply(&mut state, 9, entry.encode()).expect("the results are readable");
         let query = moment::RecordsQuery { id, since: None, from: Bytes::new() };
-        let found = partition.moment_records(&state, &query, clock_ms);
+        let found = partition.moment_records(&state, &query, clock_ms, usize::MAX);
         assert_eq!(found, Ok(moment::Response::Records { records, next: None }));
     }
 }

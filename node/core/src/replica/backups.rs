@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use annulus_types::id::RequestId;
-use annulus_types::record::Record;
+use annulus_types::record::{LIST_BYTES, Record};
 
 use crate::bugs::{Bug, planted};
 use crate::changes;
@@ -18,6 +18,9 @@ use crate::replica::round::Round;
 use crate::request::{Operation, Refusal, Reply};
 use crate::state::State;
 use crate::time::Instant;
+
+/// A page of a backup has this fraction of the rate limit. Clients wait while a page is read, so a low rate needs small pages.
+const PAGES_PER_SECOND: u64 = 64;
 
 impl Replica {
     /// Makes the replica reject clients until its partition has finished a restore.
@@ -142,13 +145,14 @@ impl Replica {
             Read::Scan { id, scan } => partition.scan_moment(state, *id, scan, clock_ms)?.map_or(gone, Reply::Scan),
             // The archive of changes must keep up with the clients, so it has no rate limit.
             Read::Records(query) if query.since.is_some() => {
-                Reply::Moment(partition.moment_records(state, query, clock_ms)?)
+                Reply::Moment(partition.moment_records(state, query, clock_ms, LIST_BYTES)?)
             }
             Read::Records(_) if !pace.allows(now) => {
                 Reply::Moment(Response::Throttled { wait_us: micros(pace.wait(now)) })
             }
             Read::Records(query) => {
-                let response = partition.moment_records(state, query, clock_ms)?;
+                let max_bytes = usize::try_from(pace.rate() / PAGES_PER_SECOND).unwrap_or(LIST_BYTES);
+                let response = partition.moment_records(state, query, clock_ms, max_bytes)?;
                 if let Response::Records { records, .. } = &response {
                     pace.sent(records.iter().map(Record::bytes).sum());
                 }

@@ -209,7 +209,7 @@ impl Store {
     fn records(&self, id: MomentId, since: Option<MomentId>) -> (Vec<Record>, usize) {
         let (mut all, mut pages, mut from) = (Vec::new(), 0, Some(Bytes::new()));
         while let Some(query) = from.map(|from| RecordsQuery { id, since, from }) {
-            let response = self.partition.moment_records(&self.state, &query, self.clock_ms).unwrap();
+            let response = self.partition.moment_records(&self.state, &query, self.clock_ms, usize::MAX).unwrap();
             let Response::Records { records, next } = response else { panic!("{response:?}") };
             assert!(record::encode(&records).len() <= MAX_LIST_BYTES);
             all.extend(records);

@@ -46,20 +46,26 @@ impl Partition {
         self.page_of(scan, moment.clock_ms, |from, visit| self.visit_moment(state, id, from, visit)).map(Some)
     }
 
-    /// Returns a page of a backup.
-    pub fn moment_records(&self, state: &dyn State, query: &RecordsQuery, clock_ms: u64) -> Result<Response, Error> {
+    /// Returns a page of a backup. A page of all keys ends with the record that reaches `max_bytes`.
+    pub fn moment_records(
+        &self,
+        state: &dyn State,
+        query: &RecordsQuery,
+        clock_ms: u64,
+        max_bytes: usize,
+    ) -> Result<Response, Error> {
         let Some(moment) = self.readable(query.id, clock_ms) else { return Ok(Response::Gone) };
         match query.since.map(|since| self.readable(since, clock_ms)) {
-            None => self.all_records(state, query),
+            None => self.all_records(state, query, max_bytes.min(LIST_BYTES)),
             Some(Some(since)) if since.version <= moment.version => self.changed_records(state, since.id, query),
             Some(_) => Ok(Response::Gone),
         }
     }
 
-    fn all_records(&self, state: &dyn State, query: &RecordsQuery) -> Result<Response, Error> {
+    fn all_records(&self, state: &dyn State, query: &RecordsQuery, max_bytes: usize) -> Result<Response, Error> {
         let (mut found, mut next, mut bytes, mut examined) = (Vec::new(), None, 0, 0);
         self.visit_moment(state, query.id, &query.from, &mut |key, record| {
-            if bytes >= LIST_BYTES || examined >= MAX_EXAMINED {
+            if bytes >= max_bytes || examined >= MAX_EXAMINED {
                 next = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
             }
