@@ -51,6 +51,7 @@ impl Repository {
     /// Deletes the backups in chains that no point from `keep_from_ms` on needs.
     ///
     /// Only backups of this store and with this prefix are deleted. The newest complete one of them always remains.
+    /// A name with another `-` after the prefix belongs to another archiver.
     pub async fn expire_chains(
         &self,
         store_or_any: Option<&str>,
@@ -60,7 +61,8 @@ impl Repository {
         let catalog = self.catalog().await?;
         let marks = chain::marks(&self.storage.list(MARKS).await?);
         let is_selected = |name: &str, moment: &Moment, chain: &Option<ChainPosition>| {
-            chain.is_some() && name.starts_with(name_prefix) && store_or_any.is_none_or(|store| store == moment.store)
+            let is_own = name.strip_prefix(name_prefix).is_some_and(|rest| !rest.contains('-'));
+            chain.is_some() && is_own && store_or_any.is_none_or(|store| store == moment.store)
         };
         let mut complete: Vec<_> =
             catalog.complete.iter().filter(|it| is_selected(&it.name, &it.moment, &it.chain)).collect();

@@ -158,7 +158,8 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
         }
     };
     parse().ok_or_else(|| {
-        "write a time with its zone, such as 2030-01-31T09:15:00Z or 2030-01-31T10:15:00+01:00".to_owned()
+        "write a valid date and time with its zone, such as 2030-01-31T09:15:00Z or 2030-01-31T10:15:00+01:00"
+            .to_owned()
     })
 }
 

@@ -48,6 +48,17 @@ pub(super) fn name_in_destination(backup: &StorageBackup) -> String {
     recorded.unwrap_or_else(|| format!("{:.200}-{}", backup.name_any(), job::suffix(backup)))
 }
 
+/// Returns the options of the Job for a task.
+pub(super) fn job_options(backup: &StorageBackup, task: Option<Task>) -> Vec<String> {
+    let is_unwanted = is_deleting(backup) && backup.spec.deletion_policy == DeletionPolicy::Delete;
+    let guard = match task {
+        Some(Task::Create) => Some("--skip-if-exists"),
+        // A pod can fail after it has completed its backup, which may be the last one of its store.
+        _ => (!is_unwanted).then_some("--only-incomplete"),
+    };
+    [format!("--name={}", name_in_destination(backup))].into_iter().chain(guard.map(str::to_owned)).collect()
+}
+
 /// Returns the work that remains.
 pub(super) fn next_task(backup: &StorageBackup) -> Option<Task> {
     let (status, is_deleting) = (backup.status.clone().unwrap_or_default(), is_deleting(backup));

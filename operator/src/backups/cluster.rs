@@ -72,8 +72,8 @@ pub(super) fn plan_restore(
     };
     match &run.state {
         State::Succeeded(summary) => {
-            let state =
-                summary.keys.zip(summary.time.as_ref()).map(|(keys, time)| format!(": {keys} keys as of {time}"));
+            let keys = summary.keys.map(|keys| format!(": {keys} keys")).unwrap_or_default();
+            let state = summary.time.as_ref().map(|time| format!("{keys} as of {time}"));
             let cause = Cause::new("Completed", format!("the store is restored{}", state.unwrap_or_default()));
             let (backup_name, time) = (summary.name.clone(), summary.time.clone());
             let (keys, bytes) = (summary.keys, summary.bytes);

@@ -101,8 +101,7 @@ impl Round<'_> {
             }),
             (_, store) => store.clone(),
         };
-        let (location, options) =
-            (&resource.spec.destination, [format!("--name={}", backup::name_in_destination(&resource))]);
+        let (location, options) = (&resource.spec.destination, backup::job_options(&resource, task));
         let work = task.zip(store.as_ref().ok());
         let wanted = work.map(|(task, store)| task.job(&resource, store, location, &options));
         let writer = requests.run(&Task::Create.job_name(&resource), wanted.as_ref()).await?;
@@ -152,13 +151,20 @@ impl Round<'_> {
         let clusters = requests.context.caches.clusters.state();
         let restoring =
             clusters.iter().filter(|it| it.namespace() == resource.namespace() && cluster::awaits_restore(it));
+        let restores: Vec<_> = restoring.filter_map(|it| it.spec.restore.as_ref()).collect();
+        let mut sources = restores.iter().filter_map(|restore| restore.source.as_ref());
+        // A restore from the destination can read any of its backups.
+        let in_use = match sources.any(|source| (&source.url, &source.volume) == (&location.url, &location.volume)) {
+            true => backups.iter().map(|backup| backup.name_any()).collect(),
+            false => restores.iter().filter_map(|restore| restore.backup.clone()).collect(),
+        };
         let observed = schedule::Observed {
             backups: backups
                 .iter()
                 .map(|it| &**it)
                 .filter(|it| it.labels().get(SCHEDULE_LABEL) == Some(&name))
                 .collect(),
-            in_use: restoring.filter_map(|it| it.spec.restore.as_ref()?.backup.clone()).collect(),
+            in_use,
             has_store: self.store.is_ok(),
             blocker,
             archiver,

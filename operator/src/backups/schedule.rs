@@ -83,7 +83,7 @@ pub(super) fn plan<'a>(schedule: &StorageBackupSchedule, observed: &Observed<'a>
     Plan {
         status,
         create: start_s.map(|start_s| backup(schedule, start_s)),
-        expire: next_expired(schedule, observed).filter(|_| is_idle && start_s.is_none()),
+        expire: next_expired(schedule, observed).filter(|_| is_idle),
         archiver,
         due_s: due_s.filter(|_| !spec.suspend),
     }

@@ -94,3 +94,13 @@ async fn old_points_are_deleted() {
     .await;
     storage.check(Some(&dev), &format!("restore URL --key-file key --time {first}"), 2, "");
 }
+
+#[tokio::test]
+async fn the_archive_starts_again_if_its_backup_is_deleted() {
+    let (storage, dev) = (Storage::start(), store(1, 2).await);
+    let _archiver = storage.spawn(Some(&dev), "create URL --key-file key --continuous --interval 100ms");
+    next_point(&storage).await;
+    let name = storage.json(None, "list URL --key-file key")["backups"][0]["name"].take();
+    storage.check(None, &format!("delete URL --key-file key --name {}", name.as_str().unwrap()), 0, "is deleted");
+    next_point(&storage).await;
+}

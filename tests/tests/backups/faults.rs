@@ -47,7 +47,7 @@ async fn a_backup_that_is_killed_at_any_request_is_resumed_or_removed() {
             // This happens ten minutes after the kill.
             end_moments(&dev).await;
         }
-        storage.check(Some(&dev), &format!("create URL --name {name}"), 0, "40 keys");
+        storage.check(Some(&dev), &format!("create URL --name {name} --skip-if-exists"), 0, "40 keys");
         assert!(!storage.check(None, "list URL", 0, name).contains("incomplete"), "request {request}");
         storage.check(None, "verify URL", 0, "no damage");
         storage.check(None, "delete URL --name next", 0, "next");
@@ -60,6 +60,27 @@ async fn a_backup_that_is_killed_at_any_request_is_resumed_or_removed() {
         end_moments(&dev).await;
         assert_eq!(content(&dev).await, before);
     }
+}
+
+#[tokio::test]
+async fn interrupted_backups_do_not_use_up_the_moments() {
+    let (storage, dev) = (Storage::start(), store(1, 2).await);
+    fill(&client(&dev), 40, 2000).await;
+    for _ in 0..9 {
+        storage.server.set_faults(Faults { full_after_bytes: Some(10_000), ..Faults::default() });
+        storage.check(Some(&dev), "create URL", 1, "no space");
+    }
+    assert_eq!(client(&dev).admin().await.unwrap().moments().await.unwrap().len(), 4);
+}
+
+#[tokio::test]
+async fn a_lost_manifest_is_written_again() {
+    let (storage, dev) = (Storage::start(), store(1, 2).await);
+    storage.check(Some(&dev), "create backups --name first", 0, "0 keys");
+    let is_manifest = |path: &std::path::PathBuf| path.extension().is_some_and(|it| it == "manifest");
+    std::fs::remove_file(files(storage.folder.path()).into_iter().find(is_manifest).unwrap()).unwrap();
+    storage.check(Some(&dev), "create backups", 0, "completing the backup `first`");
+    storage.check(None, "verify backups --name first", 0, "no damage");
 }
 
 #[tokio::test]

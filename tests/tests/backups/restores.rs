@@ -22,9 +22,11 @@ async fn a_restore_has_exactly_the_keys_that_a_reader_saw_in_the_moment() {
     old.put_with("expires", "", &PutOptions { ttl: Some(HOUR), ..PutOptions::default() }).await.unwrap();
     let lock = old.lock("held").acquire().await.unwrap();
     storage.check(Some(&dev), "create URL --key-file key --name first", 0, "first: ");
+    storage.check(Some(&dev), "create URL --key-file key --name first", 2, "already exists");
+    storage.check(None, "delete URL --key-file key --name first --only-incomplete", 2, "not deleted");
     // The storage stalls, so that the test can read the moment of the backup while it exists.
     let admin = old.admin().await.unwrap();
-    storage.server.set_faults(Faults { stall_from_request: Some(8), ..Faults::default() });
+    storage.server.set_faults(Faults { stall_from_request: Some(20), ..Faults::default() });
     let mut create = storage.spawn(Some(&dev), "create URL --key-file key --name second");
     let id = until("the moment exists", WAIT_LIMIT, async || admin.moments().await.ok()?.pop()).await;
     bank.until_progress(20).await;

@@ -43,7 +43,7 @@ async fn a_deleted_store_is_restored_with_five_members() {
     let restored = store.until_settled(5, WAIT_LIMIT).await;
     scenario.log_elapsed("the store was restored", began);
     assert_eq!(condition(&restored, "Restored").0, "True");
-    assert_eq!(number(&restored, "/status/restore/keys"), number(last, "/status/keys"));
+    assert_eq!(number(&restored, "/status/restore/bytes"), number(last, "/status/bytes"));
     assert_eq!(counter(&store).await, before);
     count_to_twenty(&scenario, "second").await;
     assert!(counter(&store).await >= before + 20);

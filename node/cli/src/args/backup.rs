@@ -79,6 +79,9 @@ pub(crate) struct CreateBackup {
     /// [default: the time]
     #[arg(long)]
     pub(crate) name: Option<String>,
+    /// Succeed without changes if the backup with this name is already complete
+    #[arg(long, requires = "name", conflicts_with = "continuous")]
+    pub(crate) skip_if_exists: bool,
     /// Send all data through this process. By default, members upload to buckets themselves if they can
     #[arg(long)]
     pub(crate) upload_here: bool,
@@ -148,4 +151,7 @@ pub(crate) struct DeleteBackup {
     /// Name of a complete or incomplete backup
     #[arg(long)]
     pub(crate) name: String,
+    /// Fail without changes if the backup is complete
+    #[arg(long)]
+    pub(crate) only_incomplete: bool,
 }

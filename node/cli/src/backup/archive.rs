@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use annulus_backup::ChainPosition;
+use annulus_backup::{ChainPosition, Found};
 use annulus_client::backup::Moment;
 use annulus_http::response::text;
 use futures_util::stream::iter;
@@ -62,6 +62,8 @@ struct Chain<'a> {
     due: &'a Due,
     id: String,
     last: RefCell<Archived>,
+    /// Name of the backup that the next mark needs. `None` until the first one has begun.
+    backup: RefCell<Option<String>>,
 }
 
 /// A moment in the chain. Its last owner ends it.
@@ -84,14 +86,16 @@ pub(super) async fn run(arguments: &CreateBackup) -> Result<Report, Failure> {
             let moment = writer.store.admin.create_moment(MOMENT_LEASE).await?;
             let id = time_name(moment.time_ms);
             let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
-            let chain = Chain { writer: &writer, arguments, due: &due, id, last };
+            let chain = Chain { writer: &writer, arguments, due: &due, id, last, backup: RefCell::default() };
             let ended = tokio::select! { ended = chain.write_marks() => ended,
             failure = chain.write_backups() => Err(failure), };
             // A process that restarts often must not use up the moments of the store. If this fails, the moment expires.
             let _ = writer.store.admin.end_moment(chain.last.into_inner().moment.id).await;
             ended?;
             due.set(None);
-            eprintln!("annulus: the store has lost the last archived moment; starting again with a full backup");
+            eprintln!(
+                "annulus: the archive has lost its last moment or its last backup; starting again with a full backup"
+            );
         }
     };
     let Some(address) = arguments.listen else { return archive.await };
@@ -111,12 +115,19 @@ pub(super) async fn run(arguments: &CreateBackup) -> Result<Report, Failure> {
 }
 
 impl Chain<'_> {
-    /// Writes a mark in every interval. Returns `Ok` if the chain can't continue, because its last moment has ended.
+    /// Writes a mark in every interval. Returns `Ok` if the chain can't continue, because it has lost its last moment or its backup.
     async fn write_marks(&self) -> Result<(), Failure> {
         let mut ticks = interval_at(Instant::now() + self.arguments.interval, self.arguments.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            // Any deletion removes the marks of a chain that has no backup.
+            let Some(backup) = self.backup.borrow().clone() else { continue };
+            if self.writer.repository.find(&backup).await == Ok(Found::Nothing)
+                && self.backup.borrow().as_ref() == Some(&backup)
+            {
+                return Ok(());
+            }
             let Err(failure) = self.write_next_mark().await else { continue };
             let (id, at) = (self.last.borrow().moment.id, self.last.borrow().at);
             if matches!(self.writer.store.renew(id).await, Ok(None)) {
@@ -182,9 +193,11 @@ impl Chain<'_> {
         let repository = &self.writer.repository;
         let prefix = format!("{}-", self.arguments.name.as_deref().unwrap_or(DEFAULT_NAME));
         let name = format!("{prefix}{}", time_name(moment.time_ms));
-        self.writer.remove_abandoned(moment).await?;
+        self.writer.remove_abandoned().await?;
         let started = repository.begin(&name, describe(moment), Some(self.position(number))).await?;
+        self.backup.borrow_mut().get_or_insert_with(|| name.clone());
         let backup = self.writer.write(&started, moment).await?;
+        self.backup.replace(Some(name.clone()));
         self.report_progress();
         let (count, bytes, time) = (keys(backup.keys), size(backup.bytes), time(moment.time_ms));
         eprintln!("annulus: {name}: {count}, {bytes} as of {time}; archiving the changes after it");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use annulus_backup::{Backup, Found, Location, Part, Repository, Started, check_name};
+use annulus_backup::{Backup, Error, Found, Location, Part, Repository, Started, check_name};
 use annulus_client::backup::Moment;
 use futures_util::future::try_join_all;
 use futures_util::stream::iter;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::meter::Meter;
 use super::report::{Report, StoreFailure, size, time};
-use super::store::{MOMENT_LEASE, Store, content_bytes, describe, location};
+use super::store::{Store, content_bytes, describe, location};
 use crate::args::CreateBackup;
 use crate::exit::Failure;
 use crate::output::{keys, span};
@@ -26,6 +26,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(60);
 const PARTS_PER_MEMBER: usize = 2;
 /// Number of parts that this process uploads at the same time. Each needs memory.
 const LOCAL_PARTS: usize = 4;
+/// Number of earlier incomplete backups that keep their moments. A command that fails often must not use up the moments of the store.
+const MAX_RESUMABLE: usize = 3;
 /// A member can need a long time for a part, because it yields to clients. So this process checks that the member is alive.
 const PART_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const CHECK_MEMBER_EVERY: Duration = Duration::from_secs(3);
@@ -44,12 +46,14 @@ pub(super) struct Writer {
 /// Creates a backup.
 pub(super) async fn run(arguments: &CreateBackup) -> Result<Report, Failure> {
     let (began, writer) = (Instant::now(), Writer::open(arguments).await?);
+    writer.remove_abandoned().await?;
     let found = match &arguments.name {
         Some(name) => writer.repository.find(name).await?,
         None => Found::Nothing,
     };
     let (started, moment) = match found {
-        Found::Complete(backup) => return writer.existing(&backup).await,
+        Found::Complete(backup) if arguments.skip_if_exists => return writer.existing(&backup).await,
+        Found::Complete(backup) => return Err(Error::Exists { name: backup.name }.into()),
         Found::Incomplete(started) => writer.resume(started).await?,
         Found::Nothing => writer.begin(arguments.name.clone()).await?,
     };
@@ -99,7 +103,7 @@ impl Writer {
     }
 
     async fn check_store(&self, name: &str, moment: &annulus_backup::Moment) -> Result<(), Failure> {
-        if self.store.admin.restore().await?.cluster.to_string() == moment.store {
+        if self.store.id().await? == moment.store {
             return Ok(());
         }
         Err(Failure::Usage(format!(
@@ -108,49 +112,63 @@ impl Writer {
     }
 
     async fn begin(&self, name: Option<String>) -> Result<(Started, Moment), Failure> {
-        let moment = self.store.admin.create_moment(MOMENT_LEASE).await?;
+        let moment = self.store.first_moment().await?;
         let name = name.unwrap_or_else(|| time_name(moment.time_ms));
-        let begin = async {
-            self.remove_abandoned(&moment).await?;
-            Ok::<_, Failure>(self.repository.begin(&name, describe(&moment), None).await?)
-        };
-        let started = begin.await;
-        if started.is_err() {
-            // If this fails, the moment expires.
-            let _ = self.store.admin.end_moment(moment.id).await;
+        let started = self.repository.begin(&name, describe(&moment), None).await;
+        // If these calls fail, the moment expires.
+        match started {
+            Ok(_) => drop(self.store.renew(moment.id).await),
+            Err(_) => drop(self.store.admin.end_moment(moment.id).await),
         }
         Ok((started?, moment))
     }
 
     async fn resume(&self, started: Started) -> Result<(Started, Moment), Failure> {
         self.check_store(&started.name, &started.moment).await?;
-        match self.moment_of(&started).await? {
-            Some(moment) => Ok((started, moment)),
-            // This also removes the incomplete backup.
-            None => self.begin(Some(started.name)).await,
+        if let Ok(id) = started.moment.id.parse()
+            && let Some(moment) = self.store.renew(id).await?
+        {
+            return Ok((started, moment));
         }
+        self.repository.delete(&started.name).await?;
+        self.begin(Some(started.name)).await
     }
 
-    async fn moment_of(&self, started: &Started) -> Result<Option<Moment>, Failure> {
-        let Ok(id) = started.moment.id.parse() else { return Ok(None) };
-        Ok(self.store.renew(id).await?)
-    }
-
-    /// Removes the incomplete backups of this store whose moments have ended. No process can finish them.
-    pub(super) async fn remove_abandoned(&self, current: &Moment) -> Result<(), Failure> {
-        let (incomplete, store) = (self.repository.list().await?.incomplete, current.cluster.to_string());
+    /// Removes the incomplete backups of this store whose moments have ended. If there are many others, it also ends the oldest.
+    pub(super) async fn remove_abandoned(&self) -> Result<(), Failure> {
+        let incomplete = self.repository.list().await?.incomplete;
         if incomplete.is_empty() {
             return Ok(());
         }
-        let moments: Vec<String> = self.store.admin.moments().await?.iter().map(ToString::to_string).collect();
-        for started in incomplete.iter().filter(|it| it.moment.store == store && !moments.contains(&it.moment.id)) {
-            // Its writer may have finished it since the listing, and then ended the moment.
-            if self.repository.find(&started.name).await? == Found::Incomplete(started.clone()) {
-                eprintln!("annulus: removing the incomplete backup `{}`, which can no longer be resumed", started.name);
-                self.repository.delete(&started.name).await?;
+        let (store, moments, mut resumable) = (self.store.id().await?, self.store.admin.moments().await?, 0);
+        for started in incomplete.iter().rev().filter(|started| started.moment.store == store) {
+            if let Some(id) = moments.iter().find(|id| id.to_string() == started.moment.id) {
+                resumable += 1;
+                if resumable <= MAX_RESUMABLE || started.chain.is_some() {
+                    continue;
+                }
+                self.store.admin.end_moment(*id).await?;
             }
+            self.finish_or_remove(started).await?;
         }
         Ok(())
+    }
+
+    /// A backup that has all its parts is finished. Its writer may be doing that now, or its manifest was lost.
+    async fn finish_or_remove(&self, started: &Started) -> Result<(), Failure> {
+        let mut parts = Vec::new();
+        for partition in (0..).take(started.moment.partitions.len()) {
+            let Some(part) = self.repository.finished_part(started, partition).await? else {
+                eprintln!("annulus: removing the incomplete backup `{}`, which can no longer be resumed", started.name);
+                return Ok(self.repository.delete(&started.name).await.map(drop)?);
+            };
+            parts.push(part);
+        }
+        eprintln!("annulus: completing the backup `{}`, which has all its parts", started.name);
+        match self.repository.finish(started, parts).await {
+            Ok(_) | Err(Error::Deleted { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Writes the missing parts of a backup, and completes it.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use annulus_backup::{Backup, Chain, Damaged, Error, Listing, Repository, Started, Verified};
+use annulus_backup::{Backup, Chain, Damaged, Deleted, Error, Found, Listing, Repository, Started, Verified};
 use serde_json::{Value, json};
 
 use super::meter::Meter;
@@ -82,13 +82,20 @@ pub(super) async fn verify(arguments: &VerifyBackup) -> Result<Report, Failure> 
 }
 
 /// Deletes a backup. Succeeds if it does not exist, so that an interrupted deletion can be repeated.
-pub(super) async fn delete(DeleteBackup { storage, name }: &DeleteBackup) -> Result<Report, Failure> {
+pub(super) async fn delete(DeleteBackup { storage, name, only_incomplete }: &DeleteBackup) -> Result<Report, Failure> {
     let deleted = match Repository::open(&location(storage)?).await {
-        Err(Error::NoRepository { .. }) => annulus_backup::Deleted::default(),
+        Ok(repository) if *only_incomplete && matches!(repository.find(name).await?, Found::Complete(_)) => {
+            return Err(Failure::Usage(format!(
+                "the backup `{name}` is complete, and can be restored; it was not deleted"
+            )));
+        }
+        Err(Error::NoRepository { .. }) => Deleted::default(),
         repository => repository?.delete(name).await?,
     };
     if let Some(reason) = &deleted.blocked_by {
-        eprintln!("annulus: unused data was kept, because another backup can't be read: {reason}");
+        let text =
+            format!("`{name}` is no longer listed, but its data remains until the damaged backup is deleted: {reason}");
+        return Err(Failure::Refused(text).see("damaged-backup"));
     }
     let result = if deleted.existed { "is deleted" } else { "does not exist" };
     let line = format!("the backup `{name}` {result}; {} freed", size(deleted.bytes));

@@ -21,6 +21,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let text = error.to_string();
         match error {
+            Error::KeyMissing { .. } | Error::KeyWrong { .. } => Self::Usage(format!("{text} with --key-file")),
             _ if error.is_usage() => Self::Usage(text),
             _ if error.is_damage() => Self::Refused(text).see("damaged-backup"),
             _ if error.is_temporary() => Self::Unavailable(text).see("backup-storage"),

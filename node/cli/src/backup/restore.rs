@@ -35,6 +35,9 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     let repository = Repository::open(&location(&arguments.storage)?).await?;
     let target =
         arguments.name.clone().map(Target::Name).or(arguments.time.map(Target::Time)).unwrap_or(Target::Latest);
+    if target == Target::Latest {
+        warn_about_other_stores(&repository).await?;
+    }
     if let Some((prefix, into)) = arguments.prefix.as_deref().zip(arguments.into.as_deref()) {
         return restore_prefix(&repository, &repository.resolve(&target).await?, (prefix, into), arguments).await;
     }
@@ -52,15 +55,16 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     if restore.stage == Stage::Finished {
         let text =
             format!("the store was already restored from `{}`, and has keys; nothing was changed", point.backup.name);
-        let report = report(&point, (point.backup.keys, restore.bytes), Duration::ZERO, text.clone());
+        let report = report(&point, (known_keys(&point), restore.bytes), Duration::ZERO, text.clone());
         return if arguments.skip_if_restored {
             Ok(report)
         } else {
             Err(Failure::Refused(text).see("store-not-empty"))
         };
     }
+    let verb = if continues { "resuming the unfinished restore of" } else { "restoring" };
     eprintln!(
-        "annulus: restoring `{}` as of {}; if this stops, repeat the command",
+        "annulus: {verb} `{}` as of {}; if this stops, repeat the command",
         point.backup.name,
         time(point.time_ms)
     );
@@ -76,10 +80,26 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
         size(bytes),
         time(point.time_ms)
     );
-    Ok(report(&point, (point.backup.keys, bytes), began.elapsed(), text))
+    Ok(report(&point, (known_keys(&point), bytes), began.elapsed(), text))
 }
 
-fn report(point: &Point, (keys, bytes): (u64, u64), took: Duration, text: String) -> Report {
+/// The newest backup can be that of a new, empty store.
+async fn warn_about_other_stores(repository: &Repository) -> Result<(), Failure> {
+    let backups = repository.list().await?.complete;
+    if backups.iter().any(|backup| backup.moment.store != backups[0].moment.store) {
+        eprintln!(
+            "annulus: this URL has backups of several stores; using the newest. `annulus backup list` shows the others"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the number of keys, unless archived changes may have added or deleted some.
+fn known_keys(point: &Point) -> Option<u64> {
+    point.marks.is_empty().then_some(point.backup.keys)
+}
+
+fn report(point: &Point, (keys, bytes): (Option<u64>, u64), took: Duration, text: String) -> Report {
     let (name, time) = (&point.backup.name, time(point.time_ms));
     let json = json!({ "name": name, "time": time, "keys": keys, "bytes": bytes, "seconds": took.as_secs_f64() });
     Report { json, lines: vec![text] }
@@ -159,12 +179,15 @@ async fn restore_prefix(
         iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_PUTS, |record| put(record)).await
     };
     if let Err(error) = repository.read_prefix(point, &prefix, send).await {
-        meter.notice(&format!("the restore has stopped after {}; it is safe to repeat", keys(written.get().0)));
+        meter.notice(&format!(
+            "the restore has stopped after {}; correct the cause, then repeat it",
+            keys(written.get().0)
+        ));
         return Err(failure.or(error));
     }
     let (count, into, time) = (keys(written.get().0), output::name(&into), time(point.time_ms));
     let text = format!("restored {count} under `{into}` from `{}` as of {time}", point.backup.name);
-    Ok(report(point, written.get(), began.elapsed(), text))
+    Ok(report(point, (Some(written.get().0), written.get().1), began.elapsed(), text))
 }
 
 /// Removes the keys of an unfinished restore.

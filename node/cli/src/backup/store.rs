@@ -17,6 +17,8 @@ use crate::exit::Failure;
 
 /// Time for which the store keeps a moment without a renewal. An interrupted backup can be resumed within it.
 pub(super) const MOMENT_LEASE: Duration = Duration::from_secs(600);
+/// The same time until the storage knows the backup. It covers the retries of a request to the storage.
+const FIRST_LEASE: Duration = Duration::from_secs(90);
 /// Minimum timeout of the requests of a running transfer. It survives the restart of a member.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A larger key file is probably the wrong file.
@@ -26,6 +28,8 @@ const MAX_KEY_FILE_BYTES: u64 = 64 * 1024;
 pub(super) struct Store {
     pub(super) admin: Admin,
     pub(super) nodes: Nodes,
+    /// The `--timeout` of the user.
+    timeout: Duration,
 }
 
 impl Store {
@@ -41,7 +45,21 @@ impl Store {
             (client, admin)
         };
         admin.plan().await?;
-        Ok(Self { admin: admin.with_deadline(connect.timeout.max(TRANSFER_TIMEOUT)), nodes: client.nodes() })
+        Ok(Self {
+            admin: admin.with_deadline(connect.timeout.max(TRANSFER_TIMEOUT)),
+            nodes: client.nodes(),
+            timeout: connect.timeout,
+        })
+    }
+
+    /// Returns the id of the store.
+    pub(super) async fn id(&self) -> Result<String, Error> {
+        Ok(self.admin.restore().await?.cluster.to_string())
+    }
+
+    /// Creates the moment with which a command starts. It expires soon unless it is renewed.
+    pub(super) async fn first_moment(&self) -> Result<Moment, Error> {
+        self.admin.clone().with_deadline(self.timeout).create_moment(FIRST_LEASE).await
     }
 
     /// Returns the pages of one partition of a moment, from its leader if possible.

@@ -319,7 +319,8 @@ pub(super) fn partition_problem(reply: &Reply, what: &str, remedy: &str) -> Prob
         ),
         Reply::Refused(Refusal::Restoring) => Problem::temporary(
             Kind::Restoring,
-            "the store serves clients only after its restore has finished; nothing was changed",
+            "the store serves clients only after its restore has finished; if none is running, run `annulus backup restore` or \
+             `annulus backup cancel-restore`; nothing was changed",
         ),
         Reply::Moment(moment::Response::Gone) => moment_ended(),
         _ => Problem::new(Kind::Internal, "the reply does not match the type of the request"),

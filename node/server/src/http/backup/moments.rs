@@ -174,8 +174,8 @@ fn failure_problem(failure: &Failure, max_moments: u32) -> Problem {
     let cause = match failure {
         Failure::TooMany => {
             let detail = format!(
-                "the store already has {max_moments} moments; end one with `DELETE /v1/moments/ID`, or wait until one \
-                 expires; nothing was changed"
+                "the store already has {max_moments} moments, including those of running and interrupted backups; end one \
+                 with `DELETE /v1/moments/ID`, or wait until one expires; nothing was changed"
             );
             return Problem::temporary(Kind::TooManyMoments, detail).with("limit", max_moments);
         }

@@ -205,7 +205,13 @@ impl Router for Fake {
                 self.txns.submit(group, operation, timeout).await
             }
             Operation::ReadPolicy { .. } => Reply::Policy(None),
-            Operation::ReadPlan | Operation::ReadHistory { .. } | Operation::ReplacePolicy(_) | Operation::Watch(_) => {
+            Operation::ReadPlan
+            | Operation::ReadHistory { .. }
+            | Operation::ReplacePolicy(_)
+            | Operation::Watch(_)
+            | Operation::Moment(_)
+            | Operation::Restore(_)
+            | Operation::ReadRestore => {
                 panic!("a test scripts these")
             }
         }

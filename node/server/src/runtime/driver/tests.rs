@@ -77,6 +77,7 @@ impl Store {
             clock,
             links: Links::default(),
             history_bytes: 1 << 20,
+            awaits_restore: false,
             replies,
             maps: mpsc::channel(4).0,
             abandoned: mpsc::channel(4).0,
