@@ -2,8 +2,11 @@
 //!
 //! Both are retried until they succeed. The main rounds read the results in `status.restore` and `status.finalBackup`.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use annulus_crds::backup::{Location, Progress, Restore, phases};
-use annulus_crds::{StorageBackup, StorageBackupSpec, StorageCluster};
+use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupSpec, StorageCluster};
 use kube::ResourceExt;
 
 use super::backup::is_settled;
@@ -123,4 +126,21 @@ pub(super) fn plan_final_backup(wanted: &StorageBackup, existing: &StorageBackup
 /// Returns the progress of a final backup whose resource can't be created.
 pub(super) fn rejected_final_backup(cause: Cause) -> Progress {
     progress(phases::PENDING, cause)
+}
+
+/// Returns the names of the backups that unfinished restores in the schedule's namespace may read.
+pub(super) fn backups_in_use(
+    schedule: &StorageBackupSchedule,
+    clusters: &[Arc<StorageCluster>],
+    backups: &[Arc<StorageBackup>],
+) -> BTreeSet<String> {
+    let restoring = clusters.iter().filter(|it| it.namespace() == schedule.namespace() && awaits_restore(it));
+    let restores = restoring.filter_map(|it| it.spec.restore.as_ref());
+    let (mut sources, location) =
+        (restores.clone().filter_map(|restore| restore.source.as_ref()), &schedule.spec.destination);
+    // A restore from the destination can read any of its backups.
+    match sources.any(|source| (&source.url, &source.volume) == (&location.url, &location.volume)) {
+        true => backups.iter().map(|backup| backup.name_any()).collect(),
+        false => restores.filter_map(|restore| restore.backup.clone()).collect(),
+    }
 }

@@ -149,22 +149,13 @@ impl Round<'_> {
             Some(_) => requests.check(location, with_token).await.err(),
         };
         let clusters = requests.context.caches.clusters.state();
-        let restoring =
-            clusters.iter().filter(|it| it.namespace() == resource.namespace() && cluster::awaits_restore(it));
-        let restores: Vec<_> = restoring.filter_map(|it| it.spec.restore.as_ref()).collect();
-        let mut sources = restores.iter().filter_map(|restore| restore.source.as_ref());
-        // A restore from the destination can read any of its backups.
-        let in_use = match sources.any(|source| (&source.url, &source.volume) == (&location.url, &location.volume)) {
-            true => backups.iter().map(|backup| backup.name_any()).collect(),
-            false => restores.iter().filter_map(|restore| restore.backup.clone()).collect(),
-        };
         let observed = schedule::Observed {
             backups: backups
                 .iter()
                 .map(|it| &**it)
                 .filter(|it| it.labels().get(SCHEDULE_LABEL) == Some(&name))
                 .collect(),
-            in_use,
+            in_use: cluster::backups_in_use(resource, &clusters, backups),
             has_store: self.store.is_ok(),
             blocker,
             archiver,

@@ -81,8 +81,8 @@ async fn a_backup_that_cannot_start_fails_after_ten_minutes() {
 async fn partial_data_is_removed_but_never_blocks_a_deletion() {
     let mut scene = Scene::secured(json!({})).await;
     scene.create_backup("one", &destination(), "Delete");
-    scene.end_job("backup", Some("access denied")).await;
-    scene.end_job("delete", Some("access denied")).await;
+    assert!(scene.end_job("backup", Some("access denied")).await.contains(" --skip-if-exists "));
+    assert!(scene.end_job("delete", Some("access denied")).await.contains(" --only-incomplete "));
     scene.skip(HOUR_S).await;
     let status = scene.backup("one");
     assert_eq!((&*status.phase, &*status.message, status.job), ("Failed", "access denied", None));

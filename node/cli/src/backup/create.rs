@@ -226,7 +226,7 @@ impl Writer {
             }
             self.upload(started, moment, partition, meter).await
         };
-        iter(partitions).map(|partition| write(partition)).buffer_unordered(PARTS_PER_MEMBER).try_collect().await
+        iter(partitions).map(&write).buffer_unordered(PARTS_PER_MEMBER).try_collect().await
     }
 
     /// Whether this member can get the credentials and the key. They never cross a network without TLS.

@@ -176,7 +176,7 @@ async fn restore_prefix(
         Ok(())
     };
     let send = async |records: Vec<Record>| {
-        iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_PUTS, |record| put(record)).await
+        iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_PUTS, &put).await
     };
     if let Err(error) = repository.read_prefix(point, &prefix, send).await {
         meter.notice(&format!(
