@@ -87,8 +87,10 @@ pub(super) async fn run(arguments: &CreateBackup) -> Result<Report, Failure> {
             let id = time_name(moment.time_ms);
             let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
             let chain = Chain { writer: &writer, arguments, due: &due, id, last, backup: RefCell::default() };
-            let ended = tokio::select! { ended = chain.write_marks() => ended,
-            failure = chain.write_backups() => Err(failure), };
+            let ended = tokio::select! {
+                ended = chain.write_marks() => ended,
+                failure = chain.write_backups() => Err(failure),
+            };
             // A process that restarts often must not use up the moments of the store. If this fails, the moment expires.
             let _ = writer.store.admin.end_moment(chain.last.into_inner().moment.id).await;
             ended?;

@@ -154,7 +154,8 @@ impl Writer {
         Ok(())
     }
 
-    /// A backup that has all its parts is finished. Its writer may be doing that now, or its manifest was lost.
+    /// Finishes a backup that has all its parts, and removes any other. Such a backup has lost its manifest, or its writer is
+    /// about to write it.
     async fn finish_or_remove(&self, started: &Started) -> Result<(), Failure> {
         let mut parts = Vec::new();
         for partition in (0..).take(started.moment.partitions.len()) {
