@@ -1,4 +1,3 @@
-//! Support for system tests: simulated stores in virtual time, and real processes with fault injection.
+//! Support for system tests: real processes with fault injection.
 
 pub mod processes;
-pub mod simulator;

@@ -1,7 +1,3 @@
-//! Measures the cost per operation as a store grows.
-//!
-//! - [`simulated`]: counts work in the simulator, with the same result on every machine.
-//! - [`machine`]: measures the CPU time of real processes, only if `ANNULUS_GROWTH` is set.
+//! Measures the CPU time per operation of real processes as a store grows, only if `ANNULUS_GROWTH` is set.
 
 mod machine;
-mod simulated;

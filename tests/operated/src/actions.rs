@@ -1,0 +1,238 @@
+//! Random user actions, and faults in Kubernetes and the operator.
+
+use std::time::Duration;
+
+use annulus_crds::{StorageCluster, annotations};
+use annulus_operator::simulated::{Fault, Rule};
+use annulus_simulator::rng::Rng;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use crate::names::{NAME, NAMESPACE};
+use crate::run::Run;
+
+/// Number of Kubernetes nodes.
+pub const NODES: usize = 7;
+/// Maximum lag of the caches, in seconds.
+const MAX_LAG: u64 = 6;
+
+/// A user action or a fault.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Sets the number of members.
+    Scale(i64),
+    /// Sets the replication factor.
+    Replicas(i32),
+    /// Scales the cluster, and reverts the change soon after.
+    ScaleAndRevert,
+    /// Changes the image.
+    Roll,
+    Drain,
+    Undrain,
+    LosePod,
+    /// Deletes a pod and its claim.
+    LoseVolume,
+    /// Erases a volume, but keeps its claim.
+    EmptyVolume,
+    /// Powers off a node.
+    KillNode,
+    /// Isolates a node from everything except clients.
+    CutNode,
+    RestoreNode(String),
+    /// The operator crashes after this number of writes.
+    CrashAfter(u64),
+    /// The operator crashes now.
+    Crash,
+    /// Pauses the operator for this number of seconds. Another operator takes over before it resumes.
+    Pause(u64),
+    /// The API server starts to fail or lose requests.
+    ApiFault,
+    /// The API server works normally again.
+    RestoreApi,
+    /// Delays the operator's watches by this number of seconds.
+    Lag(usize),
+}
+
+/// The names of all kinds, for counting.
+pub const KINDS: [&str; 18] = [
+    "Scale",
+    "Replicas",
+    "ScaleAndRevert",
+    "Roll",
+    "Drain",
+    "Undrain",
+    "LosePod",
+    "LoseVolume",
+    "EmptyVolume",
+    "KillNode",
+    "CutNode",
+    "RestoreNode",
+    "CrashAfter",
+    "Crash",
+    "Pause",
+    "ApiFault",
+    "RestoreApi",
+    "Lag",
+];
+
+impl Action {
+    /// Draws the next action.
+    pub fn draw(rng: &mut Rng) -> Self {
+        let all = [
+            (4, Self::Scale(*rng.pick(&[3, 4, 5, 5]))),
+            (2, Self::Replicas(*rng.pick(&[1, 3, 5]))),
+            (3, Self::ScaleAndRevert),
+            (3, Self::Roll),
+            (1, Self::Drain),
+            (2, Self::Undrain),
+            (2, Self::LosePod),
+            (3, Self::LoseVolume),
+            (2, Self::EmptyVolume),
+            (4, Self::KillNode),
+            (2, Self::CutNode),
+            (4, Self::CrashAfter(rng.within(1..=6))),
+            (1, Self::Crash),
+            (3, Self::Pause(rng.within(4..=20))),
+            (4, Self::ApiFault),
+            (3, Self::Lag(usize::try_from(rng.within(0..=MAX_LAG)).expect("in range"))),
+        ];
+        let places: Vec<(u32, usize)> = all.iter().enumerate().map(|(place, (weight, _))| (*weight, place)).collect();
+        let place = rng.weighted(&places).expect("some weight is not 0");
+        all[place].1.clone()
+    }
+
+    /// Returns the variant name, as listed in [`KINDS`].
+    pub fn kind(&self) -> String {
+        let text = format!("{self:?}");
+        text.split(|letter: char| !letter.is_alphabetic()).next().unwrap_or_default().to_owned()
+    }
+}
+
+impl Run {
+    /// Performs and counts the action, if it is currently possible.
+    pub fn perform(&mut self, action: &Action) {
+        let done = self.try_perform(action);
+        self.store.record(format_args!("{action:?}{}", if done { "" } else { ": skipped" }));
+        if done {
+            *self.counts.entry(action.kind()).or_default() += 1;
+        }
+    }
+
+    fn try_perform(&mut self, action: &Action) -> bool {
+        match action {
+            Action::Scale(replicas) => self.scale(*replicas),
+            Action::Replicas(factor) => {
+                let is_valid = self.resource().is_some_and(|resource| *factor <= resource.spec.replicas);
+                is_valid && self.change(&json!({"spec": {"replicationFactor": factor}}))
+            }
+            Action::ScaleAndRevert => {
+                let now = self.resource().map_or(3, |resource| i64::from(resource.spec.replicas));
+                let soon = self.after_seconds(1, 8);
+                self.schedule(soon, Action::Scale(now));
+                self.scale(if now == 5 { 3 } else { 5 })
+            }
+            Action::Roll => {
+                self.images += 1;
+                self.change(&json!({"spec": {"image": format!("annulus/node:{}", self.images)}}))
+            }
+            Action::Drain => {
+                let Some(pod) = self.some_pod() else { return false };
+                self.change(&json!({"metadata": {"annotations": {annotations::DRAIN: pod.name_any()}}}))
+            }
+            Action::Undrain => self.change(&json!({"metadata": {"annotations": {annotations::DRAIN: Value::Null}}})),
+            Action::LosePod => {
+                let Some(pod) = self.some_pod() else { return false };
+                self.cluster.remove::<Pod>(NAMESPACE, &pod.name_any()).is_ok()
+            }
+            Action::LoseVolume => self.lose_volume(false),
+            Action::EmptyVolume => self.lose_volume(true),
+            Action::KillNode | Action::CutNode => self.break_node(*action == Action::CutNode),
+            Action::RestoreNode(node) => {
+                self.cluster.restore_node(node);
+                self.machines.dead.remove(node) || self.machines.cut.remove(node)
+            }
+            Action::CrashAfter(writes) => self.operator_mut().is_some_and(|operator| {
+                operator.session.cut_after(*writes);
+                true
+            }),
+            Action::Crash => self.operator_mut().is_some_and(|operator| {
+                operator.kill();
+                true
+            }),
+            Action::Pause(seconds) => self.pause_operator(Duration::from_secs(*seconds)),
+            Action::ApiFault => {
+                self.cluster.lift_all();
+                let rule = match self.rng.below(4) {
+                    0 => Rule::new(Fault::internal_error()).one_in(3),
+                    1 => Rule::new(Fault::conflict()).writes().one_in(2),
+                    2 => Rule::new(Fault::LoseRequest).one_in(3),
+                    _ => Rule::new(Fault::LoseAnswer).writes().one_in(2),
+                };
+                self.cluster.inject(rule);
+                let until = self.after_seconds(3, 20);
+                self.schedule(until, Action::RestoreApi);
+                true
+            }
+            Action::RestoreApi => {
+                self.cluster.lift_all();
+                true
+            }
+            Action::Lag(seconds) => {
+                self.lag = *seconds;
+                true
+            }
+        }
+    }
+
+    /// The schema refuses fewer members than replicas of each key.
+    fn scale(&self, replicas: i64) -> bool {
+        let is_valid = self.resource().is_some_and(|resource| i64::from(resource.spec.replication_factor) <= replicas);
+        is_valid && self.change(&json!({"spec": {"replicas": replicas}}))
+    }
+
+    fn change(&self, patch: &Value) -> bool {
+        self.cluster.patch::<StorageCluster>(NAMESPACE, NAME, patch).is_ok()
+    }
+
+    fn some_pod(&mut self) -> Option<Pod> {
+        let pods = self.cluster.list::<Pod>(Some(NAMESPACE));
+        (!pods.is_empty()).then(|| self.rng.pick(&pods).clone())
+    }
+
+    /// Loses a volume only if all data has three running replicas. The store is not designed to survive more.
+    fn lose_volume(&mut self, keeps_claim: bool) -> bool {
+        if !self.store.may_lose_volume() || !self.machines.dead.is_empty() {
+            return false;
+        }
+        let Some(name) = self.some_pod().map(|pod| pod.name_any()) else { return false };
+        if keeps_claim {
+            self.cluster.empty_volume(NAMESPACE, &name);
+            return true;
+        }
+        let pod = self.cluster.remove::<Pod>(NAMESPACE, &name);
+        self.cluster.remove::<PersistentVolumeClaim>(NAMESPACE, &name).is_ok() && pod.is_ok()
+    }
+
+    /// Fails at most one node at a time.
+    fn break_node(&mut self, is_cut: bool) -> bool {
+        if !self.machines.dead.is_empty() || !self.machines.cut.is_empty() {
+            return false;
+        }
+        let node = format!("node-{}", 1 + self.rng.index(NODES));
+        let seconds = *self.rng.pick(&[3, 8, 40]);
+        if is_cut {
+            self.cluster.cut_node(&node);
+            for slot in self.machines.on(&node) {
+                self.store.isolate(slot, seconds * 1_000_000);
+            }
+            self.machines.cut.insert(node.clone());
+        } else {
+            self.cluster.kill_node(&node);
+            self.machines.dead.insert(node.clone());
+        }
+        let then = self.after_seconds(seconds, seconds);
+        self.schedule(then, Action::RestoreNode(node));
+        true
+    }
+}

@@ -1,0 +1,133 @@
+//! Receives, stores and distributes maps. Mirrors the server's `membership` module.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use annulus_core::frame::{FrameWriter, Hello, Item};
+use annulus_core::id::{GroupId, MemberId};
+use annulus_core::map::Map;
+
+use crate::admin::{AdminResponse, send_admin_response};
+use crate::events::NodeEvent;
+use crate::node::{FrameKind, LONGEST_DISK_WORK_US, Member};
+use crate::scenario::Scenario;
+use crate::world::{Environment, members_index};
+
+impl Member {
+    /// Sends this member's map epoch to all other members.
+    pub(super) fn send_hellos(&mut self, env: &mut Environment) {
+        let Some(map) = self.process.as_ref().and_then(|process| process.map.clone()) else { return };
+        let (cluster, from) = (map.cluster, self.id());
+        for to in map.members.iter().map(|member| member.id).filter(|to| *to != from) {
+            let mut writer = FrameWriter::default();
+            writer.push(&Item::Hello(Hello { cluster, from, to, epoch: map.epoch }));
+            self.send(members_index(to), writer, FrameKind::Messages, env);
+        }
+    }
+
+    /// Handles a peer's hello, so that the member with the older map receives the newer one.
+    pub(super) fn on_hello(&mut self, from: usize, hello: Hello, env: &mut Environment) {
+        let map = self.process.as_ref().and_then(|process| process.map.clone());
+        let epoch = map.as_ref().map_or(0, |map| map.epoch);
+        self.send_supported_level(from, env);
+        match map.filter(|map| map.epoch > hello.epoch) {
+            Some(map) => self.send_map(from, &map, env),
+            None if epoch < hello.epoch => {
+                let mut writer = FrameWriter::default();
+                writer.push(&Item::Hello(Hello { cluster: hello.cluster, from: hello.to, to: hello.from, epoch }));
+                self.send(from, writer, FrameKind::Messages, env);
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn send_map(&mut self, to: usize, map: &Map, env: &mut Environment) {
+        let mut writer = FrameWriter::default();
+        writer.push(&Item::Map(map.encode()));
+        self.send(to, writer, FrameKind::Messages, env);
+    }
+
+    /// Queues a received map for writing, if it is the newest.
+    pub(super) fn take_map(&mut self, map: &Arc<Map>, env: &mut Environment) {
+        if !self.can_read(map) {
+            return;
+        }
+        let own = self.id();
+        let process = self.process.as_mut().expect("the member is running");
+        let known = [&process.map, &process.writing, &process.queued].into_iter().flatten().max_by_key(|map| map.epoch);
+        assert!(known.is_none_or(|known| known.cluster == map.cluster), "there is one cluster");
+        // Ignore an initial map that does not include this member.
+        if known.map_or(map.member(own).is_none(), |known| known.epoch >= map.epoch) {
+            return;
+        }
+        env.trace.record(env.events.now(), format_args!("member {} receives map {}", self.index, map.epoch));
+        process.queued = Some(Arc::clone(map));
+    }
+
+    /// Starts writing the newest map, and broadcasts it if this member leads the map group.
+    pub(super) fn write_map(&mut self, scenario: &Scenario, env: &mut Environment) {
+        let process = self.process.as_mut().expect("the member is running");
+        if process.writing.is_some() {
+            return;
+        }
+        let Some(map) = process.queued.take() else { return };
+        process.writing = Some(Arc::clone(&map));
+        let takes = env.rng.within(scenario.map_write_us.clone());
+        let longest = LONGEST_DISK_WORK_US.max(*scenario.map_write_us.end());
+        env.events.after((takes * self.disk_factor).min(longest), self.event(NodeEvent::MapStored));
+        self.broadcast_map(&map, env);
+    }
+
+    /// Passes the map to the lanes, now that it is durable.
+    pub(super) fn follow_map(&mut self, env: &mut Environment) {
+        let process = self.process.as_mut().expect("the member is running");
+        let map = process.writing.take().expect("a map was being written");
+        process.lanes.iter_mut().for_each(|lane| lane.push_map(Arc::clone(&map)));
+        let before = process.map.replace(Arc::clone(&map));
+        for number in std::mem::take(&mut process.bootstraps) {
+            send_admin_response(number, AdminResponse::Bootstrapped(Ok(())), env);
+        }
+        self.map = Some(Arc::clone(&map));
+        if before.is_none() {
+            env.maps.push(map);
+            self.send_hellos(env);
+        }
+    }
+
+    /// On the leader of the map group, sends a new map to all other members, including those that it removes.
+    fn broadcast_map(&mut self, map: &Arc<Map>, env: &mut Environment) {
+        let own = self.id();
+        let process = self.process.as_ref().expect("the member is running");
+        if process.leaders[GroupId::MAP.0 as usize] != Some(own) {
+            return;
+        }
+        let before = process.map.iter().flat_map(|map| map.members.iter());
+        let to: BTreeSet<MemberId> = map.members.iter().chain(before).map(|member| member.id).collect();
+        for to in to.into_iter().filter(|to| *to != own) {
+            self.send_map(members_index(to), map, env);
+        }
+    }
+
+    /// Handles a bootstrap request. Repeating the request succeeds.
+    pub(super) fn bootstrap(&mut self, number: u64, map: &Arc<Map>, env: &mut Environment) {
+        let own = self.id();
+        let process = self.process.as_mut().expect("the member is running");
+        let known = [&process.map, &process.writing, &process.queued].into_iter().flatten().next().cloned();
+        let refused = match &known {
+            Some(known) if known.cluster != map.cluster => Some(format!("the member belongs to {}", known.cluster)),
+            Some(known) if known.epoch == 1 && known != map => {
+                Some("the store was created with a different map".to_owned())
+            }
+            None if map.member(own).is_none() => Some(format!("the map does not name member {own}")),
+            _ => None,
+        };
+        match refused {
+            Some(reason) => send_admin_response(number, AdminResponse::Bootstrapped(Err(reason)), env),
+            None if process.map.is_some() => send_admin_response(number, AdminResponse::Bootstrapped(Ok(())), env),
+            None => {
+                process.bootstraps.push(number);
+                self.take_map(map, env);
+            }
+        }
+    }
+}

@@ -1,0 +1,782 @@
+//! A simulated member: a persistent disk, and a process that can crash and restart.
+//!
+//! ```text
+//!  Request, Frame, Tick ─▶ LaneThreads::push ─▶ Round ─▶ frames, replies to clients, forwarded replies
+//!                                                 │
+//!                                        WalDone, CheckpointDone  (each takes virtual time)
+//!
+//!  a newer map (membership) ─▶ queued ─▶ writing ─▶ MapStored: on the disk, lanes adopt it  (a crash before leaves the old or the new)
+//! ```
+//!
+//! Like the real server, the process forwards requests to the last known leader, and sends all messages of a round to a
+//! peer in one frame. A crash discards all of its in-memory state.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use annulus_core::bugs::{Bug, planted};
+use annulus_core::frame::Ticket;
+use annulus_core::frame::{self, Forward, FrameWriter, HEADER_BYTES, Item};
+use annulus_core::id::{ClusterId, GroupId, MemberId, RequestId};
+use annulus_core::lane::{Input, Lane, LeaderChange, Operation, Output, Refusal, Reply, Request};
+use annulus_core::map::Map;
+use annulus_core::map::level::MemberLevels;
+use annulus_core::message::{Body, PeerMessage};
+use annulus_core::partition::Consistency;
+use annulus_core::replica::{Replica, Settings};
+use annulus_core::time::Instant;
+use annulus_storage::{self as storage, Identity, IdentityFile, LaneState, Options};
+use bytes::Bytes;
+
+use crate::admin::{AdminRequest, Eviction};
+use crate::client::{member_id, scan_all};
+use crate::disk::SimulatedDisk;
+use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
+use crate::faults::Fault;
+use crate::lane::{Error, LaneThreads, WalDone};
+use crate::locks::all_locks;
+use crate::network::Delivery;
+use crate::releases::Release;
+use crate::scenario::Scenario;
+use crate::txns::runner::TxnRunner;
+use crate::watches::serving::Serving;
+use crate::world::{Contents, Environment, Probed, members_index};
+
+/// Retry delay of the WAL thread when the disk is full.
+const FULL_DISK_PAUSE_US: u64 = 200_000;
+
+/// Ticks between hellos, which announce the member's map epoch as after a reconnect. They are rare, so that reports
+/// usually have to detect outdated maps.
+const HELLO_TICKS: u64 = 100;
+/// Rounds of a lane after which the records of all its replicas are checked, also those that should not have changed.
+const CHECK_ALL_EVERY: u64 = 64;
+
+/// Upper limit on the duration of any disk work, even on a slow disk.
+pub(super) const LONGEST_DISK_WORK_US: u64 = 2_000_000;
+
+/// A member's clock, with a random offset and its own rate.
+#[derive(Debug, Clone, Copy)]
+pub struct Clock {
+    /// The reading at `since`.
+    base_us: u64,
+    since: u64,
+    /// Rate relative to real time.
+    rate_per_mille: u64,
+}
+
+impl Clock {
+    /// Returns the reading at the simulator time `now`.
+    pub fn at(&self, now: u64) -> Instant {
+        Instant(self.base_us + now.saturating_sub(self.since) * self.rate_per_mille / 1000)
+    }
+
+    /// Converts a duration on this clock to simulator time.
+    fn real_us(&self, passed: Duration) -> u64 {
+        u64::try_from(passed.as_micros()).expect("in range") * 1000 / self.rate_per_mille + 1
+    }
+}
+
+/// The state of a member that outlives its processes.
+pub struct Member {
+    pub index: usize,
+    pub name: String,
+    /// False for slots that have not been used yet.
+    pub created: bool,
+    /// Whether the volume is unavailable, so that the member cannot start.
+    pub gone: bool,
+    /// Whether another member has taken over the name.
+    pub replaced: bool,
+    /// The map on the member's disk, which may be outdated.
+    pub map: Option<Arc<Map>>,
+    pub disk: SimulatedDisk,
+    pub process: Option<Process>,
+    /// Incremented at each start of the process.
+    pub life: u64,
+    pub paused_until: u64,
+    /// Extra delay of the events from each source after a pause.
+    pub source_lag_us: Vec<u64>,
+    /// Multiplier for disk latency.
+    pub disk_factor: u64,
+    pub(super) release: Release,
+    /// Probability that a finish step is sent without batching, per mille.
+    pub unbatched: u32,
+    pub(super) clock: Clock,
+}
+
+/// The in-memory state of a running member.
+pub struct Process {
+    pub lanes: Vec<LaneThreads>,
+    /// The map in effect: the newest durable one.
+    pub map: Option<Arc<Map>>,
+    /// A newer map that is being written.
+    pub(super) writing: Option<Arc<Map>>,
+    /// The newest received map, which is written next.
+    pub(super) queued: Option<Arc<Map>>,
+    /// Bootstraps that wait until the first map is written.
+    pub(super) bootstraps: Vec<u64>,
+    pub(super) eviction: Option<Eviction>,
+    /// See [`Member::life`].
+    pub(super) life: u64,
+    requests: u64,
+    waiting: BTreeMap<RequestId, Waiting>,
+    pub(super) forwards: u64,
+    /// Requests forwarded to other members.
+    pub(super) forwarded: BTreeMap<u64, Forwarded>,
+    /// Format levels that other members support.
+    pub(super) levels: MemberLevels,
+    /// By group.
+    pub(super) leaders: Vec<Option<MemberId>>,
+    /// By group.
+    seen: Vec<Seen>,
+    ticks: u64,
+    /// The transactions that this process coordinates.
+    pub runner: TxnRunner,
+    pub(super) serving: Serving,
+}
+
+/// A request that is pending in a lane.
+#[derive(Debug, Clone, Copy)]
+struct Waiting {
+    reply_to: ReplyTo,
+    group: GroupId,
+    received: Instant,
+    deadline: Instant,
+    /// Whether the request may wait for a lock, and is therefore cancelled when its client disconnects.
+    is_cancellable: bool,
+}
+
+/// A request that was forwarded to another member.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Forwarded {
+    pub(super) reply_to: ReplyTo,
+    pub(super) group: GroupId,
+    pub(super) to: MemberId,
+    /// See [`Waiting`].
+    pub(super) is_cancellable: bool,
+}
+
+/// The state of a replica at its last check.
+#[derive(Debug, Clone, Copy, Default)]
+struct Seen {
+    /// The last index that was applied.
+    applied: u64,
+    /// Changes when the group's replica is dropped.
+    replica: u64,
+    /// Applied index and layer count at the last check of the records.
+    checked: Option<(u64, u64)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReplyTo {
+    Client { client: usize, attempt: u64 },
+    TxnRunner { call_id: u64, attempt: usize },
+    Member { peer: usize, ticket: Ticket },
+    Probe { group: GroupId },
+    Watch { call: u64 },
+}
+
+/// The content of a frame, which determines whether it may be duplicated.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum FrameKind {
+    /// Messages between replicas, which tolerate duplication.
+    Messages,
+    /// A forwarded request, delivered at most once.
+    Forward,
+    /// The response to a forwarded request. It may reach a later process of the requesting member.
+    Forwarded,
+}
+
+impl Member {
+    /// A member with an empty disk.
+    pub fn new(index: usize, scenario: &Scenario) -> Self {
+        let disk = SimulatedDisk::default();
+        if !scenario.faults.is_empty() {
+            disk.set_full(false);
+        }
+        Self {
+            index,
+            name: format!("member-{index}"),
+            created: !scenario.needs_bootstrap && index < scenario.members + scenario.spares,
+            gone: false,
+            replaced: false,
+            map: None,
+            disk,
+            process: None,
+            life: 0,
+            paused_until: 0,
+            source_lag_us: vec![0; scenario.slots() + 1],
+            disk_factor: 1,
+            release: Release::default(),
+            unbatched: scenario.txns.unbatched,
+            clock: Clock { base_us: 0, since: 0, rate_per_mille: 1000 },
+        }
+    }
+
+    /// Returns the member id, which is derived from the index.
+    pub fn id(&self) -> MemberId {
+        member_id(self.index)
+    }
+
+    /// Changes the rate of the member's clock.
+    pub fn set_rate(&mut self, now: u64, rate_per_mille: u64) {
+        self.clock = Clock { base_us: self.clock.at(now).0, since: now, rate_per_mille };
+    }
+
+    /// Suspends the member's machine until `until`.
+    pub fn suspend(&mut self, now: u64, until: u64) {
+        self.paused_until = until;
+        if planted(Bug::ClockStopsWhileSuspended) {
+            self.clock = Clock { base_us: self.clock.at(now).0, since: until, ..self.clock };
+        }
+    }
+
+    /// Starts a process. `first` is the store's initial map, which only the initial members receive.
+    pub fn start(&mut self, scenario: &Scenario, first: &Arc<Map>, env: &mut Environment) -> Result<(), Error> {
+        self.life += 1;
+        self.choose_release(scenario, env);
+        self.clock = Clock { base_us: env.rng.below(1 << 40), since: env.events.now(), ..self.clock };
+        let disk = self.disk.begin_session();
+        let identity = match IdentityFile::open(Arc::clone(&disk))? {
+            Some(identity) => identity,
+            None => {
+                let identity = Identity::new(self.id(), self.name.clone(), scenario.lanes);
+                IdentityFile::create(Arc::clone(&disk), identity)?
+            }
+        };
+        let identity = Arc::new(identity);
+        let settings = Settings {
+            member: self.id(),
+            seed: env.rng.number(),
+            election_timeout: scenario.election_timeout,
+            max_uncommitted_bytes: 4 << 20,
+            log_budget: scenario.log_budget,
+        };
+        let now = self.clock.at(env.events.now());
+        let options = Options { cache_bytes: 256 << 10, wal_step_bytes: 16 << 10, wal_spares: 2 };
+        if self.map.is_none() && !scenario.needs_bootstrap && self.index < scenario.members {
+            self.map = Some(Arc::clone(first));
+        }
+        let mut lanes = Vec::new();
+        for number in 0..scenario.lanes {
+            let mark = identity.get().marks[number as usize];
+            let opened = storage::open_lane(&disk, number, mark, &options)?;
+            identity.set_mark(number, opened.mark)?;
+            let mut lane = Lane::recover(settings.clone(), opened.state, opened.replay, now)?;
+            lane.limit_history(scenario.watches.history_bytes);
+            let mine = |group: GroupId| group.0 % scenario.lanes == number;
+            match &self.map {
+                Some(map) if map.epoch == 1 => lane.bootstrap(map, mine, now)?,
+                Some(map) => lane.adopt(map, mine, now)?,
+                None => {}
+            }
+            let (threads, number) = ((opened.wal, opened.checkpointer), (number, scenario.lanes));
+            lanes.push(LaneThreads::new(number, lane, threads, Arc::clone(&identity), scenario.limits, now));
+        }
+        if scenario.watches.watchers > 0 {
+            lanes.iter_mut().for_each(LaneThreads::collect_applied_entries);
+        }
+        let groups = first.partitions() as usize + 1;
+        self.process = Some(Process::new(lanes, self.map.clone(), self.life, groups));
+        let (member, life) = (self.index, self.life);
+        env.trace.record(env.events.now(), format_args!("member {member} starts process {life}"));
+        for number in 0..self.lanes().len() {
+            let output = self.lanes()[number].end_round(now)?;
+            self.dispatch(number, output, env);
+        }
+        for number in 0..self.lanes().len() {
+            self.schedule_work(number, scenario, env);
+        }
+        self.write_map(scenario, env);
+        self.send_hellos(env);
+        self.tick_later(&settings, env);
+        Ok(())
+    }
+
+    /// Returns the lane of a group, if the member is running.
+    pub fn lane(&self, group: GroupId) -> Option<&Lane<LaneState>> {
+        let lanes = &self.process.as_ref()?.lanes;
+        Some(&lanes[group.0 as usize % lanes.len()].lane)
+    }
+
+    /// Returns the member's replica of a group, if the member is running and has one.
+    pub fn replica(&self, group: GroupId) -> Option<&Replica> {
+        self.lane(group)?.replica(group)
+    }
+
+    pub(super) fn lanes(&mut self) -> &mut Vec<LaneThreads> {
+        &mut self.process.as_mut().expect("the member is running").lanes
+    }
+
+    fn tick_later(&self, settings: &Settings, env: &mut Environment) {
+        env.events.after(self.clock.real_us(settings.tick()), self.event(NodeEvent::Tick));
+    }
+
+    /// Reads the member's clock.
+    pub fn clock_at(&self, now: u64) -> Instant {
+        self.clock.at(now)
+    }
+
+    pub(super) fn event(&self, what: NodeEvent) -> Event {
+        Event::Node { member: self.index, life: Some(self.life), what }
+    }
+
+    /// Handles an event in the running process.
+    pub fn handle(&mut self, what: NodeEvent, scenario: &Scenario, env: &mut Environment) -> Result<(), Error> {
+        let now = self.clock.at(env.events.now());
+        match what {
+            NodeEvent::Tick => {
+                let tick = scenario.election_timeout / 10;
+                env.events.after(self.clock.real_us(tick), self.event(NodeEvent::Tick));
+                self.pass_levels();
+                self.lanes().iter_mut().for_each(|lane| lane.push(Input::Tick));
+                let process = self.process.as_mut().expect("the member is running");
+                process.ticks += 1;
+                if process.ticks.is_multiple_of(HELLO_TICKS) {
+                    self.send_hellos(env);
+                }
+                self.poll_eviction(env);
+            }
+            NodeEvent::MapStored => self.follow_map(env),
+            NodeEvent::Round { lane } => {
+                env.work.rounds += 1;
+                let output = self.lanes()[lane].round(now)?;
+                env.counters.add(Fault::LeasesExtended, self.lanes()[lane].take_extensions());
+                self.dispatch(lane, output, env);
+                self.check(lane, scenario)?;
+            }
+            NodeEvent::WalDone { lane } => self.wal_done(lane, scenario, env)?,
+            NodeEvent::CheckpointDone { lane } => {
+                self.lanes()[lane].checkpoint_done()?;
+                let disk = self.disk.fingerprint();
+                let member = self.index;
+                env.trace
+                    .record(env.events.now(), format_args!("member {member} lane {lane}: checkpoint, disk {disk:x?}"));
+            }
+            NodeEvent::Unreachable { peer } => {
+                let peer = member_id(peer);
+                self.lanes().iter_mut().for_each(|lane| lane.push(Input::Unreachable(peer)));
+                self.link_lost(peer, env);
+            }
+            NodeEvent::Frame { from, bytes } => self.frame(now, from, bytes, env),
+            NodeEvent::Request(request) => self.request(now, request, env),
+            NodeEvent::Serving(what) => self.serve_watches(what, &scenario.watches, env),
+            NodeEvent::TxnRequest(request) => self.start_txn(request, env),
+            NodeEvent::TxnRunner(what) => self.runner_event(what, env),
+            NodeEvent::Disconnect { client, attempt } => self.on_disconnect(client, attempt, env),
+            NodeEvent::Admin(AdminRequest { number, command }) => self.admin(number, command, env),
+        }
+        self.write_map(scenario, env);
+        for lane in 0..self.lanes().len() {
+            self.schedule_work(lane, scenario, env);
+        }
+        Ok(())
+    }
+
+    /// Stops the process. A map that was being written may or may not survive.
+    pub fn end(&mut self, env: &mut Environment) -> Option<Process> {
+        let mut process = self.process.take()?;
+        if let Some(map) = process.writing.take().filter(|_| env.rng.chance(500)) {
+            self.map = Some(map);
+        }
+        Some(process)
+    }
+
+    /// Schedules a round and WAL work, if the lane needs them.
+    fn schedule_work(&mut self, number: usize, scenario: &Scenario, env: &mut Environment) {
+        let lane = &mut self.lanes()[number];
+        if lane.schedule_round() {
+            let delay = env.rng.within(10..=80);
+            env.events.after(delay, self.event(NodeEvent::Round { lane: number }));
+        }
+        let lane = &mut self.lanes()[number];
+        if lane.begin_wal_work() {
+            let delay = self.disk_time(scenario.sync_us.clone(), env);
+            env.events.after(delay, self.event(NodeEvent::WalDone { lane: number }));
+        }
+    }
+
+    /// Draws the duration of disk work, including any slowdown.
+    fn disk_time(&self, ordinary_us: RangeInclusive<u64>, env: &mut Environment) -> u64 {
+        (env.rng.within(ordinary_us) * self.disk_factor).min(LONGEST_DISK_WORK_US)
+    }
+
+    fn wal_done(&mut self, number: usize, scenario: &Scenario, env: &mut Environment) -> Result<(), Error> {
+        let done = self.lanes()[number].wal_done()?;
+        let disk = self.disk.fingerprint();
+        let member = self.index;
+        env.trace.record(env.events.now(), format_args!("member {member} lane {number}: {done:?}, disk {disk:x?}"));
+        env.work.syncs += u64::from(done == WalDone::Persisted);
+        match done {
+            WalDone::Rotated => {
+                let delay = self.disk_time(scenario.checkpoint_us.clone(), env);
+                env.events.after(delay, self.event(NodeEvent::CheckpointDone { lane: number }));
+            }
+            WalDone::Full => {
+                env.events.after(FULL_DISK_PAUSE_US, self.event(NodeEvent::WalDone { lane: number }));
+            }
+            WalDone::Persisted | WalDone::Checkpointed => {}
+        }
+        Ok(())
+    }
+
+    /// Panics if the lane is inconsistent or a replica's applied index has decreased.
+    fn check(&mut self, number: usize, scenario: &Scenario) -> Result<(), Error> {
+        if scenario.check_every == 0 {
+            return Ok(());
+        }
+        let process = self.process.as_mut().expect("the member is running");
+        let lanes = process.lanes.len();
+        let lane = &process.lanes[number];
+        for (at, seen) in process.seen.iter_mut().enumerate().filter(|(at, _)| at % lanes == number) {
+            match lane.lane.replica(group_id(at)).filter(|replica| !replica.is_blank()) {
+                Some(replica) => {
+                    assert!(
+                        seen.applied <= replica.applied().index,
+                        "{}: the applied index decreased",
+                        replica.group()
+                    );
+                    seen.applied = replica.applied().index;
+                }
+                // The replica was dropped, so track its successor separately.
+                None => *seen = Seen { replica: seen.replica + 1, ..Seen::default() },
+            }
+        }
+        // A lane expires requests on each tick. Allow for ticks that fire slightly early.
+        let answered_by = lane.ticked() - 2 * (scenario.election_timeout / 10);
+        let of_lane = process.waiting.values().filter(|waiting| waiting.group.0 as usize % lanes == number);
+        // Requests that arrived while the lane was blocked on the disk expire on its next tick.
+        let taken = lane.drained_before_tick();
+        let late = of_lane.into_iter().find(|waiting| waiting.deadline < answered_by && waiting.received <= taken);
+        assert!(late.is_none(), "a request is still pending after its deadline: {late:?} at {:?}", lane.ticked());
+        if lane.rounds().is_multiple_of(scenario.check_every) {
+            let (seen, layering) = (&mut process.seen, lane.layering());
+            // Records change only by entries and layers, unless one group writes to the table of another.
+            let checks_all = lane.rounds().is_multiple_of(CHECK_ALL_EVERY);
+            lane.lane.check_records_of(|replica| {
+                let current = Some((replica.applied().index, layering));
+                let checked = std::mem::replace(&mut seen[replica.group().0 as usize].checked, current);
+                checks_all || checked != current
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Scans the keys and locks of every local replica, bypassing the network.
+    pub fn probe(&mut self, scenario: &Scenario, env: &mut Environment) {
+        let now = self.clock.at(env.events.now());
+        let process = self.process.as_mut().expect("the member is running");
+        let groups: Vec<GroupId> = process.seen.iter().enumerate().skip(1).map(|(at, _)| group_id(at)).collect();
+        for group in groups {
+            let consistency = Consistency::Stale;
+            let keys = Operation::Scan { scan: scan_all(), consistency };
+            let locks = Operation::ListLocks { scan: all_locks(), consistency };
+            for operation in [keys, locks] {
+                process.submit_to_lane(now, group, 1000, operation, ReplyTo::Probe { group });
+            }
+        }
+        for number in 0..self.lanes().len() {
+            self.schedule_work(number, scenario, env);
+        }
+    }
+
+    fn frame(&mut self, now: Instant, from: usize, bytes: Bytes, env: &mut Environment) {
+        let header = bytes[..HEADER_BYTES].try_into().expect("a frame has a header");
+        let (length, checksum) = frame::read_header(header).expect("the frame is complete");
+        assert_eq!(length, bytes.len() - HEADER_BYTES, "the frame is complete");
+        let items = frame::read_payload(bytes.slice(HEADER_BYTES..), checksum).expect("frames can be read");
+        for item in items {
+            let process = self.process.as_mut().expect("the member is running");
+            match item {
+                Item::Group(message) => {
+                    let lane = process.lane_of(message.group);
+                    lane.push(Input::Peer { from: member_id(from), message });
+                }
+                Item::Forward(Forward { ticket, group, timeout_ms, operation }) => {
+                    let reply_to = ReplyTo::Member { peer: from, ticket };
+                    process.count_waits(group, &operation, env);
+                    process.submit_to_lane(now, group, timeout_ms, operation, reply_to);
+                }
+                Item::Forwarded { ticket, reply } => {
+                    let number = ticket.number_in(process.life);
+                    if let Some(forwarded) = number.and_then(|number| process.forwarded.remove(&number)) {
+                        match forwarded.reply_to {
+                            ReplyTo::TxnRunner { call_id, attempt } => self.on_call_reply(call_id, attempt, reply, env),
+                            ReplyTo::Client { client, attempt } => {
+                                process.update_leader(forwarded, &reply);
+                                respond(client, attempt, reply, env);
+                            }
+                            ReplyTo::Watch { call } => self.on_watch_reply(call, reply, env),
+                            ReplyTo::Member { .. } | ReplyTo::Probe { .. } => {
+                                unreachable!("only local requests are forwarded")
+                            }
+                        }
+                    }
+                }
+                Item::Cancel { ticket, .. } => process.cancel(ReplyTo::Member { peer: from, ticket }, env),
+                Item::Hello(hello) => self.on_hello(from, hello, env),
+                Item::SupportedLevel(level) => self.store_supported_level(from, level),
+                Item::Advertised(_) | Item::Handover => unreachable!("the simulator has no addresses or connections"),
+                Item::Map(map) => {
+                    let map = Map::decode(map).expect("the map is valid");
+                    self.take_map(&Arc::new(map), env);
+                }
+            }
+        }
+    }
+
+    /// Routes a client request, like the server's router.
+    fn request(&mut self, now: Instant, request: ClientRequest, env: &mut Environment) {
+        let own = self.id();
+        let process = self.process.as_mut().expect("the member is running");
+        let ClientRequest { client, attempt, group, timeout_ms, forward, operation } = request;
+        let Some((replicas, preferred)) = process.map.as_ref().and_then(|map| map.group(group)) else {
+            return respond(client, attempt, Reply::Refused(Refusal::NoReplica), env);
+        };
+        let here = replicas.contains(&own);
+        let is_stale = operation.consistency() == Some(Consistency::Stale);
+        let leader = process.leaders[group.0 as usize];
+        let to = match leader {
+            _ if here && (is_stale || !forward) => None,
+            Some(leader) => Some(leader),
+            None if here => None,
+            None if env.rng.chance(500) => Some(preferred),
+            None => Some(*env.rng.pick(replicas)),
+        };
+        let Some(to) = to.filter(|to| *to != own) else {
+            process.count_waits(group, &operation, env);
+            process.submit_to_lane(now, group, timeout_ms, operation, ReplyTo::Client { client, attempt });
+            return;
+        };
+        process.forwards += 1;
+        let number = process.forwards;
+        let is_cancellable = operation.waits_for_lock();
+        let reply_to = ReplyTo::Client { client, attempt };
+        process.forwarded.insert(number, Forwarded { reply_to, group, to, is_cancellable });
+        let mut writer = FrameWriter::default();
+        let ticket = Ticket { life: process.life, number };
+        writer.push(&Item::Forward(Forward { ticket, group, timeout_ms, operation }));
+        self.send(members_index(to), writer, FrameKind::Forward, env);
+    }
+
+    /// Cancels the lock wait of a disconnected client, locally or at the member to which it was forwarded.
+    fn on_disconnect(&mut self, client: usize, attempt: u64, env: &mut Environment) {
+        let process = self.process.as_mut().expect("the member is running");
+        process.cancel(ReplyTo::Client { client, attempt }, env);
+        let by = ReplyTo::Client { client, attempt };
+        let is_match = |sent: &Forwarded| sent.reply_to == by && sent.is_cancellable;
+        let number = process.forwarded.iter().find(|(_, sent)| is_match(sent)).map(|(number, _)| *number);
+        let Some((number, sent)) = number.and_then(|number| process.forwarded.remove_entry(&number)) else { return };
+        let mut writer = FrameWriter::default();
+        writer.push(&Item::Cancel { ticket: Ticket { life: process.life, number }, group: sent.group });
+        self.send(members_index(sent.to), writer, FrameKind::Forward, env);
+    }
+
+    fn dispatch(&mut self, number: usize, output: Output, env: &mut Environment) {
+        for (group, index, entry) in self.lanes()[number].take_applied_entries() {
+            env.truth.apply(group, index, entry);
+        }
+        let mut frames: BTreeMap<usize, FrameWriter> = BTreeMap::new();
+        let own = self.id();
+        for (to, message) in output.sends {
+            if to == own {
+                // The message is for the local replica of the map group, which is in another lane.
+                let lane = self.process.as_mut().expect("the member is running").lane_of(message.group);
+                lane.push(Input::Peer { from: own, message });
+                continue;
+            }
+            let (now, from, to) = (env.events.now(), self.index, members_index(to));
+            env.trace.record(now, format_args!("member {from} to {to}: {}", show(&message)));
+            env.work.messages += 1;
+            frames.entry(to).or_default().push(&Item::Group(message));
+        }
+        for (to, writer) in frames {
+            self.send(to, writer, FrameKind::Messages, env);
+        }
+        if let Some(map) = output.map {
+            env.maps.push(Arc::clone(&map));
+            self.take_map(&map, env);
+        }
+        if let Some(map) = self.process.as_ref().and_then(|process| process.map.clone()) {
+            for member in output.outdated {
+                self.send_map(members_index(member), &map, env);
+            }
+        }
+        let process = self.process.as_mut().expect("the member is running");
+        for change in output.leaders {
+            process.leaders[change.group.0 as usize] = change.leader;
+            let LeaderChange { group, leader, term } = change;
+            if leader == Some(member_id(self.index)) {
+                env.elected.push((group, term, self.index));
+            }
+            let member = self.index;
+            env.trace.record(env.events.now(), format_args!("member {member} lane {number}: {change:?}"));
+        }
+        for (id, reply) in output.replies {
+            self.reply(id, reply, env);
+        }
+        self.found_abandoned(output.abandoned, env);
+    }
+
+    fn reply(&mut self, id: RequestId, reply: Reply, env: &mut Environment) {
+        let process = self.process.as_mut().expect("the member is running");
+        let waiting = process.waiting.remove(&id).expect("a lane replies to each request once");
+        match waiting.reply_to {
+            ReplyTo::Client { client, attempt } => respond(client, attempt, reply, env),
+            ReplyTo::TxnRunner { call_id, attempt } => self.on_call_reply(call_id, attempt, reply, env),
+            ReplyTo::Watch { call } => self.on_watch_reply(call, reply, env),
+            ReplyTo::Member { peer, ticket } => {
+                let mut writer = FrameWriter::default();
+                let reply = reply.for_level(|| self.map.as_ref().map_or(0, |map| map.level));
+                writer.push(&Item::Forwarded { ticket, reply });
+                self.send(peer, writer, FrameKind::Forwarded, env);
+            }
+            ReplyTo::Probe { group } => {
+                let (member, life) = (self.index, (self.life, process.seen[group.0 as usize].replica));
+                match reply {
+                    Reply::Scan(page) => {
+                        env.probed.push(Probed { member, life, group, contents: Contents::Keys(page) })
+                    }
+                    Reply::Locks { locks, .. } => {
+                        env.probed.push(Probed { member, life, group, contents: Contents::Locks(locks) })
+                    }
+                    Reply::Refused(Refusal::NoReplica) => {}
+                    other => unreachable!("unexpected reply to a stale scan: {other:?}"),
+                }
+            }
+        }
+    }
+
+    /// Sends a frame to another member, and returns whether it will be delivered.
+    pub(super) fn send(&mut self, to: usize, writer: FrameWriter, kind: FrameKind, env: &mut Environment) -> Delivery {
+        let bytes = writer.finish();
+        env.work.frames += 1;
+        env.work.frame_bytes += bytes.len() as u64;
+        let link = (self.index, to);
+        let may_double = matches!(kind, FrameKind::Messages);
+        let now = env.events.now();
+        let fate = env.network.send(now, link, may_double, &mut env.rng, &mut env.counters);
+        match &fate {
+            Delivery::Arrives(delays) => {
+                for delay in delays {
+                    let what = NodeEvent::Frame { from: self.index, bytes: bytes.clone() };
+                    env.events.after(*delay, Event::Node { member: to, life: None, what });
+                }
+            }
+            Delivery::Lost => {}
+            Delivery::Unreachable => {
+                if env.rng.chance(50) {
+                    env.events.after(1000, self.event(NodeEvent::Unreachable { peer: to }));
+                }
+            }
+        }
+        fate
+    }
+}
+
+impl Process {
+    fn new(lanes: Vec<LaneThreads>, map: Option<Arc<Map>>, life: u64, groups: usize) -> Self {
+        Self {
+            lanes,
+            map,
+            writing: None,
+            queued: None,
+            bootstraps: Vec::new(),
+            eviction: None,
+            life,
+            requests: 0,
+            waiting: BTreeMap::new(),
+            forwards: 0,
+            forwarded: BTreeMap::new(),
+            levels: MemberLevels::new(),
+            leaders: vec![None; groups],
+            seen: vec![Seen::default(); groups],
+            ticks: 0,
+            runner: TxnRunner::default(),
+            serving: Serving::default(),
+        }
+    }
+
+    /// Updates the cached leader from a rejection.
+    fn update_leader(&mut self, forwarded: Forwarded, reply: &Reply) {
+        let hint = match reply {
+            Reply::Refused(Refusal::NotLeader { leader }) => *leader,
+            Reply::Refused(Refusal::NoReplica) => None,
+            _ => return,
+        };
+        let known = &mut self.leaders[forwarded.group.0 as usize];
+        if known.is_none() || *known == Some(forwarded.to) {
+            *known = hint.filter(|leader| *leader != forwarded.to);
+        }
+    }
+
+    fn lane_of(&mut self, group: GroupId) -> &mut LaneThreads {
+        let lanes = self.lanes.len();
+        &mut self.lanes[group.0 as usize % lanes]
+    }
+
+    pub(super) fn submit_to_lane(
+        &mut self,
+        now: Instant,
+        group: GroupId,
+        timeout_ms: u32,
+        operation: Operation,
+        reply_to: ReplyTo,
+    ) {
+        self.requests += 1;
+        let id = RequestId(self.requests);
+        let deadline = now + Duration::from_millis(u64::from(timeout_ms));
+        let is_cancellable = operation.waits_for_lock();
+        self.waiting.insert(id, Waiting { reply_to, group, received: now, deadline, is_cancellable });
+        self.lane_of(group).push(Input::Request(Request { id, group, deadline, operation }));
+    }
+
+    /// Cancels a lock wait, unless the lane has already replied.
+    fn cancel(&mut self, reply_to: ReplyTo, env: &mut Environment) {
+        let is_match = |waiting: &Waiting| waiting.reply_to == reply_to && waiting.is_cancellable;
+        let found = self.waiting.iter().find(|(_, waiting)| is_match(waiting));
+        if let Some((request, group)) = found.map(|(request, waiting)| (*request, waiting.group)) {
+            env.counters.add(Fault::WaitCancelled, 1);
+            self.lane_of(group).push(Input::Cancel { group, request });
+        }
+    }
+}
+
+fn respond(client: usize, attempt: u64, reply: Reply, env: &mut Environment) {
+    if let Delivery::Arrives(delays) = env.network.send_client(&mut env.rng, &mut env.counters) {
+        env.events.after(delays[0], Event::Client { client, what: ClientEvent::Response { attempt, reply } });
+    }
+}
+
+fn show(message: &PeerMessage) -> String {
+    let group = message.group;
+    match &message.body {
+        Body::Raft { message, stamp } => format!(
+            "{group} {:?} term {} index {} log term {} entries {} commit {} reject {} stamp {stamp}",
+            message.get_msg_type(),
+            message.term,
+            message.index,
+            message.log_term,
+            message.entries.len(),
+            message.commit,
+            message.reject,
+        ),
+        Body::Chunk(chunk) => {
+            format!("{group} chunk {} of {:?}, {} records", chunk.number, chunk.stream, chunk.records.len())
+        }
+        Body::ChunkAck { stream, next } => format!("{group} chunk {next} of {stream:?} is wanted"),
+        Body::Applied(position) => format!("{group} has applied {position:?}"),
+        Body::Report(report) => {
+            let groups: Vec<GroupId> = report.groups.iter().map(|group| group.group).collect();
+            format!("report at map {} of {groups:?}", report.epoch)
+        }
+    }
+}
+
+fn group_id(number: usize) -> GroupId {
+    GroupId(u32::try_from(number).expect("few groups"))
+}
+
+/// The cluster id of all simulated stores.
+pub const CLUSTER: ClusterId = ClusterId(*b"annulus, in test");

@@ -1,0 +1,698 @@
+//! The random parameters of a run: store size, workload and fault rates.
+//!
+//! Each run omits some kinds of faults, because a frequent fault can mask the effects of others.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use annulus_core::lane::LogBudget;
+
+use crate::lane::Limits;
+use crate::locks::Plan;
+use crate::rng::Rng;
+use crate::{txns, watches};
+
+/// Biases a run towards one class of bugs. All profiles use the same checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    /// No bias.
+    General,
+    /// Frequent crashes and power losses, with quick restarts.
+    Crashes,
+    /// Pauses, suspensions and cuts that last about as long as a lease.
+    Leases,
+    /// Members are cut off in pairs while those that both can reach are restarted.
+    Bounces,
+    /// Checkpoints are frequent and slow, and members die during them.
+    Checkpoints,
+    /// All members die right after elections.
+    Elections,
+    /// Slow disks and frequent leader changes.
+    SlowDisks,
+    /// Members join and leave all the time, while others die and are cut off.
+    Rings,
+    /// A few members repeatedly join and leave, so that replicas return to earlier locations.
+    Turns,
+    /// Members adopt maps with long delays, and changes are often reverted.
+    LateMaps,
+    /// Faults hit a group as soon as its move starts.
+    Moves,
+    /// Two operators contradict each other, while the map group's leaders die.
+    Operators,
+    /// Members lose their volumes, are replaced, and come back.
+    Replacements,
+    /// Members restart while their forwarded requests are still in flight.
+    Answers,
+    /// A heavy lock workload, with all kinds of faults.
+    Locks,
+    /// A heavy transaction workload, with all kinds of faults.
+    Transactions,
+    /// Members switch between two releases, while others join and leave.
+    Releases,
+    /// Watches during all kinds of faults and changes of members.
+    Watches,
+    /// Moments during transactions, all kinds of faults and changes of members.
+    Moments,
+}
+
+/// A kind of fault that is drawn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Crash,
+    /// A member crashes after a random number of disk operations.
+    CrashInDiskOperation,
+    CrashOfAll,
+    Pause,
+    /// A member's machine is suspended.
+    Suspend,
+    /// Some members are cut off from the others.
+    Cut,
+    /// Two members are cut off from each other.
+    CutPair,
+    /// One member is not reached by some of the others.
+    CutOneWay,
+    /// Two members are cut off from each other, and later all others restart.
+    Bounce,
+    /// Messages are lost, late, doubled or out of order.
+    MessageFaults,
+    SlowDisk,
+    DiskFull,
+    /// A disk fails to persist writes that it has accepted.
+    FailedSync,
+    /// A clock changes its rate.
+    ClockRate,
+    CrashMapLeader,
+    /// The member that leads a group whose configuration is changing dies or is cut off.
+    HitMovingLeader,
+    LoseVolume,
+}
+
+/// Relative weights of client operations.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Mix {
+    /// Linearizable reads.
+    pub read: u32,
+    pub quorum: u32,
+    pub stale: u32,
+    /// Scans of one partition.
+    pub scan: u32,
+    /// Unconditional puts.
+    pub put: u32,
+    /// Puts that expire.
+    pub put_ttl: u32,
+    /// Puts that require the last seen version.
+    pub put_version: u32,
+    /// Puts that require the key to be absent.
+    pub put_absent: u32,
+    /// Puts that require the key to exist.
+    pub put_exists: u32,
+    pub delete: u32,
+    /// Deletes that require the last seen version.
+    pub delete_version: u32,
+}
+
+/// Relative weights of operator commands.
+#[derive(Debug, Clone, Copy)]
+pub struct Commands {
+    pub join: u32,
+    pub leave: u32,
+    /// Add one member and remove another.
+    pub exchange: u32,
+    pub drain: u32,
+    pub undrain: u32,
+    /// Remove a member that may or may not be empty.
+    pub remove: u32,
+    /// Change a weight, zone or address.
+    pub alter: u32,
+    /// Restore the previous member list, which cancels moves in progress.
+    pub back: u32,
+    /// Change the replication factor.
+    pub resize: u32,
+}
+
+/// All parameters of a run.
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    /// Number of initial members.
+    pub members: usize,
+    /// If set, members start only on request and without a map.
+    pub needs_bootstrap: bool,
+    /// Number of additional members that can join.
+    pub spares: usize,
+    /// Maximum number of replacements for members with lost volumes.
+    pub replacements: usize,
+    /// Number of zones, or 0 for none.
+    pub zones: usize,
+    /// Time between two commands of an operator. With `None`, there are no operators.
+    pub command_gap_us: Option<RangeInclusive<u64>>,
+    pub commands: Commands,
+    /// Copies of each partition.
+    pub replication: usize,
+    pub partitions: u32,
+    /// Processes per 1000 that start with a release that supports only format level 0.
+    pub older_releases: u32,
+    /// Lanes of each member.
+    pub lanes: u32,
+    /// Keys that clients use.
+    pub keys: usize,
+    pub clients: usize,
+    /// Delay between two operations of a client.
+    pub think_us: RangeInclusive<u64>,
+    pub mix: Mix,
+    /// Probability that a request may be forwarded, per mille.
+    pub forward: u32,
+    /// Probability that a write has an idempotency key, per mille.
+    pub idempotent: u32,
+    pub value_bytes: RangeInclusive<u64>,
+    /// Duration of the faulty phase.
+    pub faulty_us: u64,
+    /// Kinds of faults by weight.
+    pub faults: Vec<(u32, Kind)>,
+    /// Probability that all members crash after an election, per mille.
+    pub crash_after_election: u32,
+    /// Probability that a fault hits the leader when a move starts, per mille.
+    pub hit_after_move: u32,
+    /// Probability that a leader is silenced at the end of a joint configuration, per mille.
+    pub silence_in_joint: u32,
+    /// Time between two faults, in microseconds.
+    pub fault_gap_us: RangeInclusive<u64>,
+    /// Downtime after a crash.
+    pub down_us: RangeInclusive<u64>,
+    /// Duration of a pause.
+    pub pause_us: RangeInclusive<u64>,
+    /// Maximum skew between event sources after a pause.
+    pub lag_us: u64,
+    /// Duration of a network cut.
+    pub cut_us: RangeInclusive<u64>,
+    /// See [`annulus_core::replica::Settings`].
+    pub election_timeout: Duration,
+    /// Amount of log kept for lagging followers.
+    pub log_budget: LogBudget,
+    /// Minimum and maximum network latency.
+    pub latency_us: (u64, u64),
+    /// Duration of a WAL sync.
+    pub sync_us: RangeInclusive<u64>,
+    /// Duration of a checkpoint.
+    pub checkpoint_us: RangeInclusive<u64>,
+    /// Time to persist a map.
+    pub map_write_us: RangeInclusive<u64>,
+    /// Rounds between consistency checks of a lane's records. 0 disables the checks.
+    pub check_every: u64,
+    pub limits: Limits,
+    pub locks: Plan,
+    pub txns: txns::Plan,
+    pub watches: watches::Plan,
+    pub moment_clients: usize,
+}
+
+const MILLI: u64 = 1000;
+const SECOND: u64 = 1_000_000;
+
+impl Scenario {
+    /// Draws a scenario for a profile.
+    pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
+        let members = rng.weighted(&[(8, 3), (1, 1), (2, 5)]).expect("weights");
+        let replication = if members == 5 && rng.chance(500) { 5 } else { members.min(3) };
+        let partitions = *rng.pick(&[1, 2, 4]);
+        let overlay = *rng.pick(&[4 << 10, 16 << 10, 64 << 10]);
+        let mut scenario = Self {
+            members,
+            needs_bootstrap: false,
+            spares: 0,
+            replacements: 0,
+            zones: 0,
+            command_gap_us: None,
+            commands: Commands::EVEN,
+            replication,
+            partitions,
+            older_releases: *rng.pick(&[0, 0, 0, 300]),
+            lanes: *rng.pick(&[1, 1, 2]),
+            keys: *rng.pick(&[4, 8, 12]),
+            clients: *rng.pick(&[3, 5, 8]),
+            think_us: MILLI..=*rng.pick(&[10, 40, 150]) * MILLI,
+            mix: Mix::draw(rng),
+            forward: *rng.pick(&[0, 700, 1000]),
+            idempotent: *rng.pick(&[0, 100, 300]),
+            value_bytes: 0..=*rng.pick(&[32, 256, 2048]),
+            faulty_us: rng.within(10 * SECOND..=40 * SECOND),
+            faults: Kind::draw(rng),
+            crash_after_election: *rng.pick(&[0, 0, 0, 50]),
+            hit_after_move: *rng.pick(&[0, 0, 100, 500]),
+            silence_in_joint: 0,
+            fault_gap_us: 50 * MILLI..=*rng.pick(&[500, 1500, 5000]) * MILLI,
+            down_us: 20 * MILLI..=*rng.pick(&[200, 2000, 5000]) * MILLI,
+            pause_us: 50 * MILLI..=*rng.pick(&[500, 2000]) * MILLI,
+            lag_us: 5 * MILLI,
+            cut_us: 100 * MILLI..=*rng.pick(&[1000, 4000]) * MILLI,
+            election_timeout: Duration::from_millis(500),
+            log_budget: LogBudget::default(),
+            latency_us: *rng.pick(&[(50, 300), (200, 2000), (1000, 20_000)]),
+            sync_us: *rng.pick(&[200, 1000])..=*rng.pick(&[1000, 10_000]),
+            checkpoint_us: 2 * MILLI..=*rng.pick(&[20, 200, 1000]) * MILLI,
+            map_write_us: 500..=*rng.pick(&[20, 20, 500]) * MILLI,
+            check_every: 1,
+            limits: Limits {
+                overlay_bytes: overlay,
+                overlay_age: Duration::from_millis(*rng.pick(&[300, 1000, 5000])),
+            },
+            locks: Plan::NONE,
+            txns: txns::Plan::NONE,
+            watches: watches::Plan::NONE,
+            moment_clients: 0,
+        };
+        scenario.draw_ring(rng);
+        scenario.draw_log(rng);
+        scenario.apply_profile(profile, rng);
+        scenario.locks = Plan::draw(rng, profile);
+        scenario.txns = txns::Plan::draw(rng, profile);
+        scenario.draw_watches(profile, rng);
+        scenario
+    }
+
+    /// Draws a scenario for a store that the real operator manages, with up to `slots` members. Faults are rare enough
+    /// for the operator to make progress.
+    pub fn operated(rng: &mut Rng, partitions: u32, slots: usize) -> Self {
+        let mut scenario = Self::draw(rng, Profile::General);
+        scenario.faults.extend([(2, Kind::CrashMapLeader), (3, Kind::HitMovingLeader)]);
+        Self {
+            needs_bootstrap: true,
+            members: 3,
+            spares: 0,
+            replacements: slots - 3,
+            zones: 0,
+            older_releases: 0,
+            command_gap_us: None,
+            replication: 3,
+            partitions,
+            faulty_us: u64::MAX,
+            fault_gap_us: 500 * MILLI..=*rng.pick(&[3, 10]) * SECOND,
+            map_write_us: 500..=20 * MILLI,
+            latency_us: (50, *rng.pick(&[500, 5000])),
+            think_us: 10 * MILLI..=*rng.pick(&[50, 300]) * MILLI,
+            crash_after_election: 0,
+            check_every: 8,
+            locks: Plan::NONE,
+            txns: txns::Plan::NONE,
+            watches: watches::Plan::NONE,
+            ..scenario
+        }
+    }
+
+    /// Returns a scenario with realistic settings and no faults.
+    pub fn quiet(members: usize) -> Self {
+        Self {
+            members,
+            needs_bootstrap: false,
+            spares: 0,
+            replacements: 0,
+            zones: 0,
+            command_gap_us: None,
+            commands: Commands::NONE,
+            replication: members.min(3),
+            partitions: 128,
+            older_releases: 0,
+            lanes: 1,
+            keys: 0,
+            clients: 0,
+            think_us: 0..=0,
+            mix: Mix::default(),
+            forward: 0,
+            idempotent: 0,
+            value_bytes: 0..=0,
+            faulty_us: 0,
+            faults: Vec::new(),
+            crash_after_election: 0,
+            hit_after_move: 0,
+            silence_in_joint: 0,
+            fault_gap_us: 0..=0,
+            down_us: 0..=0,
+            pause_us: 0..=0,
+            lag_us: 0,
+            cut_us: 0..=0,
+            election_timeout: Duration::from_millis(1000),
+            log_budget: LogBudget::default(),
+            latency_us: (30, 60),
+            sync_us: 150..=250,
+            checkpoint_us: 50 * MILLI..=100 * MILLI,
+            map_write_us: 500..=MILLI,
+            check_every: 0,
+            limits: Limits { overlay_bytes: 64 << 20, overlay_age: Duration::from_secs(60) },
+            locks: Plan::NONE,
+            txns: txns::Plan::NONE,
+            watches: watches::Plan::NONE,
+            moment_clients: 0,
+        }
+    }
+
+    /// In many runs logs keep little or nothing, so that followers that lag need snapshots.
+    fn draw_log(&mut self, rng: &mut Rng) {
+        let default = LogBudget::default();
+        let everyone_bytes = *rng.pick(&[default.everyone_bytes, 16 << 10, 0]);
+        let needed_bytes = *rng.pick(&[default.needed_bytes, 4 << 10, 0]);
+        self.log_budget = LogBudget { everyone_bytes, needed_bytes };
+    }
+
+    /// Half of the runs never change the ring, so their failures cannot be caused by moves.
+    fn draw_ring(&mut self, rng: &mut Rng) {
+        if rng.chance(500) {
+            return;
+        }
+        self.spares = *rng.pick(&[1, 2, 3]);
+        self.replacements = if self.replication >= 3 { 3 } else { 0 };
+        self.zones = *rng.pick(&[0, 0, 2, 3]);
+        self.command_gap_us = Some(50 * MILLI..=*rng.pick(&[500, 2000, 5000]) * MILLI);
+        self.faults.extend([(2, Kind::CrashMapLeader), (3, Kind::HitMovingLeader), (1, Kind::LoseVolume)]);
+    }
+
+    /// A third of the general runs have watches, because watches change the timing of followers.
+    fn draw_watches(&mut self, profile: Profile, rng: &mut Rng) {
+        if profile == Profile::Watches || profile == Profile::General && self.faulty_us.is_multiple_of(3) {
+            self.watches = watches::Plan::draw(rng);
+        }
+    }
+
+    /// Returns the maximum number of members in the run.
+    pub fn slots(&self) -> usize {
+        self.members + self.spares + self.replacements
+    }
+
+    fn apply_profile(&mut self, profile: Profile, rng: &mut Rng) {
+        if profile != Profile::General {
+            self.members = 3;
+            self.replication = 3;
+            self.older_releases = 0;
+            self.latency_us = (50, 500);
+            self.map_write_us = 500..=20 * MILLI;
+            self.forward = 0;
+            self.check_every = 8;
+            self.crash_after_election = 0;
+            self.faulty_us = 20 * SECOND;
+            (self.spares, self.replacements, self.zones, self.command_gap_us) = (0, 0, 0, None);
+        }
+        match profile {
+            Profile::General => {}
+            Profile::Crashes => {
+                self.faults = vec![(3, Kind::Crash), (1, Kind::CrashOfAll), (2, Kind::CutPair), (1, Kind::Cut)];
+                self.fault_gap_us = 20 * MILLI..=400 * MILLI;
+                self.down_us = MILLI..=300 * MILLI;
+                self.sync_us = 2 * MILLI..=20 * MILLI;
+                self.think_us = MILLI..=20 * MILLI;
+            }
+            Profile::Leases => {
+                self.faults = vec![(6, Kind::Pause), (2, Kind::CutOneWay), (1, Kind::MessageFaults), (1, Kind::Cut)];
+                self.faults.push((3, Kind::Suspend));
+                self.fault_gap_us = 200 * MILLI..=1500 * MILLI;
+                self.faulty_us = 60 * SECOND;
+                // Long enough for a new leader to be elected and acknowledge a write.
+                self.pause_us = 900 * MILLI..=1800 * MILLI;
+                self.lag_us = 50 * MILLI;
+                // With this latency, many pauses start while a heartbeat is in flight.
+                self.latency_us = (MILLI, 20 * MILLI);
+                self.think_us = MILLI..=20 * MILLI;
+                self.clients = 8;
+                self.keys = 4;
+            }
+            Profile::Bounces => {
+                self.faults = vec![(1, Kind::Bounce)];
+                self.faulty_us = 60 * SECOND;
+                self.fault_gap_us = 1600 * MILLI..=2200 * MILLI;
+                self.down_us = MILLI..=20 * MILLI;
+                self.think_us = MILLI..=10 * MILLI;
+                self.partitions = 4;
+                self.clients = 8;
+                self.keys = 12;
+                // Few writes, because an isolated replica that falls behind cannot be elected.
+                self.mix = Mix { read: 300, put: 2, ..Mix::default() };
+            }
+            Profile::Answers => {
+                // Members without a replica forward all requests as soon as they start.
+                self.members = 5;
+                self.forward = 1000;
+                self.faults = vec![(6, Kind::Crash), (2, Kind::SlowDisk), (1, Kind::CutPair)];
+                self.fault_gap_us = 100 * MILLI..=400 * MILLI;
+                self.down_us = MILLI..=20 * MILLI;
+                self.sync_us = 50 * MILLI..=150 * MILLI;
+                self.think_us = 0..=MILLI;
+                self.clients = 8;
+                self.idempotent = 0;
+            }
+            Profile::Elections | Profile::SlowDisks | Profile::Checkpoints => self.tune_disks(profile),
+            Profile::Locks => self.tune_locks(rng),
+            Profile::Watches => self.tune_watches(rng),
+            Profile::Moments => self.tune_moments(rng),
+            Profile::Transactions => self.tune_transactions(rng),
+            _ => self.tune_rings(profile),
+        }
+    }
+
+    /// Enables all faults, with gaps long enough for leases and waits of several seconds.
+    fn tune_locks(&mut self, rng: &mut Rng) {
+        self.faulty_us = 40 * SECOND;
+        self.clients = 2;
+        self.keys = 4;
+        self.partitions = 2;
+        self.forward = *rng.pick(&[0, 1000]);
+        self.idempotent = 0;
+        self.faults = Kind::draw(rng);
+        self.faults.extend([(4, Kind::Crash), (1, Kind::CrashOfAll), (2, Kind::Pause)]);
+        self.fault_gap_us = 200 * MILLI..=2500 * MILLI;
+        self.down_us = MILLI..=800 * MILLI;
+        self.pause_us = 50 * MILLI..=1800 * MILLI;
+        if rng.chance(500) {
+            self.spares = 1;
+            self.command_gap_us = Some(500 * MILLI..=3000 * MILLI);
+            self.faults.extend([(1, Kind::CrashMapLeader), (2, Kind::HitMovingLeader)]);
+        }
+    }
+
+    /// Enables all faults, often enough to interrupt coordinators.
+    fn tune_transactions(&mut self, rng: &mut Rng) {
+        self.faulty_us = 25 * SECOND;
+        self.members = *rng.pick(&[3, 5]);
+        self.clients = 2;
+        self.keys = 4;
+        self.partitions = 4;
+        self.limits.overlay_bytes = self.limits.overlay_bytes.max(16 << 10);
+        self.forward = *rng.pick(&[0, 1000]);
+        self.idempotent = 100;
+        self.latency_us = *rng.pick(&[(50, 500), (1000, 10_000)]);
+        self.faults = Kind::draw(rng);
+        self.faults.extend([(6, Kind::Crash), (1, Kind::CrashOfAll), (2, Kind::Pause), (2, Kind::CutPair)]);
+        self.fault_gap_us = 100 * MILLI..=1500 * MILLI;
+        self.down_us = MILLI..=800 * MILLI;
+        self.pause_us = 50 * MILLI..=1800 * MILLI;
+        if rng.chance(500) {
+            self.spares = 1;
+            self.command_gap_us = Some(500 * MILLI..=3000 * MILLI);
+            self.faults.extend([(1, Kind::CrashMapLeader), (2, Kind::HitMovingLeader)]);
+        }
+    }
+
+    /// Enables all faults. With five members, some read partitions from others.
+    fn tune_watches(&mut self, rng: &mut Rng) {
+        self.tune_transactions(rng);
+        self.faulty_us = 15 * SECOND;
+        self.clients = 4;
+        self.keys = 12;
+        self.partitions = *rng.pick(&[1, 2, 4]);
+        self.think_us = MILLI..=30 * MILLI;
+        self.mix.delete += 15;
+        self.faults.push((3, Kind::SlowDisk));
+    }
+
+    /// Enables all faults, with gaps in which all partitions have a leader.
+    fn tune_moments(&mut self, rng: &mut Rng) {
+        self.tune_transactions(rng);
+        self.moment_clients = *rng.pick(&[1, 2]);
+        self.faulty_us = 15 * SECOND;
+        self.fault_gap_us = 300 * MILLI..=3000 * MILLI;
+        self.clients = 4;
+        self.keys = 8;
+        self.partitions = *rng.pick(&[2, 4, 4]);
+        self.think_us = MILLI..=30 * MILLI;
+        self.older_releases = *rng.pick(&[0, 0, 0, 200]);
+        // Each moment multiplies the size of a write. With a small overlay, the lanes would reject most writes.
+        self.value_bytes = 0..=64;
+        self.limits.overlay_bytes = 64 << 10;
+    }
+
+    fn tune_rings(&mut self, profile: Profile) {
+        self.faulty_us = 30 * SECOND;
+        self.fault_gap_us = 50 * MILLI..=1000 * MILLI;
+        self.down_us = MILLI..=1000 * MILLI;
+        self.think_us = MILLI..=20 * MILLI;
+        self.sync_us = 200..=2 * MILLI;
+        self.limits = Limits { overlay_bytes: 16 << 10, overlay_age: Duration::from_millis(300) };
+        self.command_gap_us = Some(50 * MILLI..=800 * MILLI);
+        let usual =
+            [(3, Kind::Crash), (2, Kind::Cut), (2, Kind::CutOneWay), (2, Kind::Pause), (3, Kind::HitMovingLeader)];
+        self.faults = usual.to_vec();
+        match profile {
+            Profile::Rings => {
+                self.spares = 3;
+                self.faults.extend([(2, Kind::MessageFaults), (1, Kind::CrashMapLeader), (1, Kind::CrashOfAll)]);
+            }
+            Profile::Turns => {
+                self.spares = 1;
+                self.partitions = 1;
+                self.keys = 4;
+                self.commands = Commands { exchange: 10, drain: 3, undrain: 5, back: 4, ..Commands::NONE };
+                self.command_gap_us = Some(300 * MILLI..=1500 * MILLI);
+                self.faults.extend([(6, Kind::CutPair), (2, Kind::MessageFaults), (4, Kind::SlowDisk)]);
+            }
+            Profile::LateMaps => {
+                self.spares = 1;
+                self.partitions = 1;
+                self.keys = 4;
+                self.map_write_us = MILLI..=3000 * MILLI;
+                self.faulty_us = 60 * SECOND;
+                // Often revert a change before all members have adopted it.
+                self.commands = Commands { join: 4, exchange: 6, drain: 6, undrain: 8, back: 6, ..Commands::NONE };
+                self.command_gap_us = Some(200 * MILLI..=1500 * MILLI);
+                self.fault_gap_us = 50 * MILLI..=600 * MILLI;
+                self.faults.push((6, Kind::HitMovingLeader));
+            }
+            Profile::Moves => {
+                self.spares = 2;
+                self.partitions = 1;
+                self.keys = 4;
+                self.clients = 8;
+                self.think_us = MILLI..=5 * MILLI;
+                self.latency_us = (MILLI, 15 * MILLI);
+                self.faults = vec![(1, Kind::Crash)];
+                self.fault_gap_us = 2000 * MILLI..=6000 * MILLI;
+                self.cut_us = 600 * MILLI..=2000 * MILLI;
+                self.command_gap_us = Some(500 * MILLI..=2000 * MILLI);
+                self.hit_after_move = 600;
+                self.mix.read = 60;
+            }
+            Profile::Releases => {
+                self.spares = 2;
+                self.older_releases = 500;
+                self.command_gap_us = Some(500 * MILLI..=4000 * MILLI);
+                self.faults.push((4, Kind::CrashMapLeader));
+            }
+            Profile::Operators => {
+                self.spares = 2;
+                self.faults.extend([(8, Kind::CrashMapLeader), (2, Kind::CrashOfAll)]);
+                self.command_gap_us = Some(50 * MILLI..=400 * MILLI);
+            }
+            _ => {
+                self.spares = 1;
+                self.replacements = 5;
+                self.silence_in_joint = 300;
+                self.command_gap_us = Some(100 * MILLI..=1000 * MILLI);
+                self.faults.extend([(6, Kind::LoseVolume), (1, Kind::CrashOfAll)]);
+            }
+        }
+    }
+
+    fn tune_disks(&mut self, profile: Profile) {
+        match profile {
+            Profile::Elections => {
+                self.faulty_us = 60 * SECOND;
+                self.faults = vec![(1, Kind::CrashOfAll), (1, Kind::CutPair), (1, Kind::SlowDisk)];
+                self.fault_gap_us = 1000 * MILLI..=3000 * MILLI;
+                self.crash_after_election = 800;
+                self.down_us = MILLI..=30 * MILLI;
+                self.sync_us = MILLI..=20 * MILLI;
+                self.think_us = MILLI..=5 * MILLI;
+                self.clients = 8;
+                self.keys = 4;
+                self.mix.put = 100;
+            }
+            Profile::SlowDisks => {
+                self.faulty_us = 60 * SECOND;
+                self.faults = vec![(3, Kind::SlowDisk), (2, Kind::Crash), (2, Kind::Cut), (1, Kind::Pause)];
+                self.fault_gap_us = 50 * MILLI..=800 * MILLI;
+                self.down_us = 1000 * MILLI..=2000 * MILLI;
+                self.sync_us = MILLI..=5 * MILLI;
+                self.think_us = MILLI..=10 * MILLI;
+                self.clients = 8;
+                self.keys = 4;
+            }
+            Profile::Checkpoints => {
+                self.faults = vec![(3, Kind::Crash), (1, Kind::CrashInDiskOperation), (2, Kind::CrashOfAll)];
+                self.fault_gap_us = 50 * MILLI..=800 * MILLI;
+                self.down_us = MILLI..=200 * MILLI;
+                self.checkpoint_us = 100 * MILLI..=600 * MILLI;
+                self.limits = Limits { overlay_bytes: 64 << 10, overlay_age: Duration::from_millis(100) };
+                self.think_us = MILLI..=20 * MILLI;
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Commands {
+    const NONE: Self =
+        Self { join: 0, leave: 0, exchange: 0, drain: 0, undrain: 0, remove: 0, alter: 0, back: 0, resize: 0 };
+    const EVEN: Self =
+        Self { join: 4, leave: 4, exchange: 4, drain: 3, undrain: 4, remove: 1, alter: 2, back: 4, resize: 3 };
+}
+
+impl Mix {
+    fn draw(rng: &mut Rng) -> Self {
+        let mut weight = |most: u64| u32::try_from(rng.within(0..=most)).expect("in range");
+        Self {
+            read: 20 + weight(20),
+            quorum: weight(10),
+            stale: weight(8),
+            scan: weight(4),
+            put: 10 + weight(20),
+            put_ttl: weight(6),
+            put_version: weight(15),
+            put_absent: weight(6),
+            put_exists: weight(4),
+            delete: weight(8),
+            delete_version: weight(4),
+        }
+    }
+}
+
+impl Kind {
+    fn draw(rng: &mut Rng) -> Vec<(u32, Self)> {
+        let all = [
+            (4, Self::Crash),
+            (3, Self::CrashInDiskOperation),
+            (1, Self::CrashOfAll),
+            (3, Self::Pause),
+            (2, Self::Suspend),
+            (3, Self::Cut),
+            (2, Self::CutPair),
+            (3, Self::CutOneWay),
+            (1, Self::Bounce),
+            (4, Self::MessageFaults),
+            (2, Self::SlowDisk),
+            (1, Self::DiskFull),
+            (1, Self::FailedSync),
+            (2, Self::ClockRate),
+        ];
+        all.into_iter().filter(|_| rng.chance(650)).collect()
+    }
+}
+
+impl Profile {
+    /// All variants of [`Profile`].
+    pub const ALL: [Self; 19] = [
+        Self::General,
+        Self::Crashes,
+        Self::Leases,
+        Self::Bounces,
+        Self::Checkpoints,
+        Self::Elections,
+        Self::SlowDisks,
+        Self::Rings,
+        Self::Turns,
+        Self::LateMaps,
+        Self::Moves,
+        Self::Operators,
+        Self::Replacements,
+        Self::Answers,
+        Self::Locks,
+        Self::Transactions,
+        Self::Releases,
+        Self::Watches,
+        Self::Moments,
+    ];
+}

@@ -1,0 +1,81 @@
+//! Final checks of transactions: none may remain open, and all partitions must agree on the outcomes.
+
+use annulus_core::id::GroupId;
+use annulus_core::partition::Partition;
+use annulus_core::partition::txn::Name;
+
+use super::TxnId;
+use super::checks::{self, KnownBy};
+use super::txn_client::Order;
+use crate::events::{ClientEvent, Event};
+use crate::node::Member;
+use crate::world::{RunError, World, members_index};
+
+/// Maximum number of open transactions in a failure message.
+const MAX_SHOWN: usize = 4;
+
+impl World {
+    /// Queues a prescribed operation for the last transaction client.
+    pub(in crate::simulator) fn order_txns(&mut self, order: Order) {
+        let client = self.first_txn_client() + self.txn_clients.len();
+        if let Some(last) = self.txn_clients.last_mut() {
+            last.orders.push_back(order);
+            self.env.events.after(1000, Event::Client { client: client - 1, what: ClientEvent::Next });
+        }
+    }
+
+    /// Describes any transaction that is still open in a replica or running on a member.
+    pub(in crate::simulator) fn txns_left(&self) -> Option<String> {
+        for member in &self.members {
+            let Some(process) = &member.process else { continue };
+            if !process.runner.is_empty() {
+                return Some(format!("member {} is still running {} transactions", member.index, process.runner.len()));
+            }
+            for group in self.partitions() {
+                let Some((partition, state)) = partition(member, group) else { continue };
+                if partition.open_count() > 0 {
+                    let open = partition.open_txns(state, partition.clock_ms(), 0, MAX_SHOWN);
+                    return Some(format!(
+                        "member {}, {group}: {:?}",
+                        member.index,
+                        open.expect("the state is readable")
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
+        (1..=self.map.partitions()).map(GroupId)
+    }
+
+    /// Checks every transaction's outcome against the partitions' records.
+    pub(in crate::simulator) fn check_known(&self) -> Result<(), RunError> {
+        let holder = |group: GroupId| {
+            let (voters, _) = self.map.group(group).expect("a group of the map");
+            partition(&self.members[members_index(voters[0])], group).expect("the ring has settled")
+        };
+        let partitions: Vec<_> = self.partitions().map(|group| (group, holder(group))).collect();
+        let known_of = |name: &Name| -> KnownBy {
+            let known = partitions.iter().map(|(group, (partition, state))| {
+                (*group, partition.known_of(*state, name, partition.clock_ms()).expect("the state is readable"))
+            });
+            known.filter(|(_, known)| !known.is_empty()).collect()
+        };
+        for (number, txn) in self.txns.txns.iter().enumerate() {
+            let Some(name) = &txn.name else { continue };
+            let number = TxnId::try_from(number).expect("few transactions");
+            checks::check_known(&self.txns, number, &known_of(name))?;
+        }
+        Ok(())
+    }
+}
+
+/// Loads a partition from a member's replica, unless that is missing or blank.
+fn partition(member: &Member, group: GroupId) -> Option<(Partition, &dyn annulus_core::state::State)> {
+    let lane = member.lane(group)?;
+    let replica = lane.replica(group).filter(|replica| !replica.is_blank())?;
+    let partition = Partition::load(lane.state(), replica.table()).expect("the state is readable");
+    Some((partition, lane.state()))
+}

@@ -1,0 +1,224 @@
+//! A member's side of watches. Runs the core's feed and watches as the server does, with events instead of tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use annulus_core::changes::{Filter, WATCH_LEVEL};
+use annulus_core::frame::{Forward, FrameWriter, Item, Ticket};
+use annulus_core::id::{GroupId, PartitionId};
+use annulus_core::lane::{Operation, Refusal, Reply};
+use annulus_core::watch::{self, Bookmark, Call, Feed, Next, Start, Watch};
+
+use super::Plan;
+use super::watcher::WatcherEvent;
+use crate::events::{Event, NodeEvent};
+use crate::node::{Forwarded, FrameKind, Member, ReplyTo};
+use crate::world::{Environment, members_index};
+
+const CALL_TIMEOUT_MS: u32 = 1000;
+/// Time after which a request without a reply fails.
+const CALL_LOST_US: u64 = 1_250_000;
+const PAUSE_US: u64 = 50_000;
+/// Interval of the checks for a due bookmark, and of the chances for a progress event.
+const TICK_US: u64 = 100_000;
+/// Time that a batch of events takes to its watcher.
+const LATENCY_US: u64 = 100;
+
+/// An event for the watches of a member.
+#[derive(Debug)]
+pub enum ServingEvent {
+    Open {
+        connection: u64,
+        watcher: usize,
+        filter: Arc<Filter>,
+        start: Start,
+    },
+    Close {
+        connection: u64,
+    },
+    /// The watcher has read the last batch, or a pause has ended.
+    Continue {
+        connection: u64,
+    },
+    Poll(PartitionId),
+    Lost {
+        call: u64,
+    },
+    Tick,
+}
+
+/// The feed and the watches of a process.
+#[derive(Debug, Default)]
+pub struct Serving {
+    feed: Option<Feed>,
+    sessions: BTreeMap<u64, Session>,
+    calls: BTreeMap<u64, (Call, Purpose)>,
+    last_call: u64,
+}
+
+#[derive(Debug)]
+struct Session {
+    watcher: usize,
+    watch: Watch,
+    /// Whether it waits for the feed, and not for a reply or for its watcher.
+    is_idle: bool,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    Poll,
+    Watch {
+        connection: u64,
+    },
+    /// The bookmark is used when this save succeeds.
+    Save(Option<Bookmark>),
+}
+
+impl Member {
+    fn serving(&mut self) -> &mut Serving {
+        &mut self.process.as_mut().expect("the member is running").serving
+    }
+
+    fn serve_later(&self, delay_us: u64, what: ServingEvent, env: &mut Environment) {
+        env.events.after(delay_us, self.event(NodeEvent::Serving(what)));
+    }
+
+    /// Handles an event for the watches of this member.
+    pub(in crate::simulator) fn serve_watches(&mut self, what: ServingEvent, plan: &Plan, env: &mut Environment) {
+        let process = self.process.as_ref().expect("the member is running");
+        let Some(map) = process.map.clone().filter(|map| map.level >= WATCH_LEVEL) else { return };
+        let (own, now) = (self.id(), self.clock_at(env.events.now()));
+        if self.serving().feed.is_none() {
+            self.serve_later(TICK_US, ServingEvent::Tick, env);
+        }
+        let Serving { feed, sessions, .. } = self.serving();
+        let feed = feed.get_or_insert_with(|| Feed::new(&map, own, plan.feed, now));
+        let filter = Arc::clone(feed.filter());
+        match what {
+            ServingEvent::Open { connection, watcher, filter, start } => {
+                let watch = Watch::new(feed, &map, filter, start);
+                sessions.insert(connection, Session { watcher, watch, is_idle: false });
+                self.step_watch(connection, false, env);
+            }
+            ServingEvent::Close { connection } => drop(sessions.remove(&connection).map(|ended| ended.watch.end(feed))),
+            ServingEvent::Continue { connection } => self.step_watch(connection, false, env),
+            ServingEvent::Poll(partition) => self.poll(partition, env),
+            ServingEvent::Lost { call } => self.on_watch_reply(call, Reply::Refused(Refusal::TimedOut), env),
+            ServingEvent::Tick => self.tick_watches(env),
+        }
+        if !Arc::ptr_eq(&filter, self.feed().filter()) {
+            (0..map.partitions()).for_each(|partition| self.poll(PartitionId(partition), env));
+        }
+    }
+
+    fn feed(&mut self) -> &mut Feed {
+        self.serving().feed.as_mut().expect("the first event creates the feed")
+    }
+
+    fn tick_watches(&mut self, env: &mut Environment) {
+        self.serve_later(TICK_US, ServingEvent::Tick, env);
+        if env.rng.chance(50) {
+            self.feed().narrow();
+        }
+        if self.feed().needs_bookmark() {
+            let bookmark = self.feed().propose_bookmark();
+            let map = self.process.as_ref().and_then(|process| process.map.clone()).expect("a feed has a map");
+            let save = |to| Call { group: GroupId::MAP, to: Some(to), request: bookmark.save() };
+            self.call(save(self.id()), Purpose::Save(None), env);
+            self.call(save(env.rng.pick(&map.members).id), Purpose::Save(Some(bookmark.clone())), env);
+        }
+        let sessions = self.serving().sessions.iter().filter(|(_, session)| session.is_idle);
+        for connection in sessions.map(|(connection, _)| *connection).collect::<Vec<_>>() {
+            if env.rng.chance(100) {
+                self.step_watch(connection, true, env);
+            }
+        }
+    }
+
+    /// Sends the next request of a partition. An earlier one that is still open no longer counts.
+    fn poll(&mut self, partition: PartitionId, env: &mut Environment) {
+        let map = self.process.as_ref().and_then(|process| process.map.clone()).expect("a feed has a map");
+        let call = self.feed().poll(&map, partition);
+        self.serving().calls.retain(|_, (open, purpose)| !matches!(purpose, Purpose::Poll) || open.group != call.group);
+        self.call(call, Purpose::Poll, env);
+    }
+
+    /// Runs a watch until it has to wait.
+    fn step_watch(&mut self, connection: u64, wants_progress: bool, env: &mut Environment) {
+        let process = self.process.as_mut().expect("the member is running");
+        let Serving { feed: Some(feed), sessions, .. } = &mut process.serving else { return };
+        let (Some(session), Some(map)) = (sessions.get_mut(&connection), &process.map) else { return };
+        let (mut events, mut next) = (Vec::new(), Next::Continue);
+        while next == Next::Continue && events.is_empty() {
+            next = session.watch.next(feed, map, wants_progress, &mut events);
+        }
+        session.is_idle = next == Next::Idle && events.is_empty();
+        let watcher = session.watcher;
+        match next {
+            _ if !events.is_empty() => deliver(watcher, connection, events, env),
+            Next::Call(call) => self.call(call, Purpose::Watch { connection }, env),
+            Next::Pause => self.serve_later(PAUSE_US, ServingEvent::Continue { connection }, env),
+            Next::Continue | Next::Idle => {}
+        }
+    }
+
+    fn call(&mut self, call: Call, purpose: Purpose, env: &mut Environment) {
+        let (own, now) = (self.id(), self.clock_at(env.events.now()));
+        let process = self.process.as_mut().expect("the member is running");
+        let (group, operation) = (call.group, Operation::Watch(call.request.clone()));
+        let replicas = process.map.as_ref().and_then(|map| map.group(group)).expect("a feed has a map").0;
+        // A wrong guess of the leader fails, and the watch tries again.
+        let leader = process.leaders[group.0 as usize].filter(|_| replicas.contains(&own));
+        let to = call.to.or(leader).unwrap_or_else(|| *env.rng.pick(replicas));
+        process.serving.last_call += 1;
+        let number = process.serving.last_call;
+        process.serving.calls.insert(number, (call, purpose));
+        let reply_to = ReplyTo::Watch { call: number };
+        if to == own {
+            process.submit_to_lane(now, group, CALL_TIMEOUT_MS, operation, reply_to);
+        } else {
+            process.forwards += 1;
+            process.forwarded.insert(process.forwards, Forwarded { reply_to, group, to, is_cancellable: false });
+            let (ticket, mut writer) =
+                (Ticket { life: process.life, number: process.forwards }, FrameWriter::default());
+            writer.push(&Item::Forward(Forward { ticket, group, timeout_ms: CALL_TIMEOUT_MS, operation }));
+            self.send(members_index(to), writer, FrameKind::Forward, env);
+        }
+        self.serve_later(CALL_LOST_US, ServingEvent::Lost { call: number }, env);
+    }
+
+    /// Handles the reply to a request of the feed or of a watch.
+    pub(in crate::simulator) fn on_watch_reply(&mut self, number: u64, reply: Reply, env: &mut Environment) {
+        let now = self.clock_at(env.events.now());
+        let Serving { feed: Some(feed), sessions, calls, .. } = self.serving() else { return };
+        match calls.remove(&number) {
+            Some((call, Purpose::Poll)) => {
+                let delay_us = if feed.polled(now, &call, reply) { 10 } else { PAUSE_US };
+                let woken: Vec<_> = feed.take_woken().collect();
+                let is_woken = |session: &Session| session.is_idle && woken.contains(&session.watch.subscriber());
+                let due = sessions.iter().filter(|(_, session)| is_woken(session)).map(|(connection, _)| *connection);
+                for connection in due.collect::<Vec<_>>() {
+                    self.step_watch(connection, false, env);
+                }
+                self.serve_later(delay_us, ServingEvent::Poll(call.group.partition().expect("a partition")), env);
+            }
+            Some((_, Purpose::Watch { connection })) => {
+                let (Some(session), mut events) = (sessions.get_mut(&connection), Vec::new()) else { return };
+                session.watch.called(feed, reply, &mut events);
+                match events.is_empty() {
+                    true => self.step_watch(connection, false, env),
+                    false => deliver(session.watcher, connection, events, env),
+                }
+            }
+            Some((_, Purpose::Save(Some(bookmark)))) if matches!(reply, Reply::Watch(_)) => {
+                feed.use_bookmark(Some(bookmark));
+            }
+            Some((_, Purpose::Save(_))) | None => {}
+        }
+    }
+}
+
+/// Sends events to a watcher. The watch continues when the watcher has read them.
+fn deliver(watcher: usize, connection: u64, events: Vec<watch::Event>, env: &mut Environment) {
+    env.events.after(LATENCY_US, Event::Watcher { watcher, what: WatcherEvent::Batch { connection, events } });
+}
