@@ -16,7 +16,7 @@ const MAX_SHOWN: usize = 4;
 
 impl World {
     /// Queues a prescribed operation for the last transaction client.
-    pub(in crate::simulator) fn order_txns(&mut self, order: Order) {
+    pub(crate) fn order_txns(&mut self, order: Order) {
         let client = self.first_txn_client() + self.txn_clients.len();
         if let Some(last) = self.txn_clients.last_mut() {
             last.orders.push_back(order);
@@ -25,7 +25,7 @@ impl World {
     }
 
     /// Describes any transaction that is still open in a replica or running on a member.
-    pub(in crate::simulator) fn txns_left(&self) -> Option<String> {
+    pub(crate) fn txns_left(&self) -> Option<String> {
         for member in &self.members {
             let Some(process) = &member.process else { continue };
             if !process.runner.is_empty() {
@@ -51,7 +51,7 @@ impl World {
     }
 
     /// Checks every transaction's outcome against the partitions' records.
-    pub(in crate::simulator) fn check_known(&self) -> Result<(), RunError> {
+    pub(crate) fn check_known(&self) -> Result<(), RunError> {
         let holder = |group: GroupId| {
             let (voters, _) = self.map.group(group).expect("a group of the map");
             partition(&self.members[members_index(voters[0])], group).expect("the ring has settled")

@@ -84,7 +84,7 @@ impl Member {
     }
 
     /// Handles an event for the watches of this member.
-    pub(in crate::simulator) fn serve_watches(&mut self, what: ServingEvent, plan: &Plan, env: &mut Environment) {
+    pub(crate) fn serve_watches(&mut self, what: ServingEvent, plan: &Plan, env: &mut Environment) {
         let process = self.process.as_ref().expect("the member is running");
         let Some(map) = process.map.clone().filter(|map| map.level >= WATCH_LEVEL) else { return };
         let (own, now) = (self.id(), self.clock_at(env.events.now()));
@@ -188,7 +188,7 @@ impl Member {
     }
 
     /// Handles the reply to a request of the feed or of a watch.
-    pub(in crate::simulator) fn on_watch_reply(&mut self, number: u64, reply: Reply, env: &mut Environment) {
+    pub(crate) fn on_watch_reply(&mut self, number: u64, reply: Reply, env: &mut Environment) {
         let now = self.clock_at(env.events.now());
         let Serving { feed: Some(feed), sessions, calls, .. } = self.serving() else { return };
         match calls.remove(&number) {

@@ -168,7 +168,7 @@ impl Watcher {
 
 impl World {
     /// Handles an event of a watcher.
-    pub(in crate::simulator) fn watcher_event(&mut self, number: usize, what: WatcherEvent) -> Result<(), Violation> {
+    pub(crate) fn watcher_event(&mut self, number: usize, what: WatcherEvent) -> Result<(), Violation> {
         let (connection, member) = self.watchers[number].connection;
         match what {
             WatcherEvent::Reconnect { after } if after == connection => self.reconnect(number),
@@ -236,7 +236,7 @@ impl World {
     }
 
     /// Fails if a watcher does not have the latest state of all its names.
-    pub(in crate::simulator) fn check_watchers_are_current(&self) -> Result<(), Violation> {
+    pub(crate) fn check_watchers_are_current(&self) -> Result<(), Violation> {
         let mut watchers = self.watchers.iter().enumerate();
         match watchers.find_map(|(number, watcher)| Some((number, watcher.outdated(&self.env.truth)?))) {
             Some((watcher, name)) => {
