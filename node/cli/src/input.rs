@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use annulus_client::{BytesAsText, MAX_TTL_MS, Version};
-use annulus_node::units;
+use annulus_files::units;
 
 use crate::args::KeyValue;
 use crate::exit::Failure;

@@ -1,6 +1,6 @@
 //! Finds the objects in a file for `kubectl apply`.
 
-use annulus_node::files::yaml::{Documents, Value};
+use annulus_files::yaml::{Documents, Value};
 
 /// The documents of a file. A list such as `kind: List` is replaced by its items.
 pub(crate) fn objects<'t>(documents: &'t Documents<'_>) -> Vec<Value<'t>> {

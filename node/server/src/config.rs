@@ -21,15 +21,15 @@ use std::str::FromStr;
 
 use annulus_access::{ClientTls, Clients, MemberTlsStep};
 use annulus_core::partition::{DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES};
+use annulus_files::units;
+use annulus_files::yaml::Documents;
+use annulus_files::{self as files, Mistake, plain};
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use tracing_subscriber::EnvFilter;
 
 pub use self::security::Tls;
 use crate::budgets::Budgets;
-use crate::files::yaml::Documents;
-use crate::files::{self, Mistake, plain};
-use crate::units;
 
 /// An error while loading the configuration.
 #[derive(Debug, thiserror::Error)]

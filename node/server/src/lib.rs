@@ -10,7 +10,6 @@
 
 pub mod budgets;
 pub mod config;
-pub mod files;
 pub mod http;
 pub mod logging;
 pub mod metrics;
@@ -21,7 +20,6 @@ pub mod router;
 pub mod runtime;
 pub mod security;
 pub mod transactions;
-pub mod units;
 
 /// The limit on open files, for commands that open many connections.
 pub use annulus_net::open_files;

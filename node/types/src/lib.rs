@@ -6,6 +6,7 @@ pub mod id;
 pub mod key;
 pub mod lock;
 pub mod member;
+pub mod quantity;
 pub mod record;
 pub mod ring;
 pub mod txn;

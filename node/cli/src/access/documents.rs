@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use annulus_access::Rule;
 use annulus_crds::StorageAccessSpec;
 use annulus_crds::storage_access::{Grant, Subject};
-use annulus_node::files::Mistake;
-use annulus_node::files::yaml::{Documents, Value};
+use annulus_files::Mistake;
+use annulus_files::yaml::{Documents, Value};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

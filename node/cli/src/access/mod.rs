@@ -6,7 +6,7 @@ pub(crate) mod tokens;
 use std::io::{self, Write};
 
 use annulus_access::{Can, Clients, Grant, MAX_POLICY_BYTES, Policy, Rights, Rule};
-use annulus_node::files::{self, load};
+use annulus_files::{self as files, load};
 use serde_json::json;
 
 use crate::args::{Access, Apply, Check, DeleteRules, Show};

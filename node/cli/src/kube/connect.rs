@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use annulus_crds::StorageCluster;
-use annulus_node::files::yaml::Documents;
-use annulus_node::files::{Error as FileError, load};
+use annulus_files::yaml::Documents;
+use annulus_files::{Error as FileError, load};
 use k8s_openapi::jiff::Timestamp;
 use k8s_openapi::jiff::fmt::rfc2822;
 use kube::api::{Api, ListParams};

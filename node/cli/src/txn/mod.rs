@@ -8,7 +8,7 @@ use std::path::Path;
 
 use annulus_client::txn::{Done, Fate, Open, Operation, Outcome, Request, Verb};
 use annulus_client::{Client, Error, Problem, Version};
-use annulus_node::files::{self, Mistake, load};
+use annulus_files::{self as files, Mistake, load};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 

@@ -3,6 +3,7 @@
 use annulus_access::MemberSecurity;
 use annulus_core::id::ClusterId;
 use annulus_core::map::{Map, Member, MemberState};
+use annulus_files::{self as files, Mistake};
 use annulus_http::response::json;
 use http::request::Parts;
 use hyper::body::Incoming;
@@ -13,7 +14,6 @@ use super::members::MemberBody;
 use super::problem::{Kind, Problem};
 use super::ring::Id;
 use super::{Response, query};
-use crate::files::{self, Mistake};
 use crate::router::{BootstrapError, Router};
 
 #[derive(Serialize)]

@@ -1,5 +1,6 @@
 //! Parses the request headers of the API in one pass.
 
+use annulus_files::units;
 use http::header::{HOST, IF_MATCH, IF_NONE_MATCH, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderValue, Version};
@@ -9,7 +10,6 @@ use annulus_http::Fault;
 
 use super::condition::Conditions;
 use super::problem::{Kind, Problem};
-use crate::units;
 
 /// Lease generation of the operator. Changes from a replaced operator are rejected.
 const OPERATOR_FENCE: &str = "annulus-operator-fence";

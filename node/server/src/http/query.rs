@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use annulus_core::partition::lock::Name;
 use annulus_core::partition::{Consistency, Key, KeyError, MAX_KEY_BYTES, MAX_SCAN_KEYS, MAX_TTL_MS};
+use annulus_files::units;
 use bytes::Bytes;
 
 use super::lock;
 use super::problem::{Kind, Problem};
-use crate::units;
 
 /// Decodes the rest of a path as a key.
 pub(super) fn key(path: &str) -> Result<Key, Problem> {

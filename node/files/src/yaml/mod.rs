@@ -9,7 +9,7 @@ mod tree;
 
 use serde::de::DeserializeOwned;
 
-use crate::files::Mistake;
+use crate::mistake::Mistake;
 use tree::{Content, Node};
 
 /// The documents of a YAML text.

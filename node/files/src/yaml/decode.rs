@@ -8,7 +8,7 @@ use serde::forward_to_deserialize_any;
 
 use super::scalar::{Resolved, Scalar};
 use super::tree::{Content, Field, Node};
-use crate::files::wording::{plain, shown};
+use crate::wording::{plain, shown};
 
 /// A mismatch between the tree and the target type.
 #[derive(Debug)]

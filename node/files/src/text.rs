@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::files::Mistake;
+use crate::mistake::Mistake;
 
 const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
 

@@ -13,8 +13,8 @@ use serde::de::{
 };
 
 use super::scalar::Scalar;
-use crate::files::Mistake;
-use crate::files::wording::{plain, shown};
+use crate::mistake::Mistake;
+use crate::wording::{plain, shown};
 
 /// Maximum number of values, with aliases expanded.
 const MAX_NODES: usize = 100_000;

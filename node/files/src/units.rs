@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use annulus_crds::quantity;
+use annulus_types::quantity;
 
 /// An error while parsing a duration or a size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -1,6 +1,7 @@
 //! Mistakes in JSON, from the messages of serde_json.
 
-use crate::files::{Mistake, wording};
+use crate::mistake::Mistake;
+use crate::wording;
 
 /// Converts a serde_json message such as `expected value at line 1 column 7` into a [`Mistake`].
 pub fn explain(text: &str, message: &str) -> Mistake {

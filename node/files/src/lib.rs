@@ -1,5 +1,5 @@
-//! Parsing of user input: the configuration of a member, StorageClusters, transactions, kubeconfigs, and JSON in
-//! requests.
+//! Parsing of user input: the configuration of a member, StorageClusters, transactions, kubeconfigs, JSON in
+//! requests, and the [`units`] of durations and sizes.
 //!
 //! ```text
 //!  path, `-` ─▶ source ─▶ text: byte order mark, UTF-16 ─▶ yaml, json ─▶ a type, or a Mistake: line, column, reason
@@ -13,6 +13,7 @@ pub mod json;
 mod mistake;
 mod source;
 mod text;
+pub mod units;
 mod wording;
 pub mod yaml;
 

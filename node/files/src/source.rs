@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use crate::files::Mistake;
-use crate::files::text::decode;
+use crate::mistake::Mistake;
+use crate::text::decode;
 
 /// An error while reading or parsing a file.
 #[derive(Debug, thiserror::Error)]
