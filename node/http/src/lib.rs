@@ -7,13 +7,12 @@
 //! ```
 //!
 //! A handler gets a parsed request and returns a response or a [`Problem`]. Everything between the socket and the handler is here:
-//! dual-stack and Unix sockets, HTTP/1.1 and HTTP/2 on one port, timeouts, and limits on connections and memory. [`route`] declares
-//! every path that Annulus serves.
+//! dual-stack and Unix sockets, HTTP/1.1 and HTTP/2 on one port, timeouts, and limits on connections and memory. [`annulus_api`]
+//! declares the routes and bodies.
 //!
 //! This crate knows nothing about keys, locks or clusters, and it never retries or forwards a request.
 
 mod body;
-mod bounded_list;
 pub mod connection;
 mod exchange;
 mod framing;
@@ -28,7 +27,6 @@ pub mod problem;
 mod quota;
 mod reported;
 pub mod response;
-pub mod route;
 pub mod server;
 mod sink;
 #[cfg(feature = "tls")]
@@ -36,8 +34,8 @@ mod tls;
 mod unread_parts;
 pub mod upload;
 
+pub use annulus_api::{BoundedList, route};
 pub use body::Body;
-pub use bounded_list::BoundedList;
 pub use connection::{Connection, Stream, Timeouts};
 pub use exchange::Exchange;
 pub use framing::Fault;

@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn description_gains_lock_options_and_loses_admin_routes() {
-        let mut description = serde_json::from_str(include_str!("../../../server/src/http/openapi.json")).unwrap();
+        let mut description = serde_json::from_str(include_str!("../../../api/src/openapi/openapi.json")).unwrap();
         extend(&mut description, Duration::from_secs(10));
         let paths = description["paths"].as_object().unwrap();
         assert!(

@@ -3,6 +3,8 @@
 //! Access rules, metrics, the API description and the sidecar read these declarations. A route without a complete declaration
 //! does not compile.
 
+use std::fmt::Display;
+
 use http::Method;
 
 /// A port that a server listens on.
@@ -337,6 +339,21 @@ impl Route {
         found.copied().unwrap_or(Self::Unknown)
     }
 
+    /// The path, with `{…}` at the place of its parameter.
+    pub const fn path(self) -> &'static str {
+        self.declaration().path
+    }
+
+    /// The path with this value of its parameter. The value must be percent-encoded.
+    ///
+    /// # Panics
+    ///
+    /// The route has no parameter.
+    pub fn path_with(self, parameter: impl Display) -> String {
+        let (before, after) = around_parameter(self.path()).expect("the route has a parameter");
+        format!("{before}{parameter}{after}")
+    }
+
     /// The value of the path's parameter as it was sent. Empty for a route without one.
     pub fn parameter(self, path: &str) -> &str {
         let value =
@@ -368,10 +385,15 @@ impl Route {
     }
 }
 
+/// The parts of a pattern before and after `{…}`.
+fn around_parameter(pattern: &str) -> Option<(&str, &str)> {
+    let (before, rest) = pattern.split_once('{')?;
+    Some((before, rest.split_once('}')?.1))
+}
+
 /// The part of `path` at the place of `{…}` in `pattern`; empty if `pattern` has no such place. `None` if the path does not match.
 fn segment<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
-    let Some((before, rest)) = pattern.split_once('{') else { return (pattern == path).then_some("") };
-    let (_, after) = rest.split_once('}')?;
+    let Some((before, after)) = around_parameter(pattern) else { return (pattern == path).then_some("") };
     let segment = path.strip_prefix(before)?.strip_suffix(after)?;
     (!segment.is_empty() && !segment.contains('/')).then_some(segment)
 }
@@ -435,6 +457,12 @@ mod tests {
             let found = Route::of(port, path);
             assert_eq!((found, found.parameter(path)), (route, parameter), "{path}");
         }
+    }
+
+    #[test]
+    fn a_value_replaces_the_parameter_of_a_path() {
+        assert_eq!(Route::LockRenew.path_with("a%2Fb"), "/v1/locks/a%2Fb/renew");
+        assert_eq!(Route::Key.path_with(7), "/v1/kv/7");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 /// A list of at most `MOST` items.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct BoundedList<T, const MOST: usize> {
     pub items: Vec<T>,
     /// Number of items in the JSON.

@@ -1,0 +1,32 @@
+//! Names of the headers that the API adds to HTTP.
+
+use http::HeaderName;
+
+/// Start of the names that belong to Annulus. A member rejects a request with an unknown one.
+pub const PREFIX: &str = "annulus-";
+
+/// Request: the id of the intended store. It protects against another store at the same address.
+pub const CLUSTER: HeaderName = HeaderName::from_static("annulus-cluster");
+/// Request: the lock and token that protect a write.
+pub const FENCE: HeaderName = HeaderName::from_static("annulus-fence");
+/// Request to a sidecar: the lock that protects a write. The sidecar adds the token.
+pub const LOCK: HeaderName = HeaderName::from_static("annulus-lock");
+/// Request: the lease generation of the operator. Changes from a replaced operator are rejected.
+pub const OPERATOR_FENCE: HeaderName = HeaderName::from_static("annulus-operator-fence");
+/// Request: the name of a write, which is then applied only once.
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// Request: the time since the first attempt of a retried write.
+pub const IDEMPOTENCY_AGE: HeaderName = HeaderName::from_static("idempotency-age");
+/// Request: the event after which a watch continues.
+pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// Response: the epoch of the map, or 0 before bootstrap.
+pub const EPOCH: HeaderName = HeaderName::from_static("annulus-epoch");
+/// Response: the last known leader of the key's partition. Only set if that is not the responding member.
+pub const LEADER: HeaderName = HeaderName::from_static("annulus-leader");
+/// Response: the remaining time of a key that expires, in the format of the `ttl` parameter.
+pub const TTL: HeaderName = HeaderName::from_static("annulus-ttl");
+/// Response: the `from` parameter of the next page of records. The last page does not have it.
+pub const NEXT: HeaderName = HeaderName::from_static("annulus-next");
+/// Response: a sidecar that uses TLS adds it to the ring. Its clients lack its credentials, so they send all requests through it.
+pub const RELAY: HeaderName = HeaderName::from_static("annulus-relay");

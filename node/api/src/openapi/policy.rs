@@ -1,0 +1,144 @@
+//! Schemas of the types of `annulus-access`, which does not depend on schemars.
+//!
+//! Each struct is a remote definition for serde, so it does not compile if its fields differ from those of the original.
+
+#![allow(dead_code, reason = "only the schemas are used")]
+
+use std::collections::BTreeMap;
+
+use annulus_access::{self as access, Can, ClientTls, Clients, MemberTlsStep};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+fn clients(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"enum": Clients::ALL})
+}
+
+/// TLS on the ports of members.
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::Tls", deny_unknown_fields)]
+#[schemars(rename = "TlsSettings")]
+struct TlsSettings {
+    #[schemars(with = "Value", extend("enum" = ClientTls::ALL))]
+    clients: ClientTls,
+    #[schemars(with = "Value", extend("enum" = MemberTlsStep::ALL))]
+    members: MemberTlsStep,
+}
+
+/// The security settings and the certificates of one member.
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::MemberSecurity")]
+#[schemars(transform = optional(&[]))]
+pub(super) struct MemberSecurity {
+    /// The version in effect on this member.
+    policy_version: u64,
+    #[schemars(schema_with = "clients")]
+    clients: Clients,
+    #[schemars(with = "TlsSettings")]
+    tls: access::Tls,
+    /// Number of connections to other members that do not use TLS.
+    plain_links: usize,
+    /// SHA-256 of the member's certificate.
+    #[schemars(extend("nullable" = true))]
+    certificate: Option<String>,
+    /// Expiry time of the member's certificate, in seconds since 1970.
+    #[schemars(extend("nullable" = true))]
+    expires_at: Option<i64>,
+    /// SHA-256 of each trusted CA.
+    authorities: Vec<String>,
+    /// An error message if the member cannot use its TLS files or its certificate has expired.
+    #[schemars(extend("nullable" = true))]
+    problem: Option<String>,
+}
+
+/// The policy of a store, and the number of its changes.
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::VersionedPolicy", deny_unknown_fields)]
+pub(super) struct VersionedPolicy {
+    version: u64,
+    #[schemars(with = "Policy")]
+    policy: access::Policy,
+}
+
+/// All security settings of a store.
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::Policy", deny_unknown_fields)]
+#[schemars(transform = optional(&["clients", "tls"]))]
+struct Policy {
+    #[schemars(schema_with = "clients")]
+    clients: Clients,
+    #[schemars(with = "TlsSettings")]
+    tls: access::Tls,
+    #[schemars(with = "ServiceAccounts")]
+    service_accounts: access::ServiceAccounts,
+    #[schemars(with = "Vec<Token>", length(max = 4096))]
+    tokens: Vec<access::Token>,
+    #[schemars(with = "BTreeMap<String, AccessRule>")]
+    rules: BTreeMap<String, access::Rule>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::ServiceAccounts")]
+#[schemars(inline, transform = optional(&[]))]
+struct ServiceAccounts {
+    issuers: Vec<String>,
+    audiences: Vec<String>,
+    /// Public keys of the API server (RFC 7517).
+    #[schemars(with = "Vec<Map<String, Value>>", length(max = 64))]
+    keys: Vec<access::Jwk>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::Token")]
+#[schemars(inline, transform = optional(&["user", "sha256"]))]
+struct Token {
+    user: String,
+    #[schemars(pattern("^[0-9a-f]{64}$"))]
+    sha256: String,
+    /// Seconds since 1970.
+    expires_at: Option<i64>,
+}
+
+/// Gives all rights in `allow` to all subjects.
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::Rule")]
+#[schemars(rename = "AccessRule")]
+struct AccessRule {
+    #[schemars(with = "Vec<Subject>", length(min = 1))]
+    subjects: Vec<access::Subject>,
+    #[schemars(with = "Vec<Grant>", length(min = 1))]
+    allow: Vec<access::Grant>,
+}
+
+/// Either `user`, or `serviceAccount` and `namespace`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::Subject", rename_all = "camelCase")]
+#[schemars(inline, transform = optional(&[]))]
+struct Subject {
+    user: Option<String>,
+    service_account: Option<String>,
+    namespace: Option<String>,
+}
+
+/// One of: a `keys` prefix with `read` or `write`, a `locks` prefix with `hold` or `inspect`, or no prefix with `admin` or
+/// `metrics`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(remote = "access::Grant")]
+#[schemars(inline, transform = optional(&["can"]))]
+struct Grant {
+    keys: Option<String>,
+    locks: Option<String>,
+    #[schemars(with = "Vec<Value>", length(min = 1), extend("items" = {"enum": Can::ALL}))]
+    can: Vec<Can>,
+}
+
+/// Makes all fields optional, except these.
+fn optional(except: &'static [&'static str]) -> impl FnMut(&mut Schema) {
+    move |schema| {
+        schema.remove("required");
+        if !except.is_empty() {
+            schema.insert("required".to_owned(), except.into());
+        }
+    }
+}
