@@ -14,13 +14,10 @@ use tokio::sync::oneshot;
 
 pub use crate::faults::Faults;
 use crate::faults::State;
+pub use crate::service::{ACCESS_KEY, SECRET_KEY};
 
 /// The only bucket of a server.
 pub const BUCKET: &str = "backups";
-/// The value of `AWS_ACCESS_KEY_ID` that a server accepts.
-pub const ACCESS_KEY: &str = "test-access-key";
-/// The value of `AWS_SECRET_ACCESS_KEY` that a server accepts.
-pub const SECRET_KEY: &str = "test-secret-key";
 
 /// A server on a loopback port, with its own thread and a temporary folder. It stops when it is dropped.
 pub struct Server {

@@ -24,7 +24,11 @@ use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
 use crate::faults::{Action, State};
-use crate::{ACCESS_KEY, SECRET_KEY};
+
+/// The value of `AWS_ACCESS_KEY_ID` that a server accepts.
+pub const ACCESS_KEY: &str = "test-access-key";
+/// The value of `AWS_SECRET_ACCESS_KEY` that a server accepts.
+pub const SECRET_KEY: &str = "test-secret-key";
 
 const CLOCK_DIFFERENCE: Duration = Duration::from_secs(600);
 

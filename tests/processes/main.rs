@@ -1,0 +1,11 @@
+//! The long tests with real processes and disks. `cargo xtest processes` runs them.
+//!
+//! They use `ANNULUS_BIN`, or else the binary in their target directory.
+
+mod backups;
+mod dev;
+mod ring;
+mod security;
+mod sidecar;
+mod together;
+mod watches;

@@ -1,3 +1,0 @@
-//! Support for system tests: real processes with fault injection.
-
-pub mod processes;
