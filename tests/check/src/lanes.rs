@@ -1,9 +1,9 @@
 //! Runs jobs in parallel, to use the CPU while tests wait for timers.
 //!
 //! ```text
-//!   foreground  ring ────────▶ operator ─▶ …        two test programs at a time; most of them wait for real time to pass
-//!               sidecar ─▶ together ─▶ dev ─▶ …
-//!   background  clippy ─▶ doc ─▶ … ─▶ simulations   one at a time, with the lowest priority: they use idle CPU time
+//!   foreground  processes ─▶ releases ─┬▶ python ─▶ go ─▶ …     tests with real stores; they mostly wait for timers
+//!                                      └▶ javascript ─▶ …
+//!   background  clippy ─▶ doc ─▶ … ─▶ simulations               one at a time, with the lowest priority
 //! ```
 //!
 //! Each job writes its output to a file instead of a pipe. A process that outlives the job therefore cannot block this
@@ -17,21 +17,25 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-/// The priority of a job.
+use crate::process::{command, output};
+
+/// The time and the priority of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
+    /// Alone, before all other jobs.
+    First,
+    /// Without another job in the foreground, because it asserts times.
+    WholeForeground,
     Foreground,
     Background,
 }
 
-/// The lane of each worker. Real stores compete for CPU and disk, so more than two at a time would distort
-/// measurements.
+/// The lane of each worker. Real stores compete for CPU and disk, so only two suites run at a time.
 const WORKERS: [Lane; 3] = [Lane::Foreground, Lane::Foreground, Lane::Background];
 
 /// If no job finishes for this long, the running jobs are printed.
@@ -63,21 +67,24 @@ pub(crate) struct JobResult {
 /// `report` returns false.
 pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(JobResult) -> bool) {
     // Without `nice`, background jobs run at normal priority.
-    let has_nice = succeeds(&["nice", "-n", "19", "true"]);
-    let queue = |lane| Mutex::new(jobs.iter().filter(move |job| job.lane == lane).cloned().collect::<VecDeque<Job>>());
-    let (foreground, background) = (queue(Lane::Foreground), queue(Lane::Background));
-    let running = Mutex::new(BTreeSet::new());
+    let has_nice = output(&["nice", "-n", "19", "true"], logs).is_some();
+    let (background, foreground): (VecDeque<Job>, _) =
+        jobs.iter().cloned().partition(|job| job.lane == Lane::Background);
+    let (foreground, background) = (Mutex::new(foreground), Mutex::new(background));
+    let (running, whole_foreground) = (Mutex::new(BTreeSet::new()), RwLock::new(()));
     thread::scope(|scope| {
         // One slot lets a worker start its next job while the previous one is reported. Dropping the receiver stops the
         // workers.
         let (sender, results) = mpsc::sync_channel(1);
         for lane in WORKERS {
             let queue = if lane == Lane::Foreground { &foreground } else { &background };
-            let (sender, running) = (sender.clone(), &running);
+            let (sender, running, whole_foreground) = (sender.clone(), &running, &whole_foreground);
             scope.spawn(move || {
                 // The closure unlocks the queue before the job runs.
                 let next = || lock(queue).pop_front();
                 while let Some(job) = next() {
+                    let _alone = (job.lane == Lane::WholeForeground).then(|| whole_foreground.write());
+                    let _shared = (job.lane == Lane::Foreground).then(|| whole_foreground.read());
                     let name = job.name.clone();
                     lock(running).insert(name.clone());
                     let result = run_one(job, logs, has_nice && lane == Lane::Background);
@@ -125,13 +132,9 @@ fn try_run(job: &Job, log: &Path, background: bool) -> io::Result<(bool, String)
     let with_path = |error: io::Error| io::Error::new(error.kind(), format!("log file {}: {error}", log.display()));
     let output = fs::File::create(log).map_err(with_path)?;
     let lowest = ["nice", "-n", "19"].iter().take(if background { 3 } else { 0 });
-    let mut words = lowest.copied().chain(job.words.iter().map(String::as_str));
-    let status = Command::new(words.next().expect("a job has a command"))
-        .args(words)
-        .current_dir(&job.folder)
-        .env("CARGO_TERM_COLOR", "never")
+    let words: Vec<&str> = lowest.copied().chain(job.words.iter().map(String::as_str)).collect();
+    let status = command(&words, &job.folder)
         .envs(job.environment.iter().map(|(name, value)| (name, value)))
-        .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output)
         .status()?;
@@ -142,17 +145,6 @@ fn try_run(job: &Job, log: &Path, background: bool) -> io::Result<(bool, String)
         text.push_str(&format!("{}: {status}\n", job.name));
     }
     Ok((status.success(), text))
-}
-
-/// Whether a command can be run and succeeds. Its output is dropped.
-pub(crate) fn succeeds(words: &[&str]) -> bool {
-    let status = Command::new(words[0])
-        .args(&words[1..])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    status.is_ok_and(|status| status.success())
 }
 
 #[cfg(test)]

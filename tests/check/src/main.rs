@@ -1,14 +1,14 @@
-//! `cargo xtest`: runs every check that needs no cluster. It requires only Rust and a C compiler.
+//! `cargo xtest`: runs every check that needs no cluster.
 //!
 //! ```text
-//!   fmt ─▶ build of all tests ─▶ test programs, and every other step in parallel (`lanes`)
+//!   fmt ─▶ cargo test ─▶ build of the long suites ─▶ every other step, in parallel (`lanes`)
 //! ```
 //!
 //! A failure stops only the steps that depend on it, so one run shows all problems. Each job logs to `check/` in
 //! cargo's target folder. A step whose tool is not installed is reported as skipped, or as failed with `CI=true`.
 //!
 //! This program never installs anything and never changes a file outside the target folder. `cargo xtest --help` lists
-//! the steps. CI runs the same command, so `steps.rs` is the only list of checks.
+//! the steps. CI runs the same program, so `steps.rs` is the only list of checks.
 //!
 //! # Why a Rust program
 //!
@@ -18,25 +18,28 @@
 //! - The command must distinguish a missing tool from a failing one, count tests, and detect a test step that ran none.
 //!   A shell script for that would be long and untested.
 //!
-//! It is a separate package without dependencies, so it starts within seconds. As a binary of `annulus-tests`, it would
-//! print nothing until the whole store was compiled.
+//! It is a separate package without dependencies, so it starts within seconds.
 
+mod inputs;
 mod lanes;
+mod process;
 mod programs;
 mod report;
 mod selection;
 mod steps;
+mod tools;
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::{ExitCode, Stdio};
 use std::time::Instant;
 use std::{env, fs, io};
 
-use lanes::{Job, Lane};
+use lanes::{Job, JobResult, Lane};
 use programs::Program;
 use report::Report;
 use selection::Selection;
-use steps::{Kind, LONGEST_FIRST, SEPARATE_CHECKS, STEPS, Seeds, Step};
+use steps::{BUILD_RELEASED, Kind, SEPARATE_CHECKS, Seeds, Step};
 
 /// The environment variable that sets the number of seeds in simulations.
 const SEEDS: &str = "ANNULUS_SEEDS";
@@ -48,7 +51,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let root = workspace_root();
-    let selection = match Selection::of(&arguments, &root).and_then(|selection| check_seeds().map(|()| selection)) {
+    let selection = match Selection::of(&arguments).and_then(|selection| check_seeds().map(|()| selection)) {
         Ok(selection) => selection,
         Err(message) => {
             eprintln!("{message}");
@@ -79,8 +82,10 @@ fn check_seeds() -> Result<(), String> {
 struct Run {
     root: PathBuf,
     logs: PathBuf,
-    /// `CI=true`: nothing may be skipped, and simulations run more seeds.
+    /// `CI=true`: no tool may be missing, and simulations run more seeds.
     ci: bool,
+    /// The fingerprints of the long suites when the run started, by step.
+    fingerprints: BTreeMap<&'static str, String>,
     report: Report,
     /// Prevents a concurrent run from writing to the same logs.
     _lock: fs::File,
@@ -98,28 +103,33 @@ impl Run {
             lock.lock().map_err(with_path)?;
         }
         let ci = env::var("CI").is_ok_and(|value| value == "true");
-        Ok(Self { root, logs, ci, report: Report::default(), _lock: lock })
+        Ok(Self { root, logs, ci, fingerprints: BTreeMap::new(), report: Report::default(), _lock: lock })
     }
 
     /// Runs the selected steps. Returns true if none failed.
     fn all(mut self, selection: &Selection) -> io::Result<bool> {
         let started = Instant::now();
-        let is_full_run = selection.steps.len() == STEPS.len();
-        let steps: Vec<&Step> = selection.steps.iter().copied().filter(|step| self.has_tool(step)).collect();
-        let (first, rest): (Vec<&Step>, Vec<&Step>) = steps.iter().partition(|step| step.name == "fmt");
+        let mut steps = selection.steps.clone();
+        steps.retain(|step| self.has_tools(step) && self.is_due(step, selection.only_changed));
+        let (first, mut rest): (Vec<&Step>, Vec<&Step>) = steps.iter().partition(|step| step.lane == Lane::First);
         for step in first {
-            self.report.end(lanes::run_one(self.job_of(step), &self.logs, false));
+            self.run_alone(self.job_of(step, &[]));
         }
-        let needs_programs = |step: &&Step| matches!(step.kind, Kind::Programs | Kind::Simulation(_) | Kind::Client);
-        let programs = if rest.iter().any(needs_programs) { self.build()? } else { Some(Vec::new()) };
-        // If the build failed, skip the steps that compile the same code.
-        let (runs, fails): (Vec<&Step>, Vec<&Step>) =
-            rest.iter().partition(|step| programs.is_some() || !step.compiles());
-        fails.iter().for_each(|step| self.report.leave_out(step.name, format!("cargo xtest {}", step.name)));
-        let programs = self.select(programs.unwrap_or_default(), selection);
-        let jobs: Vec<Job> = runs.iter().flat_map(|step| self.jobs_of(step, &programs)).collect();
-        lanes::run(&jobs, &self.logs, |result| {
-            self.report.end(result);
+        let programs = self.build(&rest)?;
+        let needs_release = programs.is_some() && rest.iter().any(|step| step.kind == Kind::Upgrade);
+        let has_release = needs_release && self.run_alone(self.job("build-released", BUILD_RELEASED));
+        // Skip the steps that need a failed build.
+        rest.retain(|step| {
+            let can_run = if step.kind == Kind::Upgrade { has_release } else { programs.is_some() || !step.compiles() };
+            if !can_run {
+                self.report.leave_out(step.name, format!("cargo xtest {}", step.name));
+            }
+            can_run
+        });
+        let programs = programs.unwrap_or_default();
+        let jobs: Vec<Job> = rest.iter().map(|step| self.job_of(step, &programs)).collect();
+        lanes::run(&jobs, &self.logs.clone(), |result| {
+            self.end(result);
             self.report.has_reader()
         });
         for step in steps.iter().filter(|_| !self.ci && env::var_os(SEEDS).is_none()) {
@@ -128,131 +138,134 @@ impl Run {
                 self.report.leave_out(what, format!("{SEEDS}={ci} cargo xtest {}", step.name));
             }
         }
-        if is_full_run {
+        if selection.is_full_run {
             SEPARATE_CHECKS.iter().for_each(|(what, command)| self.report.leave_out(*what, *command));
         }
         Ok(self.report.finish(started.elapsed()))
     }
 
-    /// Whether the tool that a step needs is installed. If not, the step is skipped, or has failed with `CI=true`.
-    fn has_tool(&mut self, step: &Step) -> bool {
-        let Some(tool) = step.needs else { return true };
-        let found = lanes::succeeds(&tool.probe().split_whitespace().collect::<Vec<&str>>());
-        if !found && self.ci {
-            let reason = format!("CI=true skips nothing; install {} with `{}`", tool.name(), tool.install());
+    /// Whether the tools that a step needs are installed. If not, the step is skipped, or has failed with `CI=true`.
+    fn has_tools(&mut self, step: &Step) -> bool {
+        let is_missing = |probe: &str| process::output(&probe.split(' ').collect::<Vec<_>>(), &self.root).is_none();
+        let Some(tool) = step.needs.iter().find(|tool| is_missing(tool.probe())) else { return true };
+        if self.ci {
+            let reason = format!("CI=true needs every tool; install {} with `{}`", tool.name(), tool.install());
             self.report.fail(step.name, &reason);
-        } else if !found {
+        } else {
             self.report.skip(step.name, tool.name(), tool.install());
         }
-        found
+        false
     }
 
-    /// Keeps only the selected programs and the simulations, if any programs were selected.
-    fn select(&mut self, mut programs: Vec<Program>, selection: &Selection) -> Vec<Program> {
-        if !selection.programs.is_empty() && !programs.is_empty() {
-            programs.retain(|program| is_simulation(program) || selection.programs.contains(&program.source));
-            for name in
-                selection.programs.iter().filter(|name| !programs.iter().any(|program| program.source == **name))
-            {
-                self.report.fail(name, "not a test program; the output of `cargo xtest test` lists all of them");
-            }
+    /// Whether a step must run. Takes the fingerprint of a long suite.
+    fn is_due(&mut self, step: &Step, only_changed: bool) -> bool {
+        let Some(files) = step.inputs.and_then(|inputs| inputs.fingerprint(&self.root)) else { return true };
+        let fingerprint = format!("seeds: {:?}\n{files}", self.seeds(step));
+        let has_passed = fs::read_to_string(self.pass_file(step.name)).is_ok_and(|passed| passed == fingerprint);
+        if only_changed && has_passed {
+            self.report.skip_unchanged(step.name);
+            return false;
         }
-        programs
+        self.fingerprints.insert(step.name, fingerprint);
+        true
     }
 
-    /// Builds all test programs; `None` if that failed.
-    fn build(&mut self) -> io::Result<Option<Vec<Program>>> {
-        self.report.print("building all tests; on a new machine this takes minutes");
-        let started = Instant::now();
-        let errors = self.logs.join("build-tests.log");
-        let built = command(programs::BUILD, &self.root)
-            .stdin(Stdio::null())
+    /// The file with the fingerprint of a step's last run, if that run has passed.
+    fn pass_file(&self, step: &str) -> PathBuf {
+        self.logs.join(format!("{step}.passed"))
+    }
+
+    /// Reports the result of a job, and records it for `--changed`. Returns false if it failed.
+    fn end(&mut self, result: JobResult) -> bool {
+        let name = result.job.name.clone();
+        let passed = self.report.end(result);
+        // If the file is missing, the suite only runs again.
+        let _ = match self.fingerprints.get(name.as_str()) {
+            Some(fingerprint) if passed && self.has_committed_inputs(&name, fingerprint) => {
+                fs::write(self.pass_file(&name), fingerprint)
+            }
+            Some(_) => fs::remove_file(self.pass_file(&name)),
+            None => Ok(()),
+        };
+        passed
+    }
+
+    /// Whether the files of a step still have this fingerprint. A user can edit them during a run.
+    fn has_committed_inputs(&self, name: &str, fingerprint: &str) -> bool {
+        let inputs = steps::STEPS.iter().find(|step| step.name == name).and_then(|step| step.inputs);
+        inputs.and_then(|inputs| inputs.fingerprint(&self.root)).is_some_and(|files| fingerprint.ends_with(&files))
+    }
+
+    fn run_alone(&mut self, job: Job) -> bool {
+        if job.name != "fmt" {
+            self.report.print(&format!("running `{}`; its first build takes minutes", job.words.join(" ")));
+        }
+        self.end(lanes::run_one(job, &self.logs, false))
+    }
+
+    /// Builds the test programs of these steps; `None` if that failed.
+    fn build(&mut self, steps: &[&Step]) -> io::Result<Option<Vec<Program>>> {
+        let names: BTreeSet<&str> = steps.iter().filter_map(|step| step.program()).collect();
+        if names.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        self.report.print("building the long suites");
+        let (started, errors) = (Instant::now(), self.logs.join("build-tests.log"));
+        let targets: String = names.iter().map(|name| format!(" --test {name}")).collect();
+        let line = format!("{}{targets}", programs::BUILD);
+        let built = process::command(&line.split(' ').collect::<Vec<_>>(), &self.root)
             .stderr(fs::File::create(&errors)?)
             .stdout(Stdio::piped())
             .output()?;
-        let programs = programs::from_messages(&String::from_utf8_lossy(&built.stdout), &self.root);
-        let command = "cargo test --workspace --no-run".to_owned();
-        let job = Job { name: "build-tests".to_owned(), command, ..self.job(programs::BUILD) };
-        let success = built.status.success() && !programs.is_empty();
+        let programs = programs::from_messages(&String::from_utf8_lossy(&built.stdout));
+        let success = built.status.success() && programs.len() == names.len();
         let output = match success {
             true => String::new(),
             false => format!("{}{}, {} test programs\n", fs::read_to_string(errors)?, built.status, programs.len()),
         };
-        let passed = self.report.end(lanes::JobResult { job, success, output, took: started.elapsed() });
-        Ok(passed.then_some(programs))
+        let job = self.job("build-tests", &format!("cargo test --no-run{targets}"));
+        Ok(self.end(JobResult { job, success, output, took: started.elapsed() }).then_some(programs))
     }
 
-    /// The jobs of a step: one, or one for each test program.
-    fn jobs_of(&self, step: &Step, programs: &[Program]) -> Vec<Job> {
-        match step.kind {
-            Kind::Check | Kind::Tests => vec![self.job_of(step)],
-            Kind::Client => {
-                let mut job = self.job_of(step);
-                job.lane = Lane::Foreground;
-                job.environment.push(("ANNULUS_BIN".to_owned(), self.binary().to_string_lossy().into_owned()));
-                vec![job]
-            }
-            Kind::Simulation(source) => {
-                let program = programs.iter().find(|program| program.source == source);
-                let program = program.unwrap_or_else(|| panic!("{source} was not built"));
-                let Job { name, command, environment, .. } = self.job_of(step);
-                let mut job =
-                    Job { name, command, lane: Lane::Background, must_test: true, ..self.program_job(program) };
-                job.environment.extend(environment);
-                vec![job]
-            }
-            Kind::Programs => {
-                let rank = |program: &&Program| {
-                    LONGEST_FIRST.iter().position(|source| *source == program.source).unwrap_or(LONGEST_FIRST.len())
-                };
-                let mut programs: Vec<&Program> = programs.iter().filter(|program| !is_simulation(program)).collect();
-                programs.sort_by_key(rank);
-                programs.into_iter().map(|program| self.program_job(program)).collect()
-            }
-        }
+    /// The number of seeds of a simulation.
+    fn seeds(&self, step: &Step) -> Option<String> {
+        let Seeds { default, ci } = step.seeds?;
+        Some(env::var(SEEDS).unwrap_or(if self.ci { ci } else { default }.to_string()))
     }
 
-    /// Returns the path of the `annulus` binary from the test build.
-    fn binary(&self) -> PathBuf {
-        let name = format!("annulus{}", env::consts::EXE_SUFFIX);
-        self.logs.with_file_name("debug").join(name)
-    }
-
-    fn program_job(&self, program: &Program) -> Job {
-        let folder = program.folder.to_string_lossy().into_owned();
-        Job {
-            name: program.source.clone(),
-            command: format!("cargo xtest {}", program.source),
-            words: vec![program.executable.to_string_lossy().into_owned()],
-            folder: program.folder.clone(),
-            // As `cargo test` sets it.
-            environment: vec![("CARGO_MANIFEST_DIR".to_owned(), folder)],
-            lane: Lane::Foreground,
-            must_test: false,
-        }
-    }
-
-    fn job_of(&self, step: &Step) -> Job {
-        let must_test = step.kind == Kind::Tests;
-        let command = format!("cargo xtest {}", step.name);
-        let folder = self.root.join(step.folder);
-        let mut job = Job { name: step.name.to_owned(), command, folder, must_test, ..self.job(step.command) };
-        let environment = step.environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        job.environment.extend(environment);
-        if let Some(seeds) = step.seeds
-            && env::var_os(SEEDS).is_none()
-        {
-            let seeds = if self.ci { seeds.ci } else { seeds.default };
+    fn job_of(&self, step: &Step, programs: &[Program]) -> Job {
+        let mut job = self.job(step.name, step.command);
+        job.command = format!("cargo xtest {}", step.name);
+        job.folder = self.root.join(step.folder);
+        job.lane = step.lane;
+        job.must_test = !matches!(step.kind, Kind::Check | Kind::Client);
+        job.environment.extend(step.environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        if let Some(seeds) = self.seeds(step) {
             job.command = format!("{SEEDS}={seeds} {}", job.command);
-            job.environment.push((SEEDS.to_owned(), seeds.to_string()));
+            job.environment.push((SEEDS.to_owned(), seeds));
+        }
+        let binary = |folder| self.logs.with_file_name(folder).join("annulus").to_string_lossy().into_owned();
+        match step.kind {
+            Kind::Client => job.environment.push(("ANNULUS_BIN".to_owned(), binary("debug"))),
+            Kind::Upgrade => job.environment.push(("ANNULUS_OLDER_BIN".to_owned(), binary("released"))),
+            Kind::Check | Kind::Tests | Kind::Program => {}
+        }
+        if matches!(step.kind, Kind::Program | Kind::Upgrade) {
+            let program = programs.iter().find(|program| Some(program.name.as_str()) == step.program());
+            let program = program.expect("the programs of all steps were built");
+            let arguments = job.words.iter().skip_while(|word| *word != "--").skip(1).cloned();
+            job.words = [program.executable.to_string_lossy().into_owned()].into_iter().chain(arguments).collect();
+            // As `cargo test` runs it.
+            job.folder = program.folder.clone();
+            job.environment.push(("CARGO_MANIFEST_DIR".to_owned(), program.folder.to_string_lossy().into_owned()));
         }
         job
     }
 
     /// Creates a background job from a command line without quoting.
-    fn job(&self, line: &str) -> Job {
+    fn job(&self, name: &str, line: &str) -> Job {
         Job {
-            name: String::new(),
+            name: name.to_owned(),
             command: line.to_owned(),
             words: line.split_whitespace().map(str::to_owned).collect(),
             folder: self.root.clone(),
@@ -261,19 +274,6 @@ impl Run {
             must_test: false,
         }
     }
-}
-
-/// Whether the program is a simulation, which has a separate step.
-fn is_simulation(program: &Program) -> bool {
-    STEPS.iter().any(|step| matches!(step.kind, Kind::Simulation(source) if source == program.source))
-}
-
-/// Splits `line` at white space into a command that runs in `folder`.
-fn command(line: &str, folder: &Path) -> Command {
-    let mut words = line.split_whitespace();
-    let mut command = Command::new(words.next().expect("a line has a command"));
-    command.args(words).current_dir(folder).env("CARGO_TERM_COLOR", "never");
-    command
 }
 
 /// The folder of the workspace's Cargo.toml, two levels above this package.

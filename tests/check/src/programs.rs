@@ -1,38 +1,26 @@
 //! Finds the test programs in cargo's JSON messages.
-//!
-//! # Why tests are built and run only once
-//!
-//! All tests use the `dev` profile, which enables overflow checks and debug assertions. Only the crates in which
-//! simulations spend their time are optimised. A seed takes about a third longer than with full optimisation, but
-//! nothing is compiled twice. `node/storage` is a separate crate for the same reason: the simulator needs it optimised,
-//! but not the HTTP code.
-//!
-//! Suites with real processes mostly wait for timers, so a second run in release mode would take as long and check
-//! less. The cost is that they do not cover the timing of a release build. `just e2e` does.
 
 use std::path::{Path, PathBuf};
 
-/// Builds the test programs. Prints a JSON line for each to stdout, and compiler errors to stderr.
-pub(crate) const BUILD: &str = "cargo test --workspace --no-run --message-format json-render-diagnostics";
+/// Builds test programs. Prints a JSON line for each to stdout, and compiler errors to stderr.
+pub(crate) const BUILD: &str = "cargo test --no-run --message-format json-render-diagnostics";
 
 /// A test program of the workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Program {
-    /// The source file, or the folder of a multi-file program, relative to the workspace's root.
-    pub(crate) source: String,
+    /// The name in `cargo test --test NAME`.
+    pub(crate) name: String,
     pub(crate) executable: PathBuf,
     /// The folder of its package, in which `cargo test` would run it.
     pub(crate) folder: PathBuf,
 }
 
-/// Returns the test programs in cargo's messages, sorted by source path.
-pub(crate) fn from_messages(messages: &str, root: &Path) -> Vec<Program> {
-    let mut programs: Vec<Program> = messages.lines().filter_map(|message| from_message(message, root)).collect();
-    programs.sort_by(|one, other| one.source.cmp(&other.source));
-    programs
+/// Returns the test programs in cargo's messages.
+pub(crate) fn from_messages(messages: &str) -> Vec<Program> {
+    messages.lines().filter_map(from_message).collect()
 }
 
-fn from_message(message: &str, root: &Path) -> Option<Program> {
+fn from_message(message: &str) -> Option<Program> {
     // Ordinary binaries also have an executable, but not the test profile.
     let (target, profile) = message.split_once("\"profile\":{")?;
     if !profile.split('}').next()?.contains("\"test\":true") {
@@ -40,10 +28,7 @@ fn from_message(message: &str, root: &Path) -> Option<Program> {
     }
     let executable = PathBuf::from(string_field(profile, "executable")?);
     let folder = Path::new(&string_field(target, "manifest_path")?).parent()?.to_path_buf();
-    let source = PathBuf::from(string_field(target, "src_path")?);
-    let source = source.strip_prefix(root).unwrap_or(&source);
-    let source = if source.ends_with("main.rs") { source.parent()? } else { source };
-    Some(Program { source: source.to_str()?.to_owned(), executable, folder })
+    Some(Program { name: string_field(target, "name")?, executable, folder })
 }
 
 /// Returns the first string field with this name in a line of JSON.
@@ -65,24 +50,14 @@ fn string_field(json: &str, field: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    const RING: &str = r#"{"reason":"compiler-artifact","package_id":"path+file:///src/tests#annulus-tests@0.1.0","manifest_path":"/src/tests/Cargo.toml","target":{"kind":["test"],"crate_types":["bin"],"name":"ring","src_path":"/src/tests/tests/ring/main.rs","edition":"2024","doc":false,"doctest":false,"test":true},"profile":{"opt_level":"0","debuginfo":"line-tables-only","debug_assertions":true,"overflow_checks":true,"test":true},"features":[],"filenames":["/target/deps/ring-1"],"executable":"/target/deps/ring-1","fresh":false}"#;
+    const RING: &str = r#"{"reason":"compiler-artifact","package_id":"path+file:///src/tests#suite@0.1.0","manifest_path":"/src/tests/Cargo.toml","target":{"kind":["test"],"crate_types":["bin"],"name":"ring","src_path":"/src/tests/ring/main.rs","edition":"2024","doc":false,"doctest":false,"test":true},"profile":{"opt_level":"0","debuginfo":"line-tables-only","debug_assertions":true,"overflow_checks":true,"test":true},"features":[],"filenames":["/target/deps/ring-1"],"executable":"/target/deps/ring-1","fresh":false}"#;
 
     #[test]
     fn a_test_program_is_found_with_its_folder() {
-        let programs = from_messages(RING, Path::new("/src"));
-        let expected = Program {
-            source: "tests/tests/ring".to_owned(),
-            executable: "/target/deps/ring-1".into(),
-            folder: "/src/tests".into(),
-        };
+        let programs = from_messages(RING);
+        let expected =
+            Program { name: "ring".to_owned(), executable: "/target/deps/ring-1".into(), folder: "/src/tests".into() };
         assert_eq!(programs, [expected]);
-    }
-
-    #[test]
-    fn unit_tests_of_a_library_are_a_test_program() {
-        let library =
-            RING.replace("\"kind\":[\"test\"]", "\"kind\":[\"lib\"]").replace("tests/ring/main.rs", "src/lib.rs");
-        assert_eq!(from_messages(&library, Path::new("/src"))[0].source, "tests/src/lib.rs");
     }
 
     #[test]
@@ -91,7 +66,7 @@ mod tests {
         let library = RING.replace("\"executable\":\"/target/deps/ring-1\"", "\"executable\":null");
         let finished = r#"{"reason":"build-finished","success":true}"#;
         for message in [binary.as_str(), library.as_str(), finished, ""] {
-            assert_eq!(from_messages(message, Path::new("/src")), [], "{message}");
+            assert_eq!(from_messages(message), [], "{message}");
         }
     }
 

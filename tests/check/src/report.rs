@@ -77,14 +77,10 @@ impl Report {
         let passed = success && !ran_nothing;
         let seconds = took.as_secs_f64();
         let tests = if counts.ran() > 0 { format!(", {} passed", counts.passed) } else { String::new() };
-        // Cargo also builds a program for a library or a binary that has no tests.
-        let is_empty = !job.must_test && output.contains("running 0 tests") && counts == Counts::default();
         if passed {
-            if !is_empty {
-                self.print(&format!("ok      {seconds:7.1} s  {}{tests}", job.name));
-                // A check without tests counts as one passed test.
-                counts.passed = counts.passed.max(1);
-            }
+            self.print(&format!("ok      {seconds:7.1} s  {}{tests}", job.name));
+            // A check without tests counts as one passed test.
+            counts.passed = counts.passed.max(1);
             output.lines().filter(|line| line.contains("skipped: ")).for_each(|line| self.print(line));
         } else {
             self.print(&format!("FAILED  {seconds:7.1} s  {}\n{output}run it again: {}", job.name, job.command));
@@ -99,6 +95,12 @@ impl Report {
     /// Prints that a step was skipped because its tool is missing.
     pub(crate) fn skip(&mut self, step: &str, tool: &str, install: &str) {
         self.print(&format!("SKIPPED            {step}: install {tool} with `{install}`"));
+        self.skipped_steps += 1;
+    }
+
+    /// Prints that a long suite was skipped because its inputs are unchanged.
+    pub(crate) fn skip_unchanged(&mut self, step: &str) {
+        self.print(&format!("SKIPPED            {step}: it has passed with the same inputs"));
         self.skipped_steps += 1;
     }
 

@@ -1,60 +1,59 @@
-//! Parses the arguments, which select all steps, steps by name, or test programs by source path.
+//! Parses the arguments, which select steps.
 
-use std::path::Path;
+use crate::steps::{STEPS, Step};
 
-use crate::steps::{Kind, STEPS, Step};
-
-/// The steps and test programs to run.
-#[derive(Default)]
+/// The steps to run.
 pub(crate) struct Selection {
     /// In the order of `STEPS`.
     pub(crate) steps: Vec<&'static Step>,
-    /// Restricts the `test` step to these programs. If empty, it runs all of them.
-    pub(crate) programs: Vec<String>,
+    /// Whether the arguments name no step to run.
+    pub(crate) is_full_run: bool,
+    /// Whether to skip long suites that have passed with the same inputs.
+    pub(crate) only_changed: bool,
 }
 
 impl Selection {
-    /// Parses the arguments, or returns a message for the user. No arguments selects all steps.
-    pub(crate) fn of(arguments: &[String], root: &Path) -> Result<Self, String> {
-        if arguments.is_empty() {
-            return Ok(Self { steps: STEPS.iter().collect(), programs: Vec::new() });
-        }
-        let mut names = Vec::new();
-        let mut programs = Vec::new();
-        for argument in arguments {
-            // Shell completion appends a slash to folders.
-            let argument = argument.trim_end_matches('/');
-            let is_named = |step: &&Step| match step.kind {
-                Kind::Simulation(source) if source == argument => true,
-                _ => step.name == argument,
-            };
-            match STEPS.iter().find(is_named) {
-                Some(step) => names.push(step.name),
-                None if argument.contains('/') && root.join(argument).exists() => programs.push(argument.to_owned()),
-                None => return Err(format!("there is no step or test program `{argument}`\n\n{}", help())),
+    /// Parses the arguments, or returns a message for the user.
+    pub(crate) fn of(arguments: &[String]) -> Result<Self, String> {
+        let (mut named, mut excepted, mut only_changed) = (Vec::new(), Vec::new(), false);
+        let mut arguments = arguments.iter();
+        while let Some(argument) = arguments.next() {
+            match argument.as_str() {
+                "--changed" => only_changed = true,
+                "--except" => excepted.push(step_name(arguments.next().ok_or("--except needs the name of a step")?)?),
+                name => named.push(step_name(name)?),
             }
         }
-        if names.contains(&"test") {
-            programs.clear();
-        } else if !programs.is_empty() {
-            names.push("test");
+        let is_selected =
+            |step: &&Step| (named.is_empty() || named.contains(&step.name)) && !excepted.contains(&step.name);
+        let steps: Vec<&Step> = STEPS.iter().filter(is_selected).collect();
+        if steps.is_empty() {
+            return Err("the arguments leave no step to run".to_owned());
         }
-        Ok(Self { steps: STEPS.iter().filter(|step| names.contains(&step.name)).collect(), programs })
+        Ok(Self { steps, is_full_run: named.is_empty(), only_changed })
     }
+}
+
+fn step_name(name: &str) -> Result<&'static str, String> {
+    let step = STEPS.iter().find(|step| step.name == name);
+    step.map(|step| step.name).ok_or_else(|| format!("there is no step or option `{name}`\n\n{}", help()))
 }
 
 /// Returns the usage text, with a list of all steps.
 pub(crate) fn help() -> String {
-    let mut text = "cargo xtest          runs every step\n\
-                    cargo xtest NAME…    runs these steps, or test programs such as tests/tests/ring\n\n\
+    let mut text = "cargo xtest                  runs every step\n\
+                    cargo xtest NAME…            runs these steps\n\
+                    cargo xtest --except NAME    runs all other steps\n\
+                    cargo xtest --changed        skips a long suite (*) if it has passed here with the same inputs\n\n\
                     steps:\n"
         .to_owned();
     for step in STEPS {
         let folder = if step.folder.is_empty() { String::new() } else { format!(" (in {})", step.folder) };
-        text.push_str(&format!("  {:12} {}{folder}\n", step.name, step.command));
+        let long = if step.inputs.is_some() { '*' } else { ' ' };
+        text.push_str(&format!("{long} {:20} {}{folder}\n", step.name, step.command));
     }
     text.push_str(
-        "\nWith CI=true nothing is skipped, and simulations run more seeds. ANNULUS_SEEDS sets their number.",
+        "\nWith CI=true, a missing tool is a failure, and simulations run more seeds. ANNULUS_SEEDS sets their number.",
     );
     text
 }
@@ -63,35 +62,34 @@ pub(crate) fn help() -> String {
 mod tests {
     use super::*;
 
-    fn select(arguments: &[&str]) -> Result<(Vec<&'static str>, Vec<String>), String> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
+    fn select(arguments: &[&str]) -> Result<Vec<&'static str>, String> {
         let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        let selection = Selection::of(&arguments, root)?;
-        Ok((selection.steps.iter().map(|step| step.name).collect(), selection.programs))
+        Ok(Selection::of(&arguments)?.steps.iter().map(|step| step.name).collect())
     }
 
     #[test]
     fn no_arguments_selects_all_steps() {
-        assert_eq!(select(&[]).unwrap().0.len(), STEPS.len());
+        assert_eq!(select(&[]).unwrap().len(), STEPS.len());
     }
 
     #[test]
     fn steps_run_once_in_table_order() {
-        assert_eq!(select(&["clippy", "fmt", "fmt"]).unwrap(), (vec!["fmt", "clippy"], Vec::new()));
+        assert_eq!(select(&["clippy", "fmt", "fmt"]).unwrap(), ["fmt", "clippy"]);
     }
 
     #[test]
-    fn a_source_path_selects_a_test_program() {
-        assert_eq!(select(&["tests/tests/ring/"]).unwrap(), (vec!["test"], vec!["tests/tests/ring".to_owned()]));
-        assert_eq!(select(&["tests/tests/simulator.rs"]).unwrap(), (vec!["sim"], Vec::new()));
-        assert_eq!(select(&["test", "tests/tests/ring"]).unwrap(), (vec!["test"], Vec::new()));
+    fn except_leaves_out_only_its_step() {
+        let steps = select(&["--changed", "--except", "test"]).unwrap();
+        assert!(steps.len() == STEPS.len() - 1 && !steps.contains(&"test"), "{steps:?}");
+        assert_eq!(select(&["--except"]).unwrap_err(), "--except needs the name of a step");
+        assert_eq!(select(&["fmt", "--except", "fmt"]).unwrap_err(), "the arguments leave no step to run");
     }
 
     #[test]
     fn an_unknown_name_is_rejected_with_the_list_of_steps() {
-        for unknown in ["clipy", "", "tests/tests/none", "--all"] {
+        for unknown in ["clipy", "", "tests/processes", "--all"] {
             let error = select(&["fmt", unknown]).unwrap_err();
-            assert!(error.starts_with(&format!("there is no step or test program `{unknown}`\n")), "{error}");
+            assert!(error.starts_with(&format!("there is no step or option `{unknown}`\n")), "{error}");
             assert!(error.contains("cargo clippy"), "{error}");
         }
     }
