@@ -10,11 +10,11 @@ all:
 
 # Check formatting, lints, dependencies and documentation.
 check:
-    cargo xtest fmt clippy deny doc shellcheck ruff mypy
+    cargo xtest fmt clippy clippy-long deny doc shellcheck ruff mypy
 
-# Run all test programs sequentially. `cargo xtest test` is faster.
-test:
-    cargo test --workspace
+# Run the quick tests: of all crates, or of one with `just test annulus-core`.
+test crate="":
+    cargo {{ if crate == "" { "test" } else { "crate " + crate } }}
 
 # Run the simulator. Use `just sim 1000` for more seeds.
 sim seeds="200":
@@ -26,8 +26,7 @@ operated seeds="50":
 
 # Test release builds as real processes under load and faults, without Kubernetes.
 e2e:
-    cargo build --release -p annulus
-    cargo test --release -p annulus-tests --test dev --test ring --test together --test sidecar
+    cargo test --release -p annulus --test smoke --test processes
 
 # Build annulus/node:TAG and annulus/operator:TAG into target/images/*.tar, without Docker.
 images tag="dev":
@@ -37,13 +36,14 @@ images tag="dev":
 charts:
     cargo xtest charts chart-tests
 
-# Run the end-to-end suite on a temporary kind cluster. See .ci/kubernetes for requirements.
+# Run the end-to-end suite on a temporary kind cluster. Requires kind, Docker, kubectl and Helm.
 kind *tests:
     .ci/kubernetes {{tests}}
 
-# Run the end-to-end suite on the cluster in KUBECONFIG. See tests/tests/kubernetes/main.rs for requirements.
+# Run the end-to-end suite on the cluster in KUBECONFIG. See tests/kubernetes/suite/main.rs for requirements.
 kubernetes:
-    ANNULUS_E2E=1 cargo test -p annulus-tests --test kubernetes -- --test-threads 1 --nocapture
+    cargo test --no-run --test smoke
+    ANNULUS_E2E=1 cargo test --test kubernetes -- --test-threads 1 --nocapture
 
 # Benchmark a local store. Start one first with `cargo annulus dev`.
 bench *arguments:
