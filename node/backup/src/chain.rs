@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::model::{Backup, Chain, Mark};
 use crate::names;
-use crate::storage::Object;
+use crate::object::Object;
 
 /// The marks of each chain, by number.
 pub(crate) type Marks = BTreeMap<String, BTreeMap<u64, Mark>>;

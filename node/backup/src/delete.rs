@@ -22,8 +22,9 @@ use crate::error::Error;
 use crate::index::Index;
 use crate::model::{ChainPosition, Deleted, Moment};
 use crate::names::{self, BACKUPS, DATA, MARKS, check_name, final_name};
+use crate::object::Object;
 use crate::repository::Repository;
-use crate::storage::{Object, PARALLEL_REQUESTS};
+use crate::storage::PARALLEL_REQUESTS;
 
 /// The data that the remaining backups need.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use crate::storage::Object;
+use crate::object::Object;
 
 /// Creates the folder of a repository.
 pub(crate) fn create(root: &Path) -> io::Result<()> {

@@ -32,11 +32,13 @@ mod location;
 mod mark;
 mod model;
 mod names;
+mod object;
 mod part;
 mod repository;
 mod resolve;
 mod restore;
 mod storage;
+mod time;
 mod upload;
 mod verify;
 
@@ -47,4 +49,6 @@ pub use crate::model::{
     Started, Target, Verified,
 };
 pub use crate::names::check_name;
+pub use crate::part::logical_bytes;
 pub use crate::repository::Repository;
+pub use crate::time::format_time;

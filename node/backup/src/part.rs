@@ -189,7 +189,7 @@ impl Writer<'_> {
 }
 
 /// Returns the size of a record's key and value.
-pub(crate) fn logical_bytes(record: &Record) -> u64 {
+pub fn logical_bytes(record: &Record) -> u64 {
     (record.key.bytes().len() + record.content.as_ref().map_or(0, |content| content.value.len())) as u64
 }
 

@@ -2,8 +2,6 @@
 //!
 //! Damage never causes a silent choice of an older point. The user gets an error, and can then name an older point.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use crate::chain::{self, Candidate, Timeline};
 use crate::error::Error;
 use crate::header::sha256;
@@ -11,9 +9,7 @@ use crate::mark::MarkReader;
 use crate::model::{Backup, Found, Mark, Point, Target};
 use crate::names::MARKS;
 use crate::repository::Repository;
-
-/// The end of the year 9999, which is the last time that `humantime` formats.
-const MAX_TIME_MS: u64 = 253_402_300_799_000;
+use crate::time::format_time;
 
 impl Repository {
     /// Returns the point for a target. The newest point is chosen among all stores in the repository.
@@ -102,8 +98,4 @@ impl Repository {
         let [limit, first, last] = [limit_ms, first.moment.time_ms, last_ms].map(format_time);
         Error::NoPoint(format!("{url} has no backup at or before {limit}; choose a time from {first} to {last}"))
     }
-}
-
-fn format_time(time_ms: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_TIME_MS))).to_string()
 }

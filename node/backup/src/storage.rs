@@ -15,6 +15,7 @@ use object_store::{GetOptions, ObjectStore, PutMode};
 use crate::connect::{Backend, Bucket, connect};
 use crate::error::Error;
 use crate::location::{Location, Provider};
+use crate::object::Object;
 use crate::{failure, folder};
 
 /// Maximum number of small requests that one operation sends at the same time.
@@ -23,13 +24,6 @@ const FIRST_PAUSE_MS: u64 = 20;
 const MAX_PAUSE_MS: u64 = 5_000;
 /// The limit of S3 for one request.
 const MAX_REMOVED_OBJECTS: usize = 1000;
-
-/// An entry of a listing.
-#[derive(Debug, Clone)]
-pub(crate) struct Object {
-    pub name: String,
-    pub bytes: u64,
-}
 
 /// The bucket or folder of a repository. All names are relative to the repository.
 pub(crate) struct Storage {

@@ -3,14 +3,15 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use annulus_client::{Client, Scan};
+use annulus_command::exit::Failure;
+use annulus_command::input::{self, NewTtl};
+use annulus_command::output::{self, Format, keys, span};
+use annulus_command::{eprintln, troubleshooting};
 use serde_json::json;
 
 use crate::args;
-use crate::data::{object, print, print_status, unless_interrupted};
-use crate::exit::Failure;
-use crate::input::{self, NewTtl};
-use crate::output::{self, Format, keys, span};
-use crate::troubleshooting;
+use crate::interrupt::unless_interrupted;
+use crate::key_output::{object, print, print_status};
 
 /// Maximum number of keys that one request deletes or lists.
 const PAGE: u32 = 1000;

@@ -1,21 +1,20 @@
 //! `put`, `get`, `delete`, `scan`.
 
 use std::ffi::OsStr;
-use std::future::Future;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::time::Duration;
 
-use annulus_client::{DeleteOptions, Entry, GetOptions, PutOptions, Result as ClientResult};
-use serde_json::{Map, Value, json};
-use tokio::signal::unix::{SignalKind, signal};
+use annulus_client::{DeleteOptions, Entry, GetOptions, PutOptions};
+use annulus_command::eprintln;
+use annulus_command::exit::Failure;
+use annulus_command::input::{self, Ttl};
+use annulus_command::output::{self, Format, escape_line, insert_bytes, span};
+use serde_json::{Value, json};
 
-use crate::args::{Delete, Get, OutputOptions, Put, Scan};
+use crate::args::{Delete, Get, Put, Scan};
 use crate::bulk::delete_prefix;
-use crate::exit::Failure;
-use crate::input::{self, Ttl};
-use crate::output::{self, Format, escape_line, insert_bytes, span};
-use crate::troubleshooting;
+use crate::interrupt::unless_interrupted;
+use crate::key_output::{insert_ttl, object, print, print_status};
 
 /// Runs `annulus put`.
 pub(crate) async fn put(put: Put) -> Result<(), Failure> {
@@ -132,40 +131,6 @@ fn line(entry: &Entry, format: Format) -> String {
     output::name(&entry.key) + &value.unwrap_or_default()
 }
 
-/// Exit code of a command that was interrupted by a signal.
-pub(crate) const INTERRUPTED: u8 = 130;
-
-/// Waits for Ctrl-C, or for SIGTERM.
-pub(crate) async fn signalled() {
-    let (Ok(mut interrupt), Ok(mut terminate)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
-    else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
-}
-
-/// Awaits a write. After a signal, returns an unknown outcome, because the request may already be in flight.
-pub(crate) async fn unless_interrupted<T>(write: impl Future<Output = ClientResult<T>>) -> Result<T, Failure> {
-    let failed = |error| Failure::system("signal handlers can't be installed", &error);
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    tokio::select! {
-        done = write => Ok(done?),
-        _ = interrupt.recv() => Err(interrupted()),
-        _ = terminate.recv() => Err(interrupted()),
-    }
-}
-
-fn interrupted() -> Failure {
-    Failure::OutcomeUnknown(
-        "outcome unknown: interrupted. The write may have been applied; read the key to check.".into(),
-    )
-    .see(troubleshooting::OUTCOME_UNKNOWN)
-}
-
 fn absent(key: &[u8], argument: &OsStr) -> Failure {
     let mut message = format!("not found: there is no key `{}`", output::name(key));
     if key != argument.as_bytes() {
@@ -175,29 +140,4 @@ fn absent(key: &[u8], argument: &OsStr) -> Failure {
         ));
     }
     Failure::Refused(message)
-}
-
-/// Prints a status message to stderr, with `--verbose` or for text output on a terminal.
-pub(crate) fn print_status(writing: &OutputOptions, what: &str) {
-    if writing.verbose || (writing.output == Format::Text && io::stderr().is_terminal()) {
-        eprintln!("{what}");
-    }
-}
-
-pub(crate) fn object<const N: usize>(key: &[u8], rest: [(&str, Value); N]) -> Map<String, Value> {
-    let mut object = Map::new();
-    insert_bytes(&mut object, "key", key);
-    object.extend(rest.map(|(name, value)| (name.to_owned(), value)));
-    object
-}
-
-/// Adds the remaining time of a key, if it expires.
-pub(crate) fn insert_ttl(object: &mut Map<String, Value>, ttl: Option<Duration>) {
-    if let Some(ttl) = ttl {
-        object.insert("ttl_ms".to_owned(), json!(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)));
-    }
-}
-
-pub(crate) fn print(object: &Map<String, Value>) -> Result<(), Failure> {
-    Ok(writeln!(io::stdout().lock(), "{}", Value::Object(object.clone()))?)
 }

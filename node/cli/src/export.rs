@@ -13,15 +13,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use annulus_client::{Entry, Pages, Scan};
+use annulus_command::exit::Failure;
+use annulus_command::output::{self, insert_bytes, keys};
+use annulus_command::{eprintln, input};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::args;
-use crate::data::{INTERRUPTED, insert_ttl, object, signalled};
-use crate::exit::Failure;
-use crate::input;
-use crate::output::{self, insert_bytes, keys};
+use crate::interrupt::{INTERRUPTED, signalled};
+use crate::key_output::{insert_ttl, object};
 
 /// Maximum keys per page. Large values make pages shorter.
 const PAGE: u32 = 1000;

@@ -3,17 +3,18 @@
 use std::io::{self, BufWriter, Write};
 
 use annulus_client::admin::HistoryEvent;
+use annulus_command::exit::Failure;
+use annulus_command::membership;
+use annulus_command::output::{self, Format};
 use serde_json::json;
 
-use crate::exit::Failure;
-use crate::output::{self, Format};
-use crate::{args, members, ring};
+use crate::{args, ring};
 
 /// Lists the changes, or shows the ring after one.
 pub(crate) async fn run(arguments: args::History) -> Result<(), Failure> {
     let admin = arguments.connect.client()?.admin().await?;
     if let Some(epoch) = arguments.epoch {
-        return ring::show(&admin.ring_at(epoch).await.map_err(members::refused)?, arguments.output, false);
+        return ring::show(&admin.ring_at(epoch).await.map_err(membership::failure)?, arguments.output, false);
     }
     let events = admin.history().await?;
     let mut out = BufWriter::new(io::stdout().lock());

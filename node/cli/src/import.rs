@@ -6,25 +6,26 @@
 //!
 //! The number of the first line without a result is known at any time, so an import can continue after a failure or Ctrl-C.
 
-use std::fmt;
 use std::fs::File;
 use std::future::Future;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::pin::Pin;
-use std::thread;
 use std::time::Duration;
+use std::{fmt, thread};
 
 use annulus_client::{Client, Condition, PutOptions};
+use annulus_command::connect::Connect;
+use annulus_command::eprintln;
+use annulus_command::exit::Failure;
+use annulus_command::output::keys;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc::{Receiver, channel};
 
 use crate::args;
-use crate::data::{INTERRUPTED, signalled};
-use crate::exit::Failure;
 use crate::export::{Line, MAX_LINE_BYTES, strip_bom};
-use crate::output::keys;
+use crate::interrupt::{INTERRUPTED, signalled};
 
 /// Number of keys that are written at the same time.
 const CONCURRENCY: usize = 32;
@@ -95,7 +96,7 @@ type Writing = Pin<Box<dyn Future<Output = (u64, Result<bool, Failure>)>>>;
 /// An import in progress.
 struct Import {
     client: Client,
-    connect: args::Connect,
+    connect: Connect,
     condition: Condition,
     /// Number of the first line that is imported.
     from: u64,

@@ -1,8 +1,8 @@
 //! `annulus kube` in a build without the feature `kube`: every call fails and names the build that has it.
 //!
-//! It takes the place of the module `kube`, so that the rest of the command line is the same in both builds.
+//! It takes the place of the crate `annulus-kubectl`, so that the rest of the command line is the same in both builds.
 
-use crate::exit::Failure;
+use annulus_command::exit::Failure;
 use args::Kube;
 
 /// Fails without contacting anything.

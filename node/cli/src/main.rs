@@ -1,64 +1,43 @@
 //! The `annulus` binary. docs/cli.md lists its commands.
 //!
-//! [`args`] defines the arguments and help texts, and [`run`] dispatches each command to its module. Installed as
+//! [`args`] defines the arguments and help texts, and [`run`] dispatches each command to its module or crate. Installed as
 //! `kubectl-annulus`, the binary is a kubectl plugin with the subcommands of `annulus kube`.
 //!
-//! Results go to stdout. Progress, warnings and errors go to stderr. [`exit`] defines the exit codes.
+//! Results go to stdout. Progress, warnings and errors go to stderr. [`annulus_command::exit`] defines the exit codes.
 
 #![warn(clippy::print_stderr)]
 
-/// Like the standard `eprintln!`, but ignores errors. The standard macro panics if stderr is closed (`annulus dev 2>&1
-/// | tee log`, then Ctrl-C), which would abort a command that holds a lock or runs a store.
-macro_rules! eprintln {
-    ($($message:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), $($message)*);
-    }};
-}
-
-mod access;
 mod args;
 mod backup;
-mod bench;
 mod bulk;
-mod certs;
 mod data;
-mod dev;
-mod exit;
 mod export;
 mod history;
 mod import;
-mod input;
-#[cfg(feature = "kube")]
+mod interrupt;
+mod key_output;
 mod kube;
 #[cfg(any(test, not(feature = "kube")))]
 mod kube_disabled;
 mod lock;
-mod manifest;
 mod manual;
 mod members;
 mod node;
-mod output;
 mod plan;
-mod policy;
-mod progress;
 mod recover;
 mod ring;
-mod security;
 mod sidecar;
-mod staged_file;
 mod status;
-mod troubleshooting;
 mod txn;
 mod watch;
 
 use std::io::Write;
 use std::process::ExitCode;
 
+use annulus_command::exit::Failure;
+use annulus_security::{access, certs, settings};
+
 use args::{Cli, Command};
-use exit::Failure;
-#[cfg(not(feature = "kube"))]
-use kube_disabled as kube;
 
 /// The C library's allocator does not return memory after an overload: a member stayed at eight times its normal size.
 #[global_allocator]
@@ -76,7 +55,7 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<(), Failure> {
     match command {
-        Command::Dev(dev) => block_on(dev::run(dev)),
+        Command::Dev(dev) => block_on(annulus_dev::run(dev)),
         Command::Node(node) => node::run(node),
         Command::Sidecar(sidecar) => block_on(sidecar::run(*sidecar)),
         Command::Put(put) => block_on(data::put(put)),
@@ -101,9 +80,9 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Status(status) => block_on(status::run(status)),
         Command::Certs(certs) => certs::run(&certs),
         Command::Access(access) => block_on(access::run(access)),
-        Command::Security(security) => block_on(security::run(security)),
+        Command::Security(security) => block_on(settings::run(security)),
         Command::Kube(kube) => block_on(kube::run(*kube)),
-        Command::Bench(bench) => bench::run(bench),
+        Command::Bench(bench) => annulus_bench::run(bench),
         Command::Completions { shell } => Ok(std::io::stdout().lock().write_all(&manual::completions(shell))?),
         Command::Man { folder } => manual::write(&folder),
     }

@@ -1,14 +1,13 @@
 //! Generates man pages and completion scripts from the clap definition.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
+use annulus_command::exit::Failure;
 use clap::CommandFactory;
 use clap_complete::Shell;
 
 use crate::args::Cli;
-use crate::exit::Failure;
 
 /// After `--`, bash completes the command that `lock` and `elect` run as if it were the whole line. clap's script completes only our own
 /// options. `_command_offset` is part of the package bash-completion.

@@ -8,19 +8,18 @@ use std::time::Duration;
 
 use annulus_client::admin::{Admin, Changed, Members, Plan, PlannedMember};
 use annulus_client::node::{MemberSpec, Status};
-use annulus_client::{Client, ClusterId, Error, MemberId, MemberState, Problem, state_text};
+use annulus_client::{Client, ClusterId, Error, MemberId, MemberState, state_text};
+use annulus_command::exit::Failure;
+use annulus_command::membership::{self, IN_PROGRESS};
+use annulus_command::output::{self, Format};
+use annulus_command::plan::{name_of, replicas_text};
+use annulus_command::progress::PlanWatcher;
+use annulus_command::{eprintln, troubleshooting};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::args::{self, Change, MembersCommand};
-use crate::exit::Failure;
-use crate::output::{self, Format};
-use crate::plan::{name_of, replicas_text};
-use crate::progress::PlanWatcher;
-use crate::troubleshooting;
 
-/// Problem type while an earlier change is being committed.
-const IN_PROGRESS: &str = "change-in-progress";
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Lists the members or changes them.
@@ -218,7 +217,7 @@ async fn update_members(
         let again =
             matches!(&error, Error::OutcomeUnknown { .. }) || is_conflict(&error, &["map-changed", IN_PROGRESS]);
         if !again || Instant::now() >= deadline {
-            return Err(refused(error));
+            return Err(membership::failure(error));
         }
         sleep(RETRY_DELAY).await;
     };
@@ -271,7 +270,7 @@ async fn change_each(named: &args::MemberNames, action: Action) -> Result<(), Fa
             Action::Undrain => "active",
             Action::Remove => "removed",
         };
-        let epoch = changed.map_err(|error| after(&done, word, refused(error)))?;
+        let epoch = changed.map_err(|error| after(&done, word, membership::failure(error)))?;
         done.push(member);
         let json = json!({ "member": member, "state": word, "epoch": epoch });
         print_result(&named.change, &json, &format!("{member}: {word} (epoch {epoch})"))?;
@@ -296,8 +295,9 @@ async fn replicas(replicas: args::Replicas) -> Result<(), Failure> {
     let args::Replicas { count, change } = replicas;
     let client = change.connect.client()?;
     let admin = admin(&client, &change).await?;
-    let epoch =
-        retry_while_busy(&change, async || admin.set_replication_factor(count, None).await).await.map_err(refused)?;
+    let epoch = retry_while_busy(&change, async || admin.set_replication_factor(count, None).await)
+        .await
+        .map_err(membership::failure)?;
     let text = format!("each key gets {} (epoch {epoch})", replicas_text(count));
     print_result(&change, &json!({ "replication_factor": count, "epoch": epoch }), &text)?;
     if let Some(risk) = risk(count) {
@@ -349,46 +349,6 @@ async fn wait(admin: Admin, change: &Change, epoch: u64) -> Result<(), Failure> 
         }
     }
     Ok(())
-}
-
-/// Converts the error of a membership change to a failure with details and a remedy.
-pub(crate) fn refused(error: Error) -> Failure {
-    match &error {
-        Error::Conflict(problem) | Error::Refused(problem) => Failure::Refused(explained(problem)).see_error(&error),
-        Error::OutcomeUnknown { .. } => Failure::OutcomeUnknown(format!(
-            "{error}\n  The change may have been made. Check with `annulus members`, or run the command again, which is safe."
-        )).see_error(&error),
-        _ => error.into(),
-    }
-}
-
-fn explained(problem: &Problem) -> String {
-    // It is added below, before the hint.
-    let detail = problem.detail.strip_suffix("; nothing was changed").unwrap_or(&problem.detail);
-    let mut text = format!("refused: {}", Problem { detail: detail.to_owned(), ..problem.clone() });
-    if let Some(partitions) = problem.other.get("partitions").and_then(Value::as_array) {
-        let listed: Vec<String> = partitions.iter().take(20).map(ToString::to_string).collect();
-        let more = if partitions.len() > listed.len() {
-            format!(" and {} more", partitions.len() - listed.len())
-        } else {
-            String::new()
-        };
-        text.push_str(&format!("\n  Partitions: {}{more}", listed.join(", ")));
-    }
-    let highest = problem.other.get("highest").map(ToString::to_string).unwrap_or_default();
-    let hint = match problem.kind() {
-        "stale-fence" => format!(
-            "Another operator has taken over with fence {highest}; --operator-fence must be at least that number."
-        ),
-        "member-holds-replicas" => "Without --now its replicas move away first, and then it is removed.".to_owned(),
-        "format-level" => "`annulus history` shows when the level rises.".to_owned(),
-        "quorum-at-risk" => "Start the members that `annulus status` lists as not alive. If their data is lost, run `annulus members recover`.".to_owned(),
-        IN_PROGRESS => "Try again in a moment.".to_owned(),
-        "map-changed" => "Another client is changing the members; try again.".to_owned(),
-        "unknown-member" => "`annulus members` lists them.".to_owned(),
-        _ => return text + "\n  Nothing was changed.",
-    };
-    text + "\n  Nothing was changed. " + &hint
 }
 
 #[cfg(test)]
@@ -481,21 +441,6 @@ mod tests {
         assert!(text.contains("`node-4`") && text.contains("node-1, node-2, node-3, node-10"), "{text}");
         let all = ["node-1", "node-2", "node-3", "node-10"].map(str::to_owned);
         assert!(without(&plan(), &all).unwrap_err().to_string().contains("no member would remain"));
-    }
-
-    #[test]
-    fn a_rejection_lists_the_partitions_and_a_remedy() {
-        let problem = |kind: &str, more: Value| {
-            let mut problem = json!({"type": format!("https://annulus.dev/problems/{kind}"), "detail": "no"});
-            problem.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-            explained(&serde_json::from_value(problem).unwrap())
-        };
-        let text = problem("member-holds-replicas", json!({"partitions": (0..30).collect::<Vec<_>>()}));
-        assert!(text.contains("0, 1, 2") && text.contains("19 and 10 more") && text.contains("--now"), "{text}");
-        assert!(problem("stale-fence", json!({"given": 1, "highest": 7})).contains("fence 7"));
-        assert!(problem("something-new", json!({})).ends_with("Nothing was changed."));
-        let few = problem("too-few-members", json!({"detail": "add members first; nothing was changed"}));
-        assert_eq!(few, "refused: add members first (HTTP status 0)\n  Nothing was changed.");
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! `annulus node`: runs one member.
 
 use std::fmt::Display;
-use std::io;
-use std::process;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::{io, process, thread};
 
+use annulus_command::exit::Failure;
+use annulus_command::output::Format;
 use annulus_files::plain;
 use annulus_node::config::{Config, LogFormat, Partial, Tls};
 use rustix::process::{Signal, getpid, kill_process};
@@ -16,8 +16,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::args;
-use crate::exit::Failure;
-use crate::output::Format;
 
 /// Runs a member until SIGTERM or SIGINT.
 pub(crate) fn run(arguments: args::Node) -> Result<(), Failure> {

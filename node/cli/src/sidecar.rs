@@ -7,17 +7,15 @@ use std::time::{Duration, Instant};
 
 use annulus_client::Client;
 use annulus_client::sidecar::{Config, Ended, Error, MIN_MEMORY, Sidecar, default_memory};
+use annulus_command::credentials::Credentials;
+use annulus_command::exit::Failure;
+use annulus_command::output::Format;
+use annulus_command::{input, troubleshooting};
 use annulus_node::config::{Level, Log, LogFormat};
 use annulus_tls::{Pem, ServerTls};
 use clap::Args;
 use rustix::system::uname;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::args::Credentials;
-use crate::exit::Failure;
-use crate::input;
-use crate::output::Format;
-use crate::troubleshooting;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);

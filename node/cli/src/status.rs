@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use annulus_client::node::{Disk, Nodes};
 use annulus_client::{Client, MemberId, Ring, state_text};
+use annulus_command::exit::Failure;
+use annulus_command::output::{self, Format};
+use annulus_command::{plan, ring, troubleshooting};
+use annulus_security::reports::Reports;
 use annulus_tls::unix_time;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::exit::Failure;
-use crate::output::{self, Format};
-use crate::security::Reports;
-use crate::troubleshooting;
-use crate::{args, plan, ring};
+use crate::args;
 
 /// Disk usage at which a warning is printed. Matches the `DiskPressure` condition of a StorageCluster.
 const DISK_PRESSURE_PERCENT: u64 = 80;

@@ -8,16 +8,17 @@ use std::time::Duration;
 use annulus_client::lock::mode_text;
 use annulus_client::watch::{Event, Holder, Kind, Request};
 use annulus_client::{Entry, Error};
+use annulus_command::connect::Connect;
+use annulus_command::exit::Failure;
+use annulus_command::output::{self, Format, escape_line, insert_bytes};
+use annulus_command::{eprintln, input};
 use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::args::{Connect, Watch};
-use crate::data::{insert_ttl, print_status};
-use crate::exit::Failure;
-use crate::input;
-use crate::output::{self, Format, escape_line, insert_bytes};
+use crate::args::Watch;
+use crate::key_output::{insert_ttl, print_status};
 
 /// A working store sends progress events more often than this.
 const SILENCE: Duration = Duration::from_secs(8);

@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use annulus_command::connect::Connect;
+use annulus_command::input;
+use annulus_command::output::Format;
 use clap::{Args, Subcommand};
-
-use super::Connect;
-use crate::input;
-use crate::output::Format;
 
 const STORAGE: &str = "\
 URL is a folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. One URL holds many backups.

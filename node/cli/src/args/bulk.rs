@@ -1,23 +1,12 @@
-//! Arguments of `touch`, `export` and `import`, and the exit codes that a script can choose.
+//! Arguments of `touch`, `export` and `import`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use annulus_command::connect::Connect;
+use annulus_command::input;
+use annulus_command::output::OutputOptions;
 use clap::Args;
-
-use super::{Connect, OutputOptions};
-use crate::input;
-
-/// Replacements for exit code 1, so that a script can distinguish the causes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args)]
-pub(crate) struct ExitCodes {
-    /// Exit code if a condition fails, or another client holds the lock
-    #[arg(long, short = 'E', value_name = "CODE", default_value_t = 1)]
-    pub(crate) conflict_exit_code: u8,
-    /// Exit code if the lock was lost, or the token in --fence no longer holds it
-    #[arg(long, value_name = "CODE", default_value_t = 1)]
-    pub(crate) lost_exit_code: u8,
-}
 
 #[derive(Debug, Args)]
 #[command(

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use annulus_client::lock::Fence;
 use annulus_client::{Condition, Consistency, Version};
+use annulus_command::connect::Connect;
+use annulus_command::exit::ExitCodes;
+use annulus_command::input;
+use annulus_command::output::{Format, OutputOptions};
 use clap::{Args, ValueEnum};
-
-use super::{Connect, ExitCodes, OutputOptions};
-use crate::input;
-use crate::output::Format;
 
 const RETRY_HELP: &str = "To retry a write safely in a script, pass the same --idempotency-key to every attempt, and the time since the first \
                            attempt. In bash, SECONDS measures that time:\n\n  \

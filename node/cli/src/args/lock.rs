@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use annulus_command::connect::Connect;
+use annulus_command::exit::ExitCodes;
+use annulus_command::input;
+use annulus_command::output::Format;
 use clap::{Args, ValueHint};
-
-use super::{Connect, ExitCodes};
-use crate::input;
-use crate::output::Format;
 
 /// Arguments that `lock` and `elect` share.
 #[derive(Debug, Args)]

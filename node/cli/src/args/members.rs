@@ -1,10 +1,10 @@
 //! Arguments of `members` and its subcommands.
 
+use annulus_command::connect::Connect;
+use annulus_command::input;
+use annulus_command::output::Format;
+use annulus_command::recovery::Confirm;
 use clap::{Args, Subcommand};
-
-use super::Connect;
-use crate::input;
-use crate::output::Format;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -112,22 +112,4 @@ pub(crate) struct Recover {
     pub(crate) confirm: Confirm,
     #[command(flatten)]
     pub(crate) connect: Connect,
-}
-
-/// Options of a recovery, also on Kubernetes.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "The command lists the lost members and the copies that are left, and then asks for a confirmation. A recovery can lose \
-                  acknowledged writes, and can't be undone. If the members can return with their data, start them instead."
-)]
-pub(crate) struct Confirm {
-    /// Show the remaining copies, and change nothing
-    #[arg(long, conflicts_with = "give_up")]
-    pub(crate) dry_run: bool,
-    /// Confirm without a prompt by listing all lost members, separated by commas, or `none`
-    #[arg(long, value_name = "NAME,…")]
-    pub(crate) give_up: Option<String>,
-    /// Output format
-    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
-    pub(crate) output: Format,
 }

@@ -1,52 +1,40 @@
 //! Command-line arguments and help texts.
 
 mod backup;
-mod bench;
 mod bulk;
-mod credentials;
 mod data;
 mod lock;
 mod members;
-mod run;
-mod security;
+mod node;
 mod txn;
 mod watch;
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use annulus_client::{Builder, Client};
+use annulus_bench::Bench;
+use annulus_command::connect::Connect;
+use annulus_command::exit::ExitCodes;
+use annulus_command::output::Format;
+use annulus_command::troubleshooting::DOCUMENTATION;
+use annulus_dev::args::Dev;
+use annulus_security::args::{Access, Certs, Security};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use tokio::runtime::Handle;
-use tokio::time::sleep;
+
+use crate::kube::{Kube, Plugin};
+use crate::sidecar;
 
 pub(crate) use backup::{
     AdminConnect, Backup, BackupCommand, CreateBackup, DeleteBackup, RestoreBackup, Storage, VerifyBackup,
 };
-pub(crate) use bench::{Bench, Operation};
-pub(crate) use bulk::{ExitCodes, Export, Import, Touch};
-pub(crate) use credentials::Credentials;
+pub(crate) use bulk::{Export, Import, Touch};
 pub(crate) use data::{Delete, Get, Put, Scan};
 pub(crate) use lock::{Elect, Lock, LockedCommand, Locks, Tied};
-pub(crate) use members::{Add, Change, Confirm, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
-pub(crate) use run::{Dev, Node};
-pub(crate) use security::{
-    Access, Apply, Certs, Check, CreateToken, DeleteRules, RevokeTokens, Security, SecurityCommand, Settings, Show,
-    Tokens,
-};
-pub(crate) use txn::{KeyValue, Steps, Txn, Txns};
+pub(crate) use members::{Add, Change, MemberNames, Members, MembersCommand, Recover, Remove, Replicas};
+pub(crate) use node::Node;
+pub(crate) use txn::{Steps, Txn, Txns};
 pub(crate) use watch::Watch;
-
-use crate::exit::Failure;
-use crate::input;
-use crate::kube::args::{Kube, Plugin};
-use crate::output::Format;
-use crate::sidecar;
-
-/// Time without a response from the store after which a command prints a notice.
-const NOTICE_AFTER: Duration = Duration::from_secs(1);
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -55,12 +43,6 @@ Exit codes:
   2  Usage error; nothing was changed
   3  Outcome unknown; the write may have been applied
   4  Store unavailable";
-
-/// Links at the end of the top-level help.
-pub(crate) const DOCUMENTATION: &str = "\
-Documentation:
-  docs/cli.md              Commands, options and examples
-  docs/troubleshooting.md  Errors and how to fix them";
 
 /// Run, use and manage Annulus, a distributed key-value store.
 #[derive(Debug, Parser)]
@@ -151,9 +133,21 @@ fn connection_last(mut arguments: Vec<OsString>) -> Vec<OsString> {
 
 /// Parses arguments. An empty environment variable counts as unset.
 fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, clap::Error> {
-    let mut command = ignore_variables(T::command(), credentials::overridden_variables(&arguments));
+    let mut command = ignore_variables(T::command(), overridden_variables(&arguments));
     let mut matches = command.try_get_matches_from_mut(arguments)?;
     T::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+}
+
+/// Returns the variables to ignore because an option selects the other kind of identity. Members would use the token if
+/// they received both a token and a certificate.
+fn overridden_variables(arguments: &[OsString]) -> &'static [&'static str] {
+    let options =
+        arguments.iter().take_while(|argument| *argument != "--").filter_map(|argument| connection_option(argument));
+    match ["--token-file", "--cert"].map(|name| options.clone().any(|option| option == name)) {
+        [true, false] => &["ANNULUS_CERT", "ANNULUS_CERT_KEY"],
+        [false, true] => &["ANNULUS_TOKEN_FILE"],
+        _ => &[],
+    }
 }
 
 /// Makes a command ignore variables that are `overridden` or empty, such as `ANNULUS_ENDPOINT=`.
@@ -261,72 +255,6 @@ impl Command {
     }
 }
 
-/// Connection options.
-#[derive(Debug, Args)]
-pub(crate) struct Connect {
-    /// Client addresses (HOST:PORT or https://HOST:PORT) of one or more members, separated by commas
-    #[arg(long, short, env = "ANNULUS_ENDPOINT", value_delimiter = ',', default_value = "127.0.0.1:7070")]
-    #[arg(value_name = "HOST:PORT,…")]
-    pub(crate) endpoint: Vec<String>,
-    /// Request timeout, including retries
-    #[arg(long, default_value = "10s", value_parser = input::duration, value_name = "DURATION")]
-    pub(crate) timeout: Duration,
-    #[command(flatten)]
-    pub(crate) credentials: Credentials,
-}
-
-impl Connect {
-    /// Builds a client, and prints a notice if the store is slow to respond.
-    pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let client = self.silent_client()?;
-        self.watch(&client);
-        Ok(client)
-    }
-
-    /// Prints a notice if `client` has not reached the store after [`NOTICE_AFTER`].
-    pub(crate) fn watch(&self, client: &Client) {
-        let Ok(runtime) = Handle::try_current() else { return };
-        let (waiting, endpoints) = (client.clone(), self.endpoint.join(", "));
-        runtime.spawn(async move {
-            sleep(NOTICE_AFTER).await;
-            if !waiting.has_found_store() {
-                eprintln!("annulus: waiting for {endpoints} to respond; --timeout limits the wait");
-            }
-        });
-    }
-
-    /// Builds a client without that notice, for commands that report their own progress.
-    pub(crate) fn silent_client(&self) -> Result<Client, Failure> {
-        Ok(self.builder().build()?)
-    }
-
-    /// Makes a child process use the same store and credentials.
-    pub(crate) fn pass_to(&self, command: &mut tokio::process::Command) {
-        command.env("ANNULUS_ENDPOINT", self.endpoint.join(","));
-        for (name, path) in self.credentials.environment() {
-            match path {
-                Some(path) => command.env(name, path),
-                None => command.env_remove(name),
-            };
-        }
-    }
-
-    pub(crate) fn builder(&self) -> Builder {
-        self.credentials.builder(&self.endpoint).deadline(self.timeout)
-    }
-}
-
-/// Output options.
-#[derive(Debug, Args)]
-pub(crate) struct OutputOptions {
-    /// Output format
-    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
-    pub(crate) output: Format,
-    /// Print details, such as the version, to stderr
-    #[arg(long, short)]
-    pub(crate) verbose: bool,
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct Ring {
     /// Draw the ring even if stdout is not a terminal
@@ -382,6 +310,9 @@ pub(crate) struct Status {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use annulus_command::input::{self, KeyValue};
     use clap::error::ErrorKind;
 
     use super::*;

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use annulus_client::lock::Fence;
+use annulus_command::connect::Connect;
+use annulus_command::exit::ExitCodes;
+use annulus_command::input::{self, KeyValue};
+use annulus_command::output::{Format, OutputOptions};
 use clap::Args;
-
-use super::{Connect, ExitCodes, OutputOptions};
-use crate::input;
-use crate::output::Format;
 
 const TXN_HELP: &str = "\
 If all conditions are true, all operations are applied atomically. A FILE can also contain `else` operations that \
@@ -97,13 +97,6 @@ impl Steps {
             && if_value.is_empty()
             && if_held.is_empty()
     }
-}
-
-/// A `KEY=VALUE` argument, split at the first `=`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct KeyValue {
-    pub(crate) key: Vec<u8>,
-    pub(crate) value: Vec<u8>,
 }
 
 #[derive(Debug, Args)]

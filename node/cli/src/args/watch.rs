@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 
+use annulus_command::connect::Connect;
+use annulus_command::output::OutputOptions;
 use clap::Args;
-
-use super::{Connect, OutputOptions};
 
 const HELP: &str = "\
 Text output has one line for each event, with tabs between the fields:

@@ -2,36 +2,39 @@
 
 use std::time::Instant;
 
-use annulus_backup::{Backup, Chain, Damaged, Deleted, Error, Found, Listing, Repository, Started, Verified};
+use annulus_backup::{
+    Backup, Chain, Damaged, Deleted, Error, Found, Listing, Repository, Started, Verified, format_time,
+};
+use annulus_backup_coordinator::Transfer;
+use annulus_command::exit::Failure;
+use annulus_command::output::{self, escape_line, keys, span};
 use serde_json::{Value, json};
 
 use super::meter::Meter;
-use super::report::{Report, size, time};
-use super::store::location;
+use super::open;
+use super::report::{Report, repository_failure, size};
 use crate::args::{DeleteBackup, Storage, VerifyBackup};
-use crate::exit::Failure;
-use crate::output::{self, escape_line, keys, span};
 
 /// Lists the backups and the archived periods.
 pub(super) async fn list(storage: &Storage) -> Result<Report, Failure> {
-    let listing = Repository::open(&location(storage)?).await?.list().await?;
+    let listing = open::repository(storage).await?.list().await.map_err(repository_failure)?;
     Ok(Report { json: listing_json(&listing), lines: listing_lines(&listing) })
 }
 
 fn listing_json(Listing { complete, incomplete, chains, damaged }: &Listing) -> Value {
     let complete = complete.iter().map(|Backup { name, moment, keys, bytes, stored_bytes, uploaded_bytes, .. }| {
         json!({
-            "name": name, "state": "complete", "store": moment.store, "time": time(moment.time_ms), "keys": keys, "bytes": bytes,
+            "name": name, "state": "complete", "store": moment.store, "time": format_time(moment.time_ms), "keys": keys, "bytes": bytes,
             "stored_bytes": stored_bytes, "uploaded_bytes": uploaded_bytes,
         })
     });
     let incomplete = incomplete.iter().map(|Started { name, moment, .. }| {
-        json!({ "name": name, "state": "incomplete", "store": moment.store, "time": time(moment.time_ms) })
+        json!({ "name": name, "state": "incomplete", "store": moment.store, "time": format_time(moment.time_ms) })
     });
     let damaged =
         damaged.iter().map(|Damaged { name, message }| json!({ "name": name, "state": "damaged", "error": message }));
     let periods = chains.iter().map(|Chain { store, marks, first_time_ms, last_time_ms, .. }| {
-        json!({ "store": store, "from": time(*first_time_ms), "to": time(*last_time_ms), "points": marks + 1 })
+        json!({ "store": store, "from": format_time(*first_time_ms), "to": format_time(*last_time_ms), "points": marks + 1 })
     });
     json!({ "backups": complete.chain(incomplete).chain(damaged).collect::<Vec<_>>(), "periods": periods.collect::<Vec<_>>() })
 }
@@ -39,7 +42,7 @@ fn listing_json(Listing { complete, incomplete, chains, damaged }: &Listing) -> 
 fn listing_lines(Listing { complete, incomplete, chains, damaged }: &Listing) -> Vec<String> {
     let short = |store: &str| escape_line(store.split('-').next().unwrap_or_default().as_bytes());
     let start = |name: &str, state: &str, moment: &annulus_backup::Moment| {
-        vec![escape_line(name.as_bytes()), state.to_owned(), short(&moment.store), time(moment.time_ms)]
+        vec![escape_line(name.as_bytes()), state.to_owned(), short(&moment.store), format_time(moment.time_ms)]
     };
     let complete = complete.iter().map(|backup| {
         let sizes = vec![backup.keys.to_string(), size(backup.bytes), size(backup.uploaded_bytes)];
@@ -51,7 +54,8 @@ fn listing_lines(Listing { complete, incomplete, chains, damaged }: &Listing) ->
         false => output::table(&["name", "state", "store", "time", "keys", "size", "uploaded"], &[4, 5, 6], &rows),
     };
     lines.extend(chains.iter().map(|chain| {
-        let (store, from, to) = (short(&chain.store), time(chain.first_time_ms), time(chain.last_time_ms));
+        let (store, from, to) =
+            (short(&chain.store), format_time(chain.first_time_ms), format_time(chain.last_time_ms));
         format!("changes of store {store} are archived from {from} to {to}")
     }));
     lines.extend(
@@ -63,11 +67,12 @@ fn listing_lines(Listing { complete, incomplete, chains, damaged }: &Listing) ->
 /// Reads and checks one backup, or everything.
 pub(super) async fn verify(arguments: &VerifyBackup) -> Result<Report, Failure> {
     let (began, name) = (Instant::now(), arguments.name.as_deref());
-    let repository = Repository::open(&location(&arguments.storage)?).await?;
-    let Listing { complete, incomplete, .. } = repository.list().await?;
+    let repository = open::repository(&arguments.storage).await?;
+    let Listing { complete, incomplete, .. } = repository.list().await.map_err(repository_failure)?;
     let selected = complete.iter().filter(|backup| name.is_none_or(|name| name == backup.name));
     let meter = Meter::new(selected.map(|backup| backup.bytes).sum());
-    let Verified { backups, marks, keys: count, bytes } = repository.verify(name, |bytes| meter.add(bytes)).await?;
+    let Verified { backups, marks, keys: count, bytes } =
+        repository.verify(name, |bytes| meter.add(bytes)).await.map_err(repository_failure)?;
     if backups == 0 {
         return Err(Failure::Refused("there is no complete backup to verify".to_owned()));
     }
@@ -83,14 +88,17 @@ pub(super) async fn verify(arguments: &VerifyBackup) -> Result<Report, Failure> 
 
 /// Deletes a backup. Succeeds if it does not exist, so that an interrupted deletion can be repeated.
 pub(super) async fn delete(DeleteBackup { storage, name, only_incomplete }: &DeleteBackup) -> Result<Report, Failure> {
-    let deleted = match Repository::open(&location(storage)?).await {
-        Ok(repository) if *only_incomplete && matches!(repository.find(name).await?, Found::Complete(_)) => {
+    let deleted = match Repository::open(&open::location(storage)?).await {
+        Ok(repository)
+            if *only_incomplete
+                && matches!(repository.find(name).await.map_err(repository_failure)?, Found::Complete(_)) =>
+        {
             return Err(Failure::Usage(format!(
                 "the backup `{name}` is complete, and can be restored; it was not deleted"
             )));
         }
         Err(Error::NoRepository { .. }) => Deleted::default(),
-        repository => repository?.delete(name).await?,
+        repository => repository.map_err(repository_failure)?.delete(name).await.map_err(repository_failure)?,
     };
     if let Some(reason) = &deleted.blocked_by {
         let text =

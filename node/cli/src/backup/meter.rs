@@ -4,13 +4,29 @@ use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
+use annulus_backup_coordinator::{Event, Observer, Transfer};
+use annulus_command::eprintln;
+use annulus_command::output::span;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::notices;
 use super::report::size;
-use crate::output::span;
 
 /// Interval of progress lines without a terminal.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+/// Prints events, and shows a [`Meter`] for each transfer.
+pub(super) struct Stderr;
+
+impl Observer for Stderr {
+    fn notify(&self, event: Event<'_>) {
+        eprintln!("annulus: {}", notices::text(event));
+    }
+
+    fn start_transfer(&self, total_bytes: u64) -> Box<dyn Transfer> {
+        Box::new(Meter::new(total_bytes))
+    }
+}
 
 /// The progress of one transfer. The bar disappears when this is dropped.
 pub(super) struct Meter {
@@ -36,13 +52,19 @@ impl Meter {
         }
     }
 
-    /// Counts bytes that an earlier run has transferred. They do not count toward the rate.
-    pub(super) fn skip(&self, bytes: u64) {
+    /// Prints a notice above the bar.
+    pub(super) fn notice(&self, text: &str) {
+        self.bar.suspend(|| eprintln!("annulus: {text}"));
+    }
+}
+
+impl Transfer for Meter {
+    /// These bytes do not count toward the rate.
+    fn skip(&self, bytes: u64) {
         self.total.set(self.total.get().saturating_sub(bytes));
     }
 
-    /// Counts transferred bytes.
-    pub(super) fn add(&self, bytes: u64) {
+    fn add(&self, bytes: u64) {
         self.done.set(self.done.get() + bytes);
         let text = text(self.done.get(), self.total.get(), self.started.elapsed());
         if !self.bar.is_hidden() {
@@ -55,9 +77,8 @@ impl Meter {
         }
     }
 
-    /// Prints a notice above the bar.
-    pub(super) fn notice(&self, text: &str) {
-        self.bar.suspend(|| eprintln!("annulus: {text}"));
+    fn notify(&self, event: Event<'_>) {
+        self.notice(&notices::text(event));
     }
 }
 

@@ -1,27 +1,21 @@
-//! `annulus backup`: connects a store with a repository of [`annulus_backup`].
-//!
-//! ```text
-//!  create    moment ─▶ begin ─▶ each partition: its leader uploads it, or else this process ─▶ finish
-//!  archive   the same, and every few seconds: moment ─▶ the changes since the previous one ─▶ mark
-//!  restore   resolve ─▶ begin ─▶ each step: read, check, send to the leaders ─▶ finish
-//! ```
-//!
-//! This process keeps no state of its own. After a kill, the same command continues.
+//! `annulus backup`: passes the arguments to [`annulus_backup_coordinator`] and [`annulus_backup`], and prints their results.
 
-mod archive;
 mod create;
 mod inspect;
 mod meter;
+mod notices;
+mod open;
 mod report;
 mod restore;
-mod store;
 
 use std::io::Write;
 
+use annulus_command::eprintln;
+use annulus_command::exit::Failure;
+use annulus_command::output::Format;
+
 use crate::args::{BackupCommand, Storage};
-use crate::data::{INTERRUPTED, signalled};
-use crate::exit::Failure;
-use crate::output::Format;
+use crate::interrupt::{INTERRUPTED, signalled};
 use report::Report;
 
 /// Maximum number of characters of an error in the result file. Kubernetes keeps 4096 bytes of a container's last message.
@@ -30,7 +24,7 @@ const MAX_ERROR_CHARACTERS: usize = 900;
 /// Runs a subcommand, and prints its result.
 pub(crate) async fn run(command: BackupCommand) -> Result<(), Failure> {
     match &command {
-        BackupCommand::Create(create) if create.continuous => finish(&create.storage, archive::run(create)).await,
+        BackupCommand::Create(create) if create.continuous => finish(&create.storage, create::archive(create)).await,
         BackupCommand::Create(create) => finish(&create.storage, create::run(create)).await,
         BackupCommand::List(storage) => finish(storage, inspect::list(storage)).await,
         BackupCommand::Verify(verify) => finish(&verify.storage, inspect::verify(verify)).await,

@@ -18,14 +18,14 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use annulus_client::lock::Lock;
+use annulus_command::exit::Failure;
+use annulus_command::{eprintln, input, output};
 use rustix::process::{Pid, Signal, getppid, kill_process, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
-use super::signals::{Signals, is_termination};
+use super::signals::{self, Signals, is_termination};
 use crate::args;
-use crate::exit::Failure;
-use crate::{input, output};
 
 /// Works even if the executable was replaced or deleted.
 const THIS_PROGRAM: &str = "/proc/self/exe";
@@ -146,7 +146,7 @@ pub(crate) fn tied(arguments: args::Tied) -> Result<(), Failure> {
     }
     // The parent may have exited before the signal was set.
     if getppid().map(Pid::as_raw_pid) != Some(arguments.parent) {
-        return Err(Failure::Code(super::code(Signal::TERM)));
+        return Err(Failure::Code(signals::code(Signal::TERM)));
     }
     let error = std::process::Command::new(program).args(rest as &[OsString]).exec();
     eprintln!("annulus: the command `{}` can't be run: {error}", program.to_string_lossy());

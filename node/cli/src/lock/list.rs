@@ -4,12 +4,12 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use std::time::Duration;
 
 use annulus_client::lock::{Place, Scan, View, mode_text};
+use annulus_command::exit::Failure;
+use annulus_command::output::{self, Format, escape_line, insert_bytes, span};
+use annulus_command::{eprintln, input};
 use serde_json::{Map, Value, json};
 
 use crate::args;
-use crate::exit::Failure;
-use crate::input;
-use crate::output::{self, Format, escape_line, insert_bytes, span};
 
 /// Lists locks.
 pub(crate) async fn list(arguments: args::Locks) -> Result<(), Failure> {

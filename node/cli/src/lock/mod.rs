@@ -19,19 +19,18 @@ use std::time::Duration;
 
 use annulus_client::lock::{Lock, Loss, Request};
 use annulus_client::{Client, Error, PutOptions};
+use annulus_command::exit::Failure;
+use annulus_command::output::{self, span};
+use annulus_command::{eprintln, input, troubleshooting};
 use rustix::system::uname;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::args;
 use child::Running;
-pub(crate) use child::tied;
-pub(crate) use list::list;
 use signals::{Signals, code, is_termination};
 
-use crate::args;
-use crate::exit::Failure;
-use crate::input;
-use crate::output::{self, span};
-use crate::troubleshooting;
+pub(crate) use child::tied;
+pub(crate) use list::list;
 
 /// Extra time for the store's response after `--wait` has elapsed.
 const GRACE: Duration = Duration::from_secs(1);

@@ -1,10 +1,10 @@
 //! Catches the signals that are forwarded to the command.
 
+use annulus_command::eprintln;
+use annulus_command::exit::Failure;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-
-use crate::exit::Failure;
 
 const FORWARDED: [Signal; 6] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 

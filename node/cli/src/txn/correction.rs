@@ -1,9 +1,8 @@
 //! Suggests a correction for common mistakes in a transaction file, such as `"ttl": 30` or YAML instead of JSON. The
 //! correction is only displayed, never sent.
 
+use annulus_command::input;
 use serde_json::{Map, Value, json};
-
-use crate::input;
 
 /// The longest correction that is shown, in bytes.
 const MAX_SHOWN_BYTES: usize = 2000;

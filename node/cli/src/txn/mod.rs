@@ -8,16 +8,17 @@ use std::path::Path;
 
 use annulus_client::txn::{Done, Fate, Open, Operation, Outcome, Request, Verb};
 use annulus_client::{Client, Error, Problem, Version};
-use annulus_files::{self as files, Mistake, load};
+use annulus_command::exit::Failure;
+use annulus_command::input::{self, KeyValue};
+use annulus_command::output::{self, Format, escape_line, insert_bytes, span};
+use annulus_command::{eprintln, troubleshooting};
+use annulus_files::{Mistake, load};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::args::{self, KeyValue};
-use crate::data::{print, print_status, unless_interrupted};
-use crate::exit::Failure;
-use crate::input;
-use crate::output::{self, Format, escape_line, insert_bytes, span};
-use crate::troubleshooting;
+use crate::args;
+use crate::interrupt::unless_interrupted;
+use crate::key_output::{print, print_status};
 
 /// Maximum number of characters of a value in a table.
 const SHOWN: usize = 60;
@@ -108,11 +109,11 @@ fn read(client: &Client, file: &Path, json: &str) -> Result<Request, Failure> {
         Err(Error::InvalidOption { what: "transaction", .. }) if json.trim_start().starts_with('[') => {
             Mistake::first("an object is expected, not a list")
         }
-        Err(Error::InvalidOption { what: "transaction", reason, .. }) => files::json::explain(json, &reason),
+        Err(Error::InvalidOption { what: "transaction", reason, .. }) => annulus_files::json::explain(json, &reason),
         Err(error) => return Err(nothing_sent(&error)),
     };
     let advice = correction::advice(json, |corrected| client.txn_from_json(corrected.as_bytes()).is_ok());
-    Err(Failure::Usage(format!("{}. Nothing was sent.{advice}", files::Error::mistake(file, mistake))))
+    Err(Failure::Usage(format!("{}. Nothing was sent.{advice}", annulus_files::Error::mistake(file, mistake))))
 }
 
 /// Whether the store rejects a transaction because of how it is written, and not because of what the store contains.
@@ -127,8 +128,8 @@ fn mistake(client: &Client, problem: &Problem, source: Option<(&Path, &str)>) ->
     // Of two operations with the same key, the second one is the mistake.
     let places = problem.other.get("places").and_then(Value::as_array).and_then(|places| places.last());
     let place = problem.other.get("place").or(places).and_then(Value::as_str).unwrap_or_default();
-    let at = files::json::find_item(json, place).unwrap_or_default();
-    let mistake = files::Error::mistake(file, Mistake::at(json, at, problem.detail.as_str()));
+    let at = annulus_files::json::find_item(json, place).unwrap_or_default();
+    let mistake = annulus_files::Error::mistake(file, Mistake::at(json, at, problem.detail.as_str()));
     let correction = correction::correction(json, |corrected| client.txn_from_json(corrected.as_bytes()).is_ok());
     Failure::Usage(format!("{mistake}. Nothing was changed.{correction}"))
 }

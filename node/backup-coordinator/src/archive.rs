@@ -1,0 +1,215 @@
+//! Archives the changes between moments, as a chain of marks.
+//!
+//! ```text
+//!  moments   0 ──── 1 ──── 2 ──── 3 ──── 4 ──── 5 …
+//!  marks        1      2      3      4      5          the changes since the previous moment
+//!  backups   0 ═══════╗           3 ═══════╗           written while the marks continue
+//! ```
+//!
+//! The store keeps the last archived moment until the next mark is stored. If that moment is lost, or this process
+//! restarts, a new chain starts with a new backup. That backup uploads only the chunks that have changed.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use annulus_backup::{ChainPosition, Found};
+use annulus_client::backup::Moment;
+use futures_util::stream::iter;
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+
+use crate::create::{Writer, time_name};
+use crate::error::{Error, StoreFailure};
+use crate::observer::Event;
+use crate::store::{MOMENT_LEASE, describe};
+
+/// The archive is behind if its next mark is this late.
+const BEHIND_AFTER: Duration = Duration::from_secs(50);
+/// The archive fails if all attempts at a mark have failed for this time.
+const FAIL_AFTER: Duration = Duration::from_secs(300);
+/// Delay after a full backup that has failed.
+const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// Number of partitions whose changes are read at the same time.
+const CONCURRENCY: usize = 16;
+
+/// The names and the schedule of an archive.
+#[derive(Debug)]
+pub struct Options<'a> {
+    /// The start of the names of its backups.
+    pub name: &'a str,
+    /// Time between two marks.
+    pub interval: Duration,
+    /// Time between two full backups.
+    pub full_every: Duration,
+    /// Older points are deleted.
+    pub keep_for: Duration,
+}
+
+/// The time at which the archive is behind, unless another mark is stored. `None` until a point can be restored.
+#[derive(Debug, Clone, Default)]
+pub struct Due(Arc<Mutex<Option<Instant>>>);
+
+impl Due {
+    /// Returns whether the archive has a recent point that can be restored.
+    pub fn is_met(&self) -> bool {
+        self.get().is_some_and(|due| Instant::now() < due)
+    }
+
+    fn get(&self) -> Option<Instant> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set(&self, due: Option<Instant>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = due;
+    }
+}
+
+/// One chain that is being written.
+struct Chain<'a> {
+    writer: &'a Writer,
+    options: &'a Options<'a>,
+    due: &'a Due,
+    id: String,
+    last: RefCell<Archived>,
+    /// Name of the backup that the next mark needs. `None` until the first one has begun.
+    backup: RefCell<Option<String>>,
+}
+
+/// A moment in the chain. Its last owner ends it.
+#[derive(Clone)]
+struct Archived {
+    moment: Rc<Moment>,
+    number: u64,
+    at: Instant,
+}
+
+/// Archives until an error ends it.
+pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due) -> Result<Infallible, Error> {
+    loop {
+        let moment = writer.store.admin.create_moment(MOMENT_LEASE).await?;
+        let id = time_name(moment.time_ms);
+        let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
+        let chain = Chain { writer, options, due, id, last, backup: RefCell::default() };
+        let ended = tokio::select! {
+            ended = chain.write_marks() => ended,
+            error = chain.write_backups() => Err(error),
+        };
+        // A process that restarts often must not use up the moments of the store. If this fails, the moment expires.
+        let _ = writer.store.admin.end_moment(chain.last.into_inner().moment.id).await;
+        ended?;
+        due.set(None);
+        writer.observer.notify(Event::ChainLost);
+    }
+}
+
+impl Chain<'_> {
+    /// Writes a mark in every interval. Returns `Ok` if the chain can't continue, because it has lost its last moment or its backup.
+    async fn write_marks(&self) -> Result<(), Error> {
+        let mut ticks = interval_at(Instant::now() + self.options.interval, self.options.interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            // Any deletion removes the marks of a chain that has no backup.
+            let Some(backup) = self.backup.borrow().clone() else { continue };
+            if self.writer.repository.find(&backup).await == Ok(Found::Nothing)
+                && self.backup.borrow().as_ref() == Some(&backup)
+            {
+                return Ok(());
+            }
+            let Err(error) = self.write_next_mark().await else { continue };
+            let (id, at) = (self.last.borrow().moment.id, self.last.borrow().at);
+            if matches!(self.writer.store.renew(id).await, Ok(None)) {
+                return Ok(());
+            }
+            if at.elapsed() >= FAIL_AFTER {
+                return Err(error);
+            }
+            self.writer.observer.notify(Event::MarkFailed(error));
+        }
+    }
+
+    async fn write_next_mark(&self) -> Result<(), Error> {
+        let Writer { store, repository, .. } = self.writer;
+        let (since, number) = (Rc::clone(&self.last.borrow().moment), self.last.borrow().number + 1);
+        let (mut moment, at) = (store.admin.create_moment(MOMENT_LEASE).await?, Instant::now());
+        // The time comes from any member, and their clocks differ.
+        moment.time_ms = moment.time_ms.max(since.time_ms + 1);
+        let (moment, failure) = (Rc::new(moment), StoreFailure::default());
+        let pages =
+            |partition| Box::pin(store.pages(&moment, Some(&since), partition).map_ok(move |page| (partition, page)));
+        let changes = iter((0..).take(moment.partitions.len())).flat_map_unordered(CONCURRENCY, pages);
+        let changes = changes.map_err(|error| failure.keep(error));
+        let written = repository.write_mark(&self.position(number), &describe(&moment), changes).await;
+        drop(since);
+        if let Err(error) = written {
+            self.release(moment).await;
+            return Err(failure.or(error));
+        }
+        let previous = self.last.replace(Archived { moment, number, at });
+        if self.due.get().is_some() {
+            self.report_progress();
+        }
+        self.release(previous.moment).await;
+        Ok(())
+    }
+
+    /// Writes a full backup now and in every period. Returns only if the first one fails, because the chain is then useless.
+    async fn write_backups(&self) -> Error {
+        loop {
+            let Archived { moment, number, .. } = self.last.borrow().clone();
+            let written = self.write_backup(&moment, number).await;
+            self.release(moment).await;
+            let delay = match written {
+                Ok(()) => self.options.full_every,
+                Err(error) if self.due.get().is_none() => return error,
+                Err(error) => {
+                    self.writer.observer.notify(Event::FullBackupFailed(error));
+                    self.options.full_every.min(BACKUP_RETRY_DELAY)
+                }
+            };
+            sleep(delay).await;
+            while self.last.borrow().number == number {
+                sleep(self.options.interval).await;
+            }
+        }
+    }
+
+    /// Writes a full backup, and deletes the points that are too old.
+    async fn write_backup(&self, moment: &Moment, number: u64) -> Result<(), Error> {
+        let repository = &self.writer.repository;
+        let prefix = format!("{}-", self.options.name);
+        let name = format!("{prefix}{}", time_name(moment.time_ms));
+        self.writer.remove_abandoned().await?;
+        let started = repository.begin(&name, describe(moment), Some(self.position(number))).await?;
+        self.backup.borrow_mut().get_or_insert_with(|| name.clone());
+        let backup = self.writer.write(&started, moment).await?;
+        self.backup.replace(Some(name.clone()));
+        self.report_progress();
+        self.writer.observer.notify(Event::Archived(&backup));
+        let keep_for_ms = u64::try_from(self.options.keep_for.as_millis()).unwrap_or(u64::MAX);
+        let keep_from_ms = moment.time_ms.saturating_sub(keep_for_ms);
+        if let Err(error) = repository.expire_chains(Some(&backup.moment.store), &prefix, keep_from_ms).await {
+            self.writer.observer.notify(Event::ExpiryFailed(error));
+        }
+        Ok(())
+    }
+
+    fn position(&self, number: u64) -> ChainPosition {
+        ChainPosition { chain: self.id.clone(), number }
+    }
+
+    fn report_progress(&self) {
+        self.due.set(Some(self.last.borrow().at + self.options.interval + BEHIND_AFTER));
+    }
+
+    /// Ends a moment, unless the marks or a backup still need it.
+    async fn release(&self, moment: Rc<Moment>) {
+        if let Some(moment) = Rc::into_inner(moment) {
+            // If this fails, the moment expires.
+            let _ = self.writer.store.admin.end_moment(moment.id).await;
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Copies data between a store and a repository of [`annulus_backup`]: backups, archives and restores.
+//!
+//! ```text
+//!  create    moment ─▶ begin ─▶ each partition: its leader uploads it, or else this process ─▶ finish
+//!  archive   the same, and every few seconds: moment ─▶ the changes since the previous one ─▶ mark
+//!  restore   resolve ─▶ begin ─▶ each step: read, check, send to the leaders ─▶ finish
+//! ```
+//!
+//! This process keeps no state of its own. After a kill, the same call continues.
+//!
+//! This crate prints nothing: it reports to an [`Observer`]. Its futures need a Tokio runtime and are not `Send`.
+//!
+//! # Why a separate crate
+//!
+//! Members use [`annulus_backup`] to upload their partitions, and must not depend on the client.
+
+pub mod archive;
+mod create;
+mod error;
+mod observer;
+pub mod restore;
+mod store;
+
+pub use create::{Created, Writer};
+pub use error::Error;
+pub use observer::{Event, Observer, Transfer};
+pub use store::Store;

@@ -1,0 +1,169 @@
+//! Restores a point into an empty store, or some of its keys into a running store.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use annulus_backup::{Point, Repository, Target, logical_bytes};
+use annulus_client::admin::Admin;
+use annulus_client::backup::{Restore, Stage};
+use annulus_client::record::Record;
+use annulus_client::{Client, PutOptions, partition_of};
+use futures_util::TryStreamExt;
+use futures_util::stream::iter;
+
+use crate::error::{Error, StoreFailure};
+use crate::observer::{Event, Observer};
+use crate::store::Store;
+
+/// Number of ordinary writes that each list of records sends at the same time.
+const CONCURRENT_PUTS: usize = 16;
+/// These bits of a restore's id are random, and the others identify the point. So the store rejects the delayed requests of a
+/// restore that was cancelled, also if the same point is restored again.
+const RUN_BITS: u64 = (1 << 24) - 1;
+
+/// The result of [`run`].
+#[derive(Debug)]
+pub struct Restored {
+    pub point: Point,
+    /// Size of the keys and values in the store.
+    pub bytes: u64,
+    /// The store had already finished this restore. Nothing was changed.
+    pub was_finished: bool,
+}
+
+/// The amount that [`copy_prefix`] has written.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Copied {
+    pub keys: u64,
+    pub bytes: u64,
+}
+
+/// Restores a point into an empty store, or resumes its restore.
+///
+/// With `skip_if_restored`, a finished restore that fits the target counts as this one, even if the repository has newer points.
+pub async fn run(
+    store: &Store,
+    repository: &Repository,
+    target: &Target,
+    skip_if_restored: bool,
+    observer: &dyn Observer,
+) -> Result<Restored, Error> {
+    let admin = &store.admin;
+    let before = admin.restore().await?;
+    let is_started = before.stage == Stage::Loading || before.stage == Stage::Finished && skip_if_restored;
+    let point = match started_point(repository, target, &before).await.filter(|_| is_started) {
+        Some(point) => point,
+        None => repository.resolve(target).await?,
+    };
+    let continues = is_restore_of(&before, &point)
+        && (before.stage == Stage::Loading || before.stage == Stage::Finished && before.bytes > 0);
+    let id = if continues { before.id } else { point.id & !RUN_BITS | rand::random::<u64>() & RUN_BITS };
+    let restore = admin.begin_restore(id, point.time_ms).await?;
+    if restore.stage == Stage::Finished {
+        return Ok(Restored { point, bytes: restore.bytes, was_finished: true });
+    }
+    observer.notify(Event::Restoring { point: &point, is_resumed: continues });
+    load(repository, &point, admin, &restore, observer).await?;
+    let bytes = admin.restore().await?.bytes;
+    admin.finish_restore(id, point.highest_version).await?;
+    Ok(Restored { point, bytes, was_finished: false })
+}
+
+/// Returns the point of the store's latest restore, if it fits the target. Newer points may have been archived since then.
+async fn started_point(repository: &Repository, target: &Target, restore: &Restore) -> Option<Point> {
+    let fits = match target {
+        Target::Latest => true,
+        Target::Time(time_ms) => restore.time_ms <= *time_ms && restore.stage == Stage::Finished,
+        Target::Name(_) => false,
+    };
+    if !fits || restore.stage == Stage::None {
+        return None;
+    }
+    repository.resolve(&Target::Time(restore.time_ms)).await.ok().filter(|point| is_restore_of(restore, point))
+}
+
+fn is_restore_of(restore: &Restore, point: &Point) -> bool {
+    restore.time_ms == point.time_ms && restore.id & !RUN_BITS == point.id & !RUN_BITS
+}
+
+/// Sends the remaining steps.
+async fn load(
+    repository: &Repository,
+    point: &Point,
+    admin: &Admin,
+    restore: &Restore,
+    observer: &dyn Observer,
+) -> Result<(), Error> {
+    let leaders: BTreeMap<&String, Admin> =
+        restore.leaders.iter().map(|leader| (leader, admin.preferring(leader))).collect();
+    let partitions = u32::try_from(restore.leaders.len()).ok().filter(|count| count.is_power_of_two());
+    let partitions = partitions.ok_or(Error::InvalidPartitions)?;
+    let (transfer, failure) = (observer.start_transfer(point.backup.bytes), StoreFailure::default());
+    transfer.skip(restore.bytes);
+    for step in restore.step..point.steps() {
+        let send = async |records: Vec<Record>| {
+            let Some(first) = records.first() else { return Ok(()) };
+            let leader = &restore.leaders[partition_of(first.key.bytes(), partitions).0 as usize];
+            leaders[leader].restore_keys(restore.id, step, &records).await.map_err(|error| failure.keep(error))?;
+            transfer.add(records.iter().map(logical_bytes).sum());
+            Ok(())
+        };
+        if let Err(error) = repository.read_step(point, step, send).await {
+            transfer.notify(Event::RestoreUnfinished);
+            return Err(failure.or(error));
+        }
+    }
+    Ok(())
+}
+
+/// Writes the keys with a prefix as ordinary puts. `into` replaces the prefix in each key.
+pub async fn copy_prefix(
+    client: &Client,
+    repository: &Repository,
+    point: &Point,
+    (prefix, into): (&[u8], &[u8]),
+    observer: &dyn Observer,
+) -> Result<Copied, Error> {
+    let (transfer, failure, written) =
+        (observer.start_transfer(0), StoreFailure::default(), Cell::new(Copied::default()));
+    let put = async |record: Record| {
+        let bytes = logical_bytes(&record);
+        let Some(content) = record.content else { return Ok(()) };
+        let key = [into, &record.key.bytes()[prefix.len()..]].concat();
+        let ttl = content.deadline_ms.map(Duration::from_millis);
+        let options = PutOptions {
+            ttl,
+            idempotency_key: Some(format!("{:032x}", rand::random::<u128>())),
+            ..PutOptions::default()
+        };
+        client.put_with(key, content.value, &options).await.map_err(|error| failure.keep(error))?;
+        written.update(|sum| Copied { keys: sum.keys + 1, bytes: sum.bytes + bytes });
+        transfer.add(bytes);
+        Ok(())
+    };
+    let send = async |records: Vec<Record>| {
+        iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_PUTS, &put).await
+    };
+    if let Err(error) = repository.read_prefix(point, prefix, send).await {
+        transfer.notify(Event::PrefixUnfinished { keys: written.get().keys });
+        return Err(failure.or(error));
+    }
+    Ok(written.get())
+}
+
+/// Removes the keys of an unfinished restore. Returns `false` if the store has none.
+pub async fn cancel(store: &Store, observer: &dyn Observer) -> Result<bool, Error> {
+    let admin = &store.admin;
+    let mut restore = admin.restore().await?;
+    if !matches!(restore.stage, Stage::Loading | Stage::Cancelling) {
+        return Ok(false);
+    }
+    let transfer = observer.start_transfer(restore.bytes);
+    while matches!(restore.stage, Stage::Loading | Stage::Cancelling) {
+        let bytes = restore.bytes;
+        restore = admin.cancel_restore().await?;
+        transfer.add(bytes.saturating_sub(restore.bytes));
+    }
+    Ok(true)
+}

@@ -1,0 +1,8 @@
+//! An object of a repository, as a bucket or a folder lists it.
+
+/// An entry of a listing.
+#[derive(Debug, Clone)]
+pub(crate) struct Object {
+    pub name: String,
+    pub bytes: u64,
+}

@@ -1,0 +1,60 @@
+//! The keys of a benchmark, and random pairs of them.
+
+use annulus_client::Ring;
+use rand::RngExt;
+
+/// Maximum number of keys to search for pairs.
+const MAX_SEARCHED_KEYS: u64 = 1 << 18;
+
+/// Returns the benchmark key with this number.
+pub(crate) fn key(number: u64) -> String {
+    format!("bench/{number:012}")
+}
+
+/// Key numbers grouped by partition. Only partitions with at least two keys are included.
+#[derive(Debug, Default)]
+pub(crate) struct KeysByPartition(Vec<Vec<u64>>);
+
+impl KeysByPartition {
+    /// Groups the first `keys` keys, up to [`MAX_SEARCHED_KEYS`].
+    pub(crate) fn find(ring: &Ring, keys: u64) -> Self {
+        let mut together = vec![Vec::new(); ring.partitions() as usize];
+        for number in 0..keys.min(MAX_SEARCHED_KEYS) {
+            together[ring.partition_of(key(number).as_bytes()).0 as usize].push(number);
+        }
+        together.retain(|numbers| numbers.len() > 1);
+        Self(together)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Picks two random keys of the same partition.
+    pub(crate) fn draw(&self) -> [u64; 2] {
+        let numbers = &self.0[rand::rng().random_range(0..self.0.len())];
+        two_of(numbers.len() as u64).map(|at| numbers[usize::try_from(at).expect("the index is below the length")])
+    }
+}
+
+/// Picks two distinct random numbers below `count`.
+pub(crate) fn two_of(count: u64) -> [u64; 2] {
+    let first = rand::rng().random_range(0..count);
+    let second = rand::rng().random_range(0..count - 1);
+    [first, second + u64::from(second >= first)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_of_returns_every_pair_of_distinct_numbers() {
+        let mut seen = std::collections::BTreeSet::new();
+        while seen.len() < 6 {
+            let [one, other] = two_of(3);
+            assert!(one != other && one < 3 && other < 3);
+            seen.insert((one, other));
+        }
+    }
+}

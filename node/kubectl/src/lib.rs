@@ -1,0 +1,71 @@
+//! `annulus kube` and `kubectl annulus`: inspect and manage stores on Kubernetes.
+//!
+//! ```text
+//!  status, plan   ◀── the StorageCluster's status, which the operator updates
+//!  status         ◀── the operator's Lease, the pods and the members, because that status can be old
+//!  drain, undrain ──▶ a drain annotation  ─┐
+//!  pause, resume  ──▶ a field of its spec ─┴─▶ the operator acts
+//!  sidecars       ◀── pods that have one or request one, and the sidecars' locks
+//!  recover        ──▶ a member, because the operator never decides to lose data
+//!  backup, restore ─▶ a new StorageBackup or StorageCluster
+//!  report         ◀── resources, logs and metrics
+//! ```
+//!
+//! # Invariants
+//!
+//! - No command changes a pod. Only the operator does.
+//! - No command reads a Secret.
+//! - A token is sent only to a pod that has presented a member certificate.
+
+#![warn(clippy::print_stderr)]
+
+mod access;
+mod archive;
+mod args;
+mod backup;
+mod checks;
+mod cluster;
+mod connect;
+mod credentials;
+mod drain;
+mod members;
+mod missing_sidecars;
+mod operator;
+mod pause;
+mod plan;
+mod port_error;
+mod ports;
+mod recover;
+mod redact;
+mod report;
+mod restore;
+mod security;
+mod sidecars;
+mod sources;
+mod status;
+mod transport;
+
+use annulus_command::exit::Failure;
+
+use args::KubeCommand;
+pub use args::{Kube, Plugin};
+use connect::Server;
+
+/// Runs a subcommand.
+pub async fn run(kube: Kube) -> Result<(), Failure> {
+    let server = Server::find(&kube.target).await?;
+    match kube.command {
+        KubeCommand::Status(status) => status::run(&server, &status).await,
+        KubeCommand::Plan(plan) => plan::run(&server, &plan).await,
+        KubeCommand::Drain(named) => drain::run(&server, &named, drain::Action::Drain).await,
+        KubeCommand::Undrain(named) => drain::run(&server, &named, drain::Action::Undrain).await,
+        KubeCommand::Pause(selection) => pause::run(&server, &selection, true).await,
+        KubeCommand::Resume(selection) => pause::run(&server, &selection, false).await,
+        KubeCommand::Sidecars(selection) => sidecars::run(&server, &selection).await,
+        KubeCommand::Recover(recover) => recover::run(&server, &recover).await,
+        KubeCommand::Backup(arguments) => backup::create(&server, &arguments).await,
+        KubeCommand::Backups(arguments) => backup::show(&server, &arguments).await,
+        KubeCommand::Restore(arguments) => restore::run(&server, &arguments).await,
+        KubeCommand::Report(report) => report::run(&server, &report).await,
+    }
+}

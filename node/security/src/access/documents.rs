@@ -1,0 +1,148 @@
+//! Reads StorageAccess documents as rules. Outside Kubernetes, only `spec.subjects` and `spec.allow` are required.
+
+use std::collections::BTreeMap;
+
+use annulus_access::Rule;
+use annulus_crds::StorageAccessSpec;
+use annulus_crds::storage_access::{Grant, Subject};
+use annulus_files::Mistake;
+use annulus_files::yaml::{Documents, Value};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::manifest::{kind, objects};
+
+const KIND: &str = "StorageAccess";
+
+/// Rules by their names: `NAME`, or `NAMESPACE/NAME` if the document has a namespace.
+pub type Rules = BTreeMap<String, Rule>;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Document {
+    api_version: Option<String>,
+    #[serde(rename = "kind")]
+    _kind: Option<IgnoredAny>,
+    #[serde(default)]
+    metadata: Metadata,
+    spec: Spec,
+    #[serde(rename = "status")]
+    _status: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+struct Metadata {
+    name: Option<String>,
+    namespace: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Spec {
+    #[serde(default)]
+    cluster: String,
+    subjects: Vec<Subject>,
+    allow: Vec<Grant>,
+}
+
+/// Parses a file that must contain at least one rule. A document without a kind is read as a StorageAccess.
+pub(super) fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>) -> Result<Rules, Mistake> {
+    let documents = Documents::parse(text)?;
+    let mut found = objects(&documents);
+    if let Some(misspelled) = found.iter().find(|object| has_unknown_kind(**object)) {
+        return Err(misspelled.mistake(format!("kind: annulus.dev has only {KIND} and StorageCluster")));
+    }
+    found.retain(|object| kind(*object).is_none_or(|kind| kind == KIND));
+    found.retain(|object| cluster.is_none_or(|cluster| is_for(*object, cluster)));
+    if found.is_empty() {
+        let selected = cluster.map(|cluster| format!(" for the cluster `{cluster}`")).unwrap_or_default();
+        return Err(Mistake::first(format!("the file has no object of kind {KIND}{selected}")));
+    }
+    if let Some(first) = found.iter().find_map(|object| cluster_of(*object))
+        && let Some(other) = found.iter().find(|object| !is_for(**object, first))
+    {
+        return Err(other
+            .mistake(format!("the file has rules for `{first}` and for another cluster; choose one with --cluster")));
+    }
+    rules(found, default_name)
+}
+
+/// Returns the rules in `documents` that apply to `cluster`.
+pub fn of_cluster(documents: &Documents<'_>, cluster: &str) -> Result<Rules, Mistake> {
+    let mut found = objects(documents);
+    found.retain(|object| kind(*object) == Some(KIND) && is_for(*object, cluster));
+    rules(found, Some(cluster))
+}
+
+fn has_unknown_kind(object: Value<'_>) -> bool {
+    let version = object.field("apiVersion").and_then(|version| version.as_str()).unwrap_or_default();
+    version.starts_with("annulus.dev/") && !matches!(kind(object), None | Some(KIND | "StorageCluster"))
+}
+
+/// `spec.cluster` without its namespace.
+fn cluster_of(object: Value<'_>) -> Option<&str> {
+    object.field("spec")?.field("cluster")?.as_str()?.split('.').next()
+}
+
+fn is_for(object: Value<'_>, cluster: &str) -> bool {
+    cluster_of(object).is_none_or(|named| named == cluster)
+}
+
+fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, Mistake> {
+    let mut rules = Rules::new();
+    for object in objects {
+        let Document { api_version, metadata, spec: Spec { cluster, subjects, allow }, .. } = object.read()?;
+        if let Some(other) = api_version.filter(|version| !version.starts_with("annulus.dev/")) {
+            return Err(object.mistake(format!("apiVersion: `{other}` is not annulus.dev/v1alpha1")));
+        }
+        let name = metadata.name.as_deref().or(default_name);
+        let name = name.ok_or_else(|| object.mistake("the rule has no name; add metadata.name, or use --name"))?;
+        let namespace = metadata.namespace.as_deref();
+        let name = namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"));
+        let wrong_grant = allow.iter().position(|grant| annulus_access::Grant::from(grant).validate().is_err());
+        let place = wrong_grant.and_then(|index| object.field("spec")?.field("allow")?.items()?.nth(index));
+        let rule = StorageAccessSpec { cluster, subjects, allow }.rule(namespace.unwrap_or("default"));
+        let rule = rule.map_err(|invalid| place.unwrap_or(object).mistake(invalid.to_string()))?;
+        if rules.insert(name.clone(), rule).is_some() {
+            return Err(object.mistake(format!("two rules have the name `{name}`; give each its own metadata.name")));
+        }
+    }
+    Ok(rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SPEC: &str = "spec:\n  cluster: demo\n  subjects: [{serviceAccount: orders}, {user: alice}]\n  allow:\n    \
+                        - {keys: orders/, can: [read, write]}\n";
+
+    #[test]
+    fn rules_are_named_after_their_metadata_or_the_file() {
+        let named =
+            format!("kind: StorageAccess\nmetadata: {{name: a, namespace: shop}}\n{}", SPEC.replace("demo", "demo.db"));
+        let text = format!("kind: Secret\n---\n{SPEC}---\n{named}---\n{}", SPEC.replace("demo", "other"));
+        let rules = read(&text, Some("file"), Some("demo")).unwrap();
+        let subjects: Vec<String> = rules.iter().map(|(name, rule)| format!("{name} {}", rule.subjects[0])).collect();
+        assert_eq!(subjects, ["file system:serviceaccount:default:orders", "shop/a system:serviceaccount:shop:orders"]);
+    }
+
+    #[test]
+    fn a_mistake_is_reported_with_its_line() {
+        for (text, line, expected) in [
+            (SPEC.replace("write", "wirte"), 5, "wirte"),
+            (SPEC.replace("keys", "key"), 5, "unknown field `key`"),
+            (SPEC.replace("write", "hold"), 5, "allow[0]"),
+            // A forgotten prefix must not mean all keys.
+            (SPEC.replace("orders/", ""), 5, "allow[0]"),
+            (format!("{SPEC}---\n{SPEC}"), 7, "two rules have the name `file`"),
+            (format!("{SPEC}---\n{}", SPEC.replace("demo", "other")), 7, "--cluster"),
+            (format!("{SPEC}---\napiVersion: annulus.dev/v1alpha1\nkind: StorageAcess"), 7, "has only StorageAccess"),
+            ("kind: Secret".to_owned(), 1, "no object of kind StorageAccess"),
+        ] {
+            let mistake = read(&text, Some("file"), None).unwrap_err();
+            assert!(mistake.line == line && mistake.reason.contains(expected), "{text}\n{mistake}");
+        }
+        assert!(read(SPEC, None, None).unwrap_err().reason.contains("--name"));
+    }
+}

@@ -1,0 +1,123 @@
+//! `annulus access`: the access rules of a store outside Kubernetes.
+
+pub mod documents;
+pub mod tokens;
+
+use std::io::{self, Write};
+
+use annulus_access::{Can, Clients, Grant, MAX_POLICY_BYTES, Policy, Rights, Rule};
+use annulus_command::exit::Failure;
+use annulus_command::output::{self, Format};
+use annulus_command::{eprintln, input};
+use annulus_files::load;
+use serde_json::json;
+
+use crate::args::{Access, Apply, Check, DeleteRules, Show};
+use crate::policy::{Editor, rules_of};
+
+/// Documents are longer than their rules in a policy.
+const MAX_FILE_BYTES: u64 = 4 * MAX_POLICY_BYTES as u64;
+
+/// Runs a subcommand of `access`.
+pub async fn run(command: Access) -> Result<(), Failure> {
+    match command {
+        Access::Apply(arguments) => apply(&arguments).await,
+        Access::List(arguments) => list(&arguments).await,
+        Access::Delete(arguments) => delete(&arguments).await,
+        Access::Check(arguments) => check(&arguments).await,
+        Access::Token(command) => tokens::run(command).await,
+    }
+}
+
+async fn apply(Apply { file, name, cluster, connect }: &Apply) -> Result<(), Failure> {
+    let name = name.as_deref().or_else(|| file.file_stem().filter(|_| file.is_file())?.to_str());
+    let read = |text: String| {
+        documents::read(&text, name, cluster.as_deref()).map_err(|mistake| annulus_files::Error::mistake(file, mistake))
+    };
+    let rules = load(file, MAX_FILE_BYTES).and_then(read).map_err(|error| Failure::Usage(error.to_string()))?;
+    let editor = Editor::connect(connect).await?;
+    let before = editor.read().await?.policy.rules;
+    warn_if_open(&editor.change(|policy| policy.rules.extend(rules.clone())).await?);
+    for (name, rule) in &rules {
+        let prefixes = rule.allow.iter().flat_map(|grant| grant.keys.iter().chain(&grant.locks));
+        for prefix in prefixes.filter(|prefix| prefix.ends_with('*')) {
+            eprintln!(
+                "annulus: `*` in {prefix:?} is not a wildcard; without it, the prefix matches all names that start with it"
+            );
+        }
+        let outcome = before.get(name).map_or("created", |old| if old == rule { "unchanged" } else { "replaced" });
+        writeln!(io::stdout(), "{name} {outcome}")?;
+    }
+    Ok(())
+}
+
+async fn list(arguments: &Show) -> Result<(), Failure> {
+    let policy = Editor::connect(&arguments.connect).await?.read().await?.policy;
+    warn_if_open(&policy);
+    let row = |(name, rule): (&String, &Rule)| {
+        let subjects: Vec<String> = rule.subjects.iter().map(ToString::to_string).collect();
+        vec![name.clone(), subjects.join(", "), rule.allow.iter().map(grant_text).collect::<Vec<_>>().join("; ")]
+    };
+    let text = match arguments.output {
+        Format::Json => json!(policy.rules).to_string(),
+        Format::Text => {
+            output::table(&["rule", "subjects", "allow"], &[], &policy.rules.iter().map(row).collect::<Vec<_>>())
+                .join("\n")
+        }
+    };
+    Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+fn grant_text(grant: &Grant) -> String {
+    let rights = grant.can.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    match (&grant.keys, &grant.locks) {
+        (Some(prefix), _) => format!("{rights} keys {prefix:?}"),
+        (_, Some(prefix)) => format!("{rights} locks {prefix:?}"),
+        (None, None) => rights,
+    }
+}
+
+async fn delete(DeleteRules { names, connect }: &DeleteRules) -> Result<(), Failure> {
+    let editor = Editor::connect(connect).await?;
+    let rules = editor.read().await?.policy.rules;
+    if let Some(missing) = names.iter().find(|name| !rules.contains_key(*name)) {
+        return Err(Failure::Refused(format!(
+            "there is no rule `{missing}`; `annulus access list` lists them. Nothing was changed."
+        )));
+    }
+    editor.change(|policy| policy.rules.retain(|name, _| !names.contains(name))).await?;
+    Ok(names.iter().try_for_each(|name| writeln!(io::stdout(), "{name} deleted"))?)
+}
+
+async fn check(Check { subject, right, name, show }: &Check) -> Result<(), Failure> {
+    let name = match (right, name) {
+        (Can::Admin | Can::Metrics, None) => Vec::new(),
+        (Can::Admin | Can::Metrics, Some(_)) => return Err(Failure::Usage(format!("`{right}` takes no key or lock"))),
+        (_, Some(name)) => input::name(name),
+        (_, None) => return Err(Failure::Usage(format!("`{right}` must be followed by a key or a lock"))),
+    };
+    let policy = Editor::connect(&show.connect).await?.read().await?.policy;
+    warn_if_open(&policy);
+    let allowing = rules_of(&policy, subject).filter(|(_, rule)| Rights::of(&rule.allow).allows(*right, &name));
+    let allowing: Vec<&str> = allowing.map(|(name, _)| name.as_str()).collect();
+    let is_enforced = policy.clients == Clients::Authenticated;
+    let text = match show.output {
+        Format::Json => {
+            json!({"allowed": !allowing.is_empty(), "rules": allowing, "enforced": is_enforced}).to_string()
+        }
+        Format::Text if !allowing.is_empty() => format!("allowed by {}", allowing.join(", ")),
+        Format::Text if rules_of(&policy, subject).next().is_none() => format!("denied: no rule names `{subject}`"),
+        Format::Text => format!("denied: no rule of `{subject}` allows it"),
+    };
+    // A closed output counts as success, so the denial comes first.
+    let written = writeln!(io::stdout(), "{text}");
+    if allowing.is_empty() { Err(Failure::Code(1)) } else { Ok(written?) }
+}
+
+fn warn_if_open(policy: &Policy) {
+    if policy.clients == Clients::Open {
+        eprintln!(
+            "annulus: the store is open, so rules on keys and locks are not enforced; see `annulus security set --help`"
+        );
+    }
+}

@@ -1,0 +1,135 @@
+//! Changes the security policy of a store, and waits until its members have applied the change.
+//!
+//! ```text
+//!  read ─▶ edit ─▶ validate ─▶ put ─▶ wait for the reachable members
+//!   ▲                           │ another change came first, members are not ready, or the response was lost
+//!   └───────────────────────────┘
+//! ```
+
+use std::time::Duration;
+
+use annulus_access::{Policy, Rule, VersionedPolicy};
+use annulus_client::admin::Admin;
+use annulus_client::{Client, Error};
+use annulus_command::connect::Connect;
+use annulus_command::exit::Failure;
+use annulus_command::{eprintln, troubleshooting};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_millis(50);
+/// A wait is reported after this time.
+const NOTICE_AFTER: Duration = Duration::from_secs(2);
+
+/// Reads and changes the policy of one store.
+#[derive(Debug)]
+pub struct Editor {
+    pub(crate) client: Client,
+    admin: Admin,
+    /// Names and admin addresses.
+    members: Vec<(String, String)>,
+    /// Timeout of one change, and of the wait after it.
+    timeout: Duration,
+}
+
+impl Editor {
+    pub(crate) async fn connect(connect: &Connect) -> Result<Self, Failure> {
+        let client = connect.client()?;
+        let ring = client.ring().await?;
+        let members =
+            ring.members.iter().filter_map(|member| Some((member.name.clone(), member.admin_address.clone()?)));
+        Ok(Self { admin: client.admin().await?, client, members: members.collect(), timeout: connect.timeout })
+    }
+
+    /// For the members with these names and admin addresses.
+    pub fn at(client: Client, members: Vec<(String, String)>, timeout: Duration) -> Result<Self, Failure> {
+        let admin = client.admin_at(members.iter().map(|(_, address)| address.as_str()))?;
+        Ok(Self { client, admin, members, timeout })
+    }
+
+    pub(crate) async fn read(&self) -> Result<VersionedPolicy, Failure> {
+        self.admin.policy().await.map_err(|error| match error {
+            Error::Refused(problem) if problem.status == 404 => Failure::Refused(
+                "the release of the members has no security policy; start them with a newer one. Nothing was changed."
+                    .to_owned(),
+            ),
+            error => error.into(),
+        })
+    }
+
+    /// Applies `edit`, and returns the new policy. `edit` can run several times, also on its own result.
+    pub async fn change(&self, edit: impl Fn(&mut Policy)) -> Result<Policy, Failure> {
+        let mut doubt = None;
+        let stored = self.store(edit, &mut doubt).await.map_err(|failure| match doubt {
+            Some(reason) => Failure::OutcomeUnknown(format!(
+                "outcome unknown: {reason}\n  The policy may have been changed. It is safe to repeat the command."
+            ))
+            .see(troubleshooting::OUTCOME_UNKNOWN),
+            None => failure,
+        })?;
+        let waits =
+            self.members.iter().map(async |(name, address)| (name, self.applies(address, stored.version).await));
+        for (name, _) in join_all(waits).await.into_iter().filter(|(_, has_applied)| !has_applied) {
+            eprintln!(
+                "annulus: {name} has not confirmed the change. It uses its last policy until it reaches the other members."
+            );
+        }
+        if self.admin.policy().await.is_err_and(|error| error.is_denied()) {
+            eprintln!(
+                "annulus: these credentials no longer have the right `admin`; admin.crt of `annulus certs` always has it"
+            );
+        }
+        Ok(stored.policy)
+    }
+
+    /// Sets `doubt` if an attempt may have changed the policy.
+    async fn store(&self, edit: impl Fn(&mut Policy), doubt: &mut Option<String>) -> Result<VersionedPolicy, Failure> {
+        let (began, mut reported) = (Instant::now(), String::new());
+        loop {
+            let mut next = self.read().await?;
+            edit(&mut next.policy);
+            next.policy.validate().map_err(|invalid| Failure::Refused(format!("{invalid}. Nothing was changed.")))?;
+            let reason = match self.admin.put_policy(&next).await {
+                Ok(version) => return Ok(VersionedPolicy { version, ..next }),
+                Err(Error::Conflict(problem)) if is_temporary(problem.kind()) => problem.detail,
+                Err(Error::OutcomeUnknown { reason }) => doubt.insert(reason).clone(),
+                Err(error) => return Err(error.into()),
+            };
+            if began.elapsed() >= self.timeout {
+                return Err(Failure::Unavailable(format!(
+                    "{reason}\n  Repeat the command to continue; increase --timeout to wait longer."
+                ))
+                .see(troubleshooting::FIRST_STEPS));
+            }
+            if began.elapsed() >= NOTICE_AFTER && reason != reported {
+                eprintln!("annulus: waiting: {reason}");
+                reported = reason;
+            }
+            // Random, so that concurrent commands do not conflict again.
+            sleep(POLL.mul_f64(rand::random_range(1.0..4.0))).await;
+        }
+    }
+
+    /// Waits until a member uses this version or a newer one.
+    async fn applies(&self, address: &str, version: u64) -> bool {
+        let until = Instant::now() + self.timeout;
+        loop {
+            match self.client.nodes().status(address).await.map(|status| status.security()) {
+                Ok(Some(security)) if security.policy_version >= version => return true,
+                Ok(Some(_)) if Instant::now() < until => sleep(POLL).await,
+                Ok(_) => return false,
+                // The change has removed this client's own access.
+                Err(error) => return error.is_denied(),
+            }
+        }
+    }
+}
+
+/// Returns the rules that name a subject.
+pub(crate) fn rules_of<'a>(policy: &'a Policy, subject: &str) -> impl Iterator<Item = (&'a String, &'a Rule)> {
+    policy.rules.iter().filter(move |(_, rule)| rule.subjects.iter().any(|named| named.to_string() == subject))
+}
+
+fn is_temporary(conflict: &str) -> bool {
+    matches!(conflict, "policy-changed" | "update-unfinished" | "tls-step-waits")
+}
