@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use annulus_api::problem::Kind;
 use annulus_backup::PartitionState;
 use annulus_client::admin::Admin;
 use annulus_client::backup::{Moment, RecordsRequest};
@@ -62,7 +63,7 @@ impl Store {
     /// Renews the lease of a moment. Returns `None` if the moment has ended.
     pub(crate) async fn renew(&self, id: annulus_client::MomentId) -> Result<Option<Moment>, Error> {
         match self.admin.keep_moment(id, MOMENT_LEASE).await {
-            Err(Error::Refused(problem)) if problem.kind() == "moment-ended" => Ok(None),
+            Err(Error::Refused(problem)) if problem.kind() == Kind::MomentEnded.slug() => Ok(None),
             result => result.map(Some),
         }
     }

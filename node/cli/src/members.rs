@@ -6,15 +6,16 @@
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::time::Duration;
 
+use annulus_api::problem::Kind;
 use annulus_client::admin::{Admin, Changed, Members, Plan, PlannedMember};
 use annulus_client::node::{MemberSpec, Status};
 use annulus_client::{Client, ClusterId, Error, MemberId, MemberState, state_text};
 use annulus_command::exit::Failure;
-use annulus_command::membership::{self, IN_PROGRESS};
 use annulus_command::output::{self, Format};
 use annulus_command::plan::{name_of, replicas_text};
+use annulus_command::problem::kind_of;
 use annulus_command::progress::PlanWatcher;
-use annulus_command::{eprintln, troubleshooting};
+use annulus_command::{eprintln, membership, troubleshooting};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -214,8 +215,8 @@ async fn update_members(
             Ok(changed) => break (plan, changed),
             Err(error) => error,
         };
-        let again =
-            matches!(&error, Error::OutcomeUnknown { .. }) || is_conflict(&error, &["map-changed", IN_PROGRESS]);
+        let again = matches!(&error, Error::OutcomeUnknown { .. })
+            || is_conflict(&error, &[Kind::MapChanged, Kind::ChangeInProgress]);
         if !again || Instant::now() >= deadline {
             return Err(membership::failure(error));
         }
@@ -241,8 +242,8 @@ fn describe(changed: &Changed, plan: &Plan) -> String {
 }
 
 /// Returns whether the error is a conflict of one of these kinds.
-fn is_conflict(error: &Error, kinds: &[&str]) -> bool {
-    matches!(error, Error::Conflict(problem) if kinds.contains(&problem.kind()))
+fn is_conflict(error: &Error, kinds: &[Kind]) -> bool {
+    matches!(error, Error::Conflict(problem) if kind_of(problem).is_some_and(|kind| kinds.contains(&kind)))
 }
 
 /// A change that is applied to one member at a time.
@@ -284,7 +285,9 @@ async fn retry_while_busy(change: &Change, make: impl AsyncFn() -> Result<u64, E
     let deadline = Instant::now() + change.connect.timeout;
     loop {
         match make().await {
-            Err(error) if is_conflict(&error, &[IN_PROGRESS]) && Instant::now() < deadline => sleep(RETRY_DELAY).await,
+            Err(error) if is_conflict(&error, &[Kind::ChangeInProgress]) && Instant::now() < deadline => {
+                sleep(RETRY_DELAY).await
+            }
             changed => return changed,
         }
     }

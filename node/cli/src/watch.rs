@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
+use annulus_api::problem::Kind as ProblemKind;
 use annulus_client::lock::mode_text;
 use annulus_client::watch::{Event, Holder, Kind, Request};
 use annulus_client::{Entry, Error};
@@ -90,8 +91,12 @@ fn request(arguments: &Watch) -> Result<Request, Failure> {
 
 fn start_failure(error: Error) -> Failure {
     match error {
-        Error::Refused(problem) if problem.kind() == "invalid-header" => Failure::Usage(INVALID_ID.to_owned()),
-        Error::Refused(problem) if problem.kind() == "invalid-parameter" => Failure::Usage(problem.detail),
+        Error::Refused(problem) if problem.kind() == ProblemKind::InvalidHeader.slug() => {
+            Failure::Usage(INVALID_ID.to_owned())
+        }
+        Error::Refused(problem) if problem.kind() == ProblemKind::InvalidParameter.slug() => {
+            Failure::Usage(problem.detail)
+        }
         error => error.into(),
     }
 }

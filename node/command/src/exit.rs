@@ -16,9 +16,11 @@ use std::fmt::Display;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
+use annulus_api::problem::Kind;
 use annulus_client::{Error, Problem};
 use clap::Args;
 
+use crate::problem::kind_of;
 use crate::troubleshooting;
 
 /// Replacements for exit code 1, so that a script can distinguish the causes.
@@ -178,17 +180,17 @@ impl From<Error> for Failure {
 }
 
 fn access_remedy(problem: &Problem) -> &'static str {
-    match problem.kind() {
-        "unauthenticated" => {
+    match kind_of(problem) {
+        Some(Kind::Unauthenticated) => {
             "Pass a valid token with --token-file or ANNULUS_TOKEN_FILE, or a certificate with --cert and --cert-key."
         }
-        "forbidden" if problem.detail.contains("`system:operator`") => {
+        Some(Kind::Forbidden) if problem.detail.contains("`system:operator`") => {
             "The admin certificate has no rights on keys and locks. Use the token or the certificate of a user."
         }
-        "forbidden" => {
+        Some(Kind::Forbidden) => {
             "An administrator can list the rules with `annulus access list`, and add one with `annulus access apply`."
         }
-        "tls-disabled" => "Use neither https:// nor --ca, --token-file, --cert or their variables.",
+        Some(Kind::TlsDisabled) => "Use neither https:// nor --ca, --token-file, --cert or their variables.",
         _ => "Use an https:// endpoint, and pass the store's CA with --ca or ANNULUS_CA.",
     }
 }

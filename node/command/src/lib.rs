@@ -24,6 +24,7 @@ pub mod live;
 pub mod membership;
 pub mod output;
 pub mod plan;
+pub mod problem;
 pub mod progress;
 pub mod recovery;
 pub mod ring;

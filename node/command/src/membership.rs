@@ -1,12 +1,11 @@
 //! Errors of membership changes, with their details and remedies.
 
+use annulus_api::problem::Kind;
 use annulus_client::{Error, Problem};
 use serde_json::Value;
 
 use crate::exit::Failure;
-
-/// Problem type while an earlier change is being committed.
-pub const IN_PROGRESS: &str = "change-in-progress";
+use crate::problem::kind_of;
 
 /// Converts the error of a membership change to a failure with details and a remedy.
 pub fn failure(error: Error) -> Failure {
@@ -33,16 +32,16 @@ fn explained(problem: &Problem) -> String {
         text.push_str(&format!("\n  Partitions: {}{more}", listed.join(", ")));
     }
     let highest = problem.other.get("highest").map(ToString::to_string).unwrap_or_default();
-    let hint = match problem.kind() {
-        "stale-fence" => format!(
+    let hint = match kind_of(problem) {
+        Some(Kind::StaleFence) => format!(
             "Another operator has taken over with fence {highest}; --operator-fence must be at least that number."
         ),
-        "member-holds-replicas" => "Without --now its replicas move away first, and then it is removed.".to_owned(),
-        "format-level" => "`annulus history` shows when the level rises.".to_owned(),
-        "quorum-at-risk" => "Start the members that `annulus status` lists as not alive. If their data is lost, run `annulus members recover`.".to_owned(),
-        IN_PROGRESS => "Try again in a moment.".to_owned(),
-        "map-changed" => "Another client is changing the members; try again.".to_owned(),
-        "unknown-member" => "`annulus members` lists them.".to_owned(),
+        Some(Kind::MemberHoldsReplicas) => "Without --now its replicas move away first, and then it is removed.".to_owned(),
+        Some(Kind::FormatLevel) => "`annulus history` shows when the level rises.".to_owned(),
+        Some(Kind::QuorumAtRisk) => "Start the members that `annulus status` lists as not alive. If their data is lost, run `annulus members recover`.".to_owned(),
+        Some(Kind::ChangeInProgress) => "Try again in a moment.".to_owned(),
+        Some(Kind::MapChanged) => "Another client is changing the members; try again.".to_owned(),
+        Some(Kind::UnknownMember) => "`annulus members` lists them.".to_owned(),
         _ => return text + "\n  Nothing was changed.",
     };
     text + "\n  Nothing was changed. " + &hint

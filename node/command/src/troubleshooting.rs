@@ -1,5 +1,6 @@
 //! Links from help texts to the documentation, and from messages to the entries of docs/troubleshooting.md.
 
+use annulus_api::problem::TYPE_PREFIX;
 use annulus_client::Error;
 
 /// Links at the end of the top-level help.
@@ -35,7 +36,7 @@ pub(crate) fn entry(error: &Error) -> Option<&str> {
         | Error::LockNotHeld(problem)
         | Error::StaleToken(problem) => {
             // A proxy can send an error without a type, or with a type of its own.
-            return problem.r#type.strip_prefix("https://annulus.dev/problems/");
+            return problem.r#type.strip_prefix(TYPE_PREFIX);
         }
         Error::Unavailable { .. } if error.is_disk_full() => "disk-full",
         Error::Unavailable { overloaded: true, .. } => "overloaded",

@@ -16,11 +16,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use annulus_api::problem::Kind;
 use annulus_client::admin::{Admin, Members};
 use annulus_client::node::Nodes;
 use annulus_client::{Client, Error};
 use annulus_command::exit::Failure;
 use annulus_command::membership;
+use annulus_command::problem::kind_of;
 use annulus_command::progress::PlanWatcher;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -220,9 +222,11 @@ impl<'a> Reconciler<'a> {
         let Err(error) = changed else { return Ok(true) };
         let is_transient = match &error {
             Error::Unavailable { .. } | Error::OutcomeUnknown { .. } => true,
-            Error::Conflict(problem) => match problem.kind() {
-                "map-changed" | "change-in-progress" => true,
-                "member-mismatch" | "quorum-at-risk" | "format-level" => self.woken.elapsed() < JOIN_TIMEOUT,
+            Error::Conflict(problem) => match kind_of(problem) {
+                Some(Kind::MapChanged | Kind::ChangeInProgress) => true,
+                Some(Kind::MemberMismatch | Kind::QuorumAtRisk | Kind::FormatLevel) => {
+                    self.woken.elapsed() < JOIN_TIMEOUT
+                }
                 _ => false,
             },
             _ => false,

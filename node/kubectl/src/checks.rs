@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use annulus_api::route::Route;
 use annulus_client::Ring;
 use annulus_crds::labels;
 use futures_util::stream::{self, StreamExt};
@@ -167,7 +168,7 @@ async fn poll_status(store: &Members<'_>, name: &str) -> Result<AdminStatus, Str
 }
 
 async fn fetch_status(store: &Members<'_>, name: &str) -> Result<AdminStatus, String> {
-    let response = store.send(Request::get(name, ADMIN_PORT, "admin/v1/status"), SHORT_TIMEOUT).await;
+    let response = store.send(Request::get(name, ADMIN_PORT, Route::AdminStatus.path()), SHORT_TIMEOUT).await;
     response.and_then(|response| response.json()).map_err(|error| error.to_string())
 }
 
@@ -222,7 +223,7 @@ fn unready_reason(pod: &Pod) -> Option<String> {
 /// Fetches the number of leaderless partitions from a ready member.
 async fn partitions_without_leader(store: &Members<'_>, members: &BTreeMap<String, MemberCheck>) -> Option<usize> {
     let (name, _) = members.iter().find(|(_, member)| member.ready)?;
-    let response = store.send(Request::get(name, CLIENT_PORT, "v1/ring"), SHORT_TIMEOUT).await.ok()?;
+    let response = store.send(Request::get(name, CLIENT_PORT, Route::Ring.path()), SHORT_TIMEOUT).await.ok()?;
     response.json::<Ring>().ok().map(|ring| ring.leaderless())
 }
 

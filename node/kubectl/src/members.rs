@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use annulus_api::problem::Kind;
+use annulus_api::route::Route;
 use annulus_client::admin::Plan;
 use annulus_crds::security::{Clients, TlsClients, TlsMembers};
 use http::StatusCode;
@@ -75,15 +77,16 @@ impl<'a> Members<'a> {
 
     /// The store's own plan.
     pub(crate) async fn plan(&self) -> Result<Plan, Error> {
-        self.get_from_any(ADMIN_PORT, "admin/v1/plan").await
+        self.get_from_any(ADMIN_PORT, Route::AdminPlan.path()).await
     }
 
     /// Number of locks that each owner holds.
     pub(crate) async fn locks_by_owner(&self) -> Result<BTreeMap<String, usize>, Error> {
         let (mut counts, mut cursor) = (BTreeMap::new(), String::new());
         for _ in 0..MAX_LOCK_PAGES {
-            let page: LockPage =
-                self.get_from_any(CLIENT_PORT, &format!("v1/locks?limit={LOCKS_PER_PAGE}{cursor}")).await?;
+            let page: LockPage = self
+                .get_from_any(CLIENT_PORT, &format!("{}?limit={LOCKS_PER_PAGE}{cursor}", Route::Locks.path()))
+                .await?;
             for owner in page.items.into_iter().flat_map(|lock| lock.holders).filter_map(|holder| holder.owner) {
                 *counts.entry(owner).or_default() += 1;
             }
@@ -126,5 +129,7 @@ impl<'a> Members<'a> {
 /// Whether a member has rejected a request for its lack of TLS or a token. Such a request has changed nothing.
 fn asks_for_credentials(response: &Response) -> bool {
     matches!(response.status, StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED)
-        && response.problem().is_some_and(|kind| kind.ends_with("tls-required") || kind.ends_with("unauthenticated"))
+        && response.problem().is_some_and(|kind| {
+            kind.ends_with(Kind::TlsRequired.slug()) || kind.ends_with(Kind::Unauthenticated.slug())
+        })
 }

@@ -31,7 +31,7 @@ pub(crate) struct Request<'a> {
     pub(crate) pod: &'a str,
     pub(crate) port: u16,
     pub(crate) method: Method,
-    /// Path and query, without the first slash.
+    /// Path and query.
     pub(crate) path: &'a str,
     pub(crate) body: Bytes,
 }
@@ -69,7 +69,7 @@ impl<'a> Request<'a> {
     async fn through_tunnel(&self, mut tunnel: Tunnel, credentials: Option<&Credentials>) -> Result<Response, Error> {
         let (stream, failure) =
             tunnel.0.take_stream(self.port).zip(tunnel.0.take_error(self.port)).expect("this port is forwarded");
-        let request = http::Request::builder().method(&self.method).uri(format!("/{}", self.path));
+        let request = http::Request::builder().method(&self.method).uri(self.path);
         let mut request = request.header(HOST, self.pod).body(Full::new(self.body.clone())).map_err(Error::failed)?;
         let exchanged = async {
             let Some(credentials) = credentials else { return exchange(stream, request).await };
@@ -92,7 +92,7 @@ impl<'a> Request<'a> {
 
     async fn through_proxy(&self, server: &Server) -> Result<Response, Error> {
         let Self { pod, port, method, path, body } = self;
-        let uri = format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy/{path}", server.namespace);
+        let uri = format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy{path}", server.namespace);
         let request =
             http::Request::builder().method(method).uri(uri).body(body.clone().into()).map_err(Error::failed)?;
         Response::read(server.client.send(request).await.map_err(Error::failed)?).await

@@ -1,5 +1,6 @@
 //! `kube recover`: asks a member to recover the store. It works without the operator.
 
+use annulus_api::route::Route;
 use annulus_client::node::Status;
 use annulus_client::recovery::Preview;
 use annulus_command::exit::Failure;
@@ -16,7 +17,7 @@ use crate::members::{ADMIN_PORT, Members, SHORT_TIMEOUT};
 use crate::port_error::Error;
 use crate::ports::Request;
 
-const PATH: &str = "admin/v1/recovery";
+const PATH: &str = Route::AdminRecovery.path();
 
 pub(crate) async fn run(server: &Server, arguments: &args::Recover) -> Result<(), Failure> {
     let cluster = server.cluster(arguments.selection.cluster.as_deref()).await?;
@@ -47,7 +48,7 @@ async fn coordinator(members: &Members<'_>, cluster: &Cluster) -> Result<String,
     let store = cluster.status.as_ref().and_then(|status| status.cluster_id.as_deref());
     let is_ours = |status: &Status| status.cluster.is_some_and(|id| store.is_none_or(|store| id.to_string() == store));
     let ask = async |pod: &str| {
-        members.send(Request::get(pod, ADMIN_PORT, "admin/v1/status"), SHORT_TIMEOUT).await?.json::<Status>()
+        members.send(Request::get(pod, ADMIN_PORT, Route::AdminStatus.path()), SHORT_TIMEOUT).await?.json::<Status>()
     };
     let responses = join_all(cluster.members().iter().map(|member| ask(&member.name))).await;
     let with_data = responses.iter().flatten().filter(|status| is_ours(status));

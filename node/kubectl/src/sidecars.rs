@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use annulus_api::route::Route;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, Format};
@@ -155,7 +156,7 @@ async fn fetch_locks(server: &Server, rows: &mut [Row]) {
     let running = rows.iter_mut().filter(|row| matches!(row.phase.as_str(), "Running" | "Terminating"));
     let mut requests = stream::iter(running)
         .map(async |row| {
-            let request = Request::get(&row.pod, row.port, "sidecar/locks");
+            let request = Request::get(&row.pod, row.port, Route::Kept.path());
             let response = timeout(REQUEST_TIMEOUT, request.send(server, None)).await;
             let response = response.unwrap_or_else(|_| Err(Error::Failed(timeout_message())));
             row.hides_locks = match &response {

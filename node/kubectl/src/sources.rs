@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
 
+use annulus_api::route::Route;
 use annulus_crds::labels;
 use futures_util::io::AsyncReadExt;
 use futures_util::stream::{self, StreamExt};
@@ -33,8 +34,11 @@ const LOG_BYTES: i64 = 32 * 1024 * 1024;
 /// Maximum number of members to read concurrently.
 const CONCURRENCY: usize = 8;
 /// File name and admin path of each member endpoint. The policy is omitted, because it contains token hashes.
-const ENDPOINTS: [(&str, &str); 3] =
-    [("metrics.txt", "metrics"), ("status.json", "admin/v1/status"), ("plan.json", "admin/v1/plan")];
+const ENDPOINTS: [(&str, &str); 3] = [
+    ("metrics.txt", Route::Metrics.path()),
+    ("status.json", Route::AdminStatus.path()),
+    ("plan.json", Route::AdminPlan.path()),
+];
 
 /// Writes all sources to the archive. Read errors are recorded in it, so only write errors are returned.
 pub(crate) async fn collect(

@@ -9,10 +9,12 @@
 use std::time::Duration;
 
 use annulus_access::{Policy, Rule, VersionedPolicy};
+use annulus_api::problem::Kind;
 use annulus_client::admin::Admin;
-use annulus_client::{Client, Error};
+use annulus_client::{Client, Error, Problem};
 use annulus_command::connect::Connect;
 use annulus_command::exit::Failure;
+use annulus_command::problem::kind_of;
 use annulus_command::{eprintln, troubleshooting};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -91,7 +93,7 @@ impl Editor {
             next.policy.validate().map_err(|invalid| Failure::Refused(format!("{invalid}. Nothing was changed.")))?;
             let reason = match self.admin.put_policy(&next).await {
                 Ok(version) => return Ok(VersionedPolicy { version, ..next }),
-                Err(Error::Conflict(problem)) if is_temporary(problem.kind()) => problem.detail,
+                Err(Error::Conflict(problem)) if is_temporary(&problem) => problem.detail,
                 Err(Error::OutcomeUnknown { reason }) => doubt.insert(reason).clone(),
                 Err(error) => return Err(error.into()),
             };
@@ -130,6 +132,6 @@ pub(crate) fn rules_of<'a>(policy: &'a Policy, subject: &str) -> impl Iterator<I
     policy.rules.iter().filter(move |(_, rule)| rule.subjects.iter().any(|named| named.to_string() == subject))
 }
 
-fn is_temporary(conflict: &str) -> bool {
-    matches!(conflict, "policy-changed" | "update-unfinished" | "tls-step-waits")
+fn is_temporary(conflict: &Problem) -> bool {
+    matches!(kind_of(conflict), Some(Kind::PolicyChanged | Kind::UpdateUnfinished | Kind::TlsStepWaits))
 }

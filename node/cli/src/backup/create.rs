@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use annulus_api::route::Route;
 use annulus_backup::{Backup, check_name, format_time};
 use annulus_backup_coordinator::archive::{self, Due, Options};
 use annulus_backup_coordinator::{Created, Writer};
@@ -19,6 +20,8 @@ use crate::args::CreateBackup;
 /// The start of the names of an archive's backups, without `--name`.
 const DEFAULT_NAME: &str = "continuous";
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
+const HEALTH: &str = Route::Health.path();
+const READY: &str = Route::Ready.path();
 
 /// Creates a backup.
 pub(super) async fn run(arguments: &CreateBackup) -> Result<Report, Failure> {
@@ -60,9 +63,9 @@ pub(super) async fn archive(arguments: &CreateBackup) -> Result<Report, Failure>
     let Some(address) = arguments.listen else { return archive.await };
     let probed = due.clone();
     let respond = move |path: &str| match path {
-        "/healthz" => text(StatusCode::OK, "ok"),
-        "/readyz" if probed.is_met() => text(StatusCode::OK, "ready"),
-        "/readyz" => text(StatusCode::SERVICE_UNAVAILABLE, "the archive has no recent point that can be restored"),
+        HEALTH => text(StatusCode::OK, "ok"),
+        READY if probed.is_met() => text(StatusCode::OK, "ready"),
+        READY => text(StatusCode::SERVICE_UNAVAILABLE, "the archive has no recent point that can be restored"),
         _ => text(StatusCode::NOT_FOUND, "this port has /healthz and /readyz"),
     };
     tokio::select! {

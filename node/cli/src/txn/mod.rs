@@ -6,11 +6,13 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
 
+use annulus_api::problem::Kind;
 use annulus_client::txn::{Done, Fate, Open, Operation, Outcome, Request, Verb};
 use annulus_client::{Client, Error, Problem, Version};
 use annulus_command::exit::Failure;
 use annulus_command::input::{self, KeyValue};
 use annulus_command::output::{self, Format, escape_line, insert_bytes, span};
+use annulus_command::problem::kind_of;
 use annulus_command::{eprintln, troubleshooting};
 use annulus_files::{Mistake, load};
 use bytes::Bytes;
@@ -119,7 +121,7 @@ fn read(client: &Client, file: &Path, json: &str) -> Result<Request, Failure> {
 /// Whether the store rejects a transaction because of how it is written, and not because of what the store contains.
 fn is_mistake(problem: &Problem) -> bool {
     let is_about_text = ["place", "places", "field"].iter().any(|field| problem.other.contains_key(*field));
-    is_about_text || ["invalid-json", "txn-too-large", "txn-key-twice"].contains(&problem.kind())
+    is_about_text || matches!(kind_of(problem), Some(Kind::InvalidJson | Kind::TxnTooLarge | Kind::TxnKeyTwice))
 }
 
 /// The failure for a mistake that the store has found, with its line if the transaction is in a file.
