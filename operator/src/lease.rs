@@ -257,10 +257,10 @@ pub use self::stale_fence_message as outspoken;
 
 #[cfg(test)]
 mod tests {
+    use annulus_fake_kubernetes::Cluster;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::simulated::Cluster;
 
     const NAME: &str = "annulus-operator";
 

@@ -37,8 +37,7 @@ pub mod reconcile;
 pub mod requests;
 pub mod resources;
 pub mod security;
-#[cfg(any(test, feature = "simulated"))]
-pub mod simulated;
+pub mod snapshot;
 pub mod status;
 pub mod stores;
 pub mod text;

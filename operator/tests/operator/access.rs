@@ -2,7 +2,7 @@
 
 use annulus_access::{Policy, Subject, Token};
 use annulus_crds::StorageAccess;
-use annulus_operator::simulated::{Cluster, Fault, Rule};
+use annulus_fake_kubernetes::{Cluster, Fault, Rule};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;

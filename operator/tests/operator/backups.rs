@@ -1,7 +1,7 @@
 //! Backups and schedules against the simulated API server.
 
 use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus};
-use annulus_operator::simulated::{Fault, Rule};
+use annulus_fake_kubernetes::{Fault, Rule};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::ResourceExt;

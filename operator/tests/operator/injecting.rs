@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_fake_kubernetes::{Cluster, WatchEnd};
 use annulus_operator::inject::Injection;
 use annulus_operator::inject::keeper::WebhookObjects;
 use annulus_operator::inject::request::{Missing, Rules};
 use annulus_operator::operate::{self, Settings};
-use annulus_operator::simulated::{Cluster, WatchEnd};
 use annulus_operator::stores::Stores;
 use futures_util::future::{self, Either};
 use k8s_openapi::ByteString;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_access::{MemberSecurity, MemberTlsStep, Policy, Tls, VersionedPolicy};
+use annulus_fake_kubernetes::Cluster;
 use annulus_operator::resources::pod::mounts_certificate;
-use annulus_operator::simulated::Cluster;
 use annulus_operator::stores::{Credentials, Error};
 use annulus_tls::Certificate;
 use annulus_tls::issue::Pair;

@@ -3,7 +3,7 @@
 use crate::nodes::NAMESPACE;
 use crate::scene::{NAME, Scene};
 use annulus_crds::{StorageCluster, annotations, labels};
-use annulus_operator::simulated::{Cluster, Fault, Rule, Verb};
+use annulus_fake_kubernetes::{Cluster, Fault, Rule, Verb};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;

@@ -5,7 +5,7 @@ use crate::nodes::NAMESPACE;
 use crate::scene::{NAME, Scene};
 use annulus_core::map::level::SUPPORTED;
 use annulus_crds::{StorageCluster, annotations, labels};
-use annulus_operator::simulated::{Fault, Rule};
+use annulus_fake_kubernetes::{Fault, Rule};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use annulus_crds::StorageBackup;
 use annulus_crds::storage_cluster::Adopt;
-use annulus_operator::simulated::{Fault, Rule};
+use annulus_fake_kubernetes::{Fault, Rule};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::{from_value, json};

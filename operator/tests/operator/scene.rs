@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use annulus_crds::security::SecurityStatus;
 use annulus_crds::{StorageCluster, StorageClusterStatus};
+use annulus_fake_kubernetes::{Cluster, Session};
 use annulus_operator::backups;
 use annulus_operator::caches::Caches;
 use annulus_operator::metrics::Metrics;
 use annulus_operator::observe::Defaults;
 use annulus_operator::reconcile::{Context, Error, Round, reconcile};
 use annulus_operator::security::{self, discovery};
-use annulus_operator::simulated::{Cluster, Session};
+use annulus_operator::snapshot;
 use annulus_operator::stores::Stores;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -181,7 +182,7 @@ impl Scene {
     }
 
     fn caches(&mut self) -> Caches {
-        let now = self.cluster.caches(NAMESPACE);
+        let now = snapshot::caches(NAMESPACE, &|plural, namespace| self.cluster.list_json(plural, namespace));
         self.past.push(now);
         let excess = self.past.len().saturating_sub(self.lag + 1);
         self.past.drain(..excess);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use annulus_crds::{StorageCluster, annotations};
-use annulus_operator::simulated::{Fault, Rule};
+use annulus_fake_kubernetes::{Fault, Rule};
 use annulus_simulator::rng::Rng;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;

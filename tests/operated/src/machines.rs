@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use annulus_operator::simulated::Cluster;
+use annulus_fake_kubernetes::Cluster;
 use annulus_simulator::admin::AdminCommand;
 use annulus_simulator::operated::Operated;
 use annulus_simulator::world::RunError;

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context as Polled, Poll, Waker};
 use std::time::Duration;
 
+use annulus_fake_kubernetes::{Cluster, Session};
 use annulus_operator::caches::Caches;
 use annulus_operator::observe::Defaults;
 use annulus_operator::reconcile::{Context, chain, reconcile};
-use annulus_operator::simulated::{Cluster, Session};
 use annulus_operator::stores::Stores;
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::{Recorder, Reporter};

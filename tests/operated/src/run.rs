@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_crds::StorageCluster;
+use annulus_fake_kubernetes::Cluster;
 use annulus_operator::caches::Caches;
-use annulus_operator::simulated::Cluster;
+use annulus_operator::snapshot;
 use annulus_simulator::admin::AdminResponse;
 use annulus_simulator::faults::Counters;
 use annulus_simulator::operated::Operated;
@@ -118,7 +119,7 @@ impl Run {
         let resource: StorageCluster = serde_json::from_value(resource).expect("a resource");
         cluster.create(&resource).expect("the resource does not exist yet");
         let store = Operated::new(seed, rng.fork(), partitions, SLOTS).expect("nothing runs yet");
-        let watches = Arc::new(Watches::new(cluster.caches(NAMESPACE)));
+        let watches = Arc::new(Watches::new(caches(&cluster)));
         let queue = Arc::new(RequestQueue::default());
         let operator = Process::start(&cluster, &queue, &watches, 1);
         Self {
@@ -321,7 +322,7 @@ impl Run {
         if now / 1_000_000 > self.seconds {
             self.seconds = now / 1_000_000;
             self.machines.second(&mut self.store)?;
-            self.past.push_back((self.cluster.version(), self.cluster.caches(NAMESPACE)));
+            self.past.push_back((self.cluster.version(), caches(&self.cluster)));
             self.waiting.retain(|_, waiting| !waiting.is_closed());
         }
         self.publish();
@@ -344,7 +345,7 @@ impl Run {
         let excess = self.past.len().saturating_sub(self.lag + 1);
         self.past.drain(..excess);
         let newest = (self.lag == 0 && self.cluster.version() != self.shown)
-            .then(|| (self.cluster.version(), self.cluster.caches(NAMESPACE)));
+            .then(|| (self.cluster.version(), caches(&self.cluster)));
         let Some((version, caches)) = newest.or_else(|| self.past.front().cloned()) else { return };
         // Watches never go back to an older version.
         if version > self.shown {
@@ -414,4 +415,9 @@ impl Run {
         let wanted = usize::try_from(resource.spec.replicas).expect("in range");
         if is_done { Ok(wanted) } else { Err(format!("the status is {status:?}")) }
     }
+}
+
+/// Returns the operator's caches with the current objects of `cluster`.
+fn caches(cluster: &Cluster) -> Caches {
+    snapshot::caches(NAMESPACE, &|plural, namespace| cluster.list_json(plural, namespace))
 }

@@ -2,13 +2,13 @@
 
 use annulus_crds::StorageCluster;
 use annulus_crds::inject::{CLUSTER_NAMESPACE, CREDENTIALS, INJECT, METRICS_TLS, METRICS_TLS_SECRET, SIDECAR};
+use annulus_fake_kubernetes::Cluster;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use serde_json::{Value, json};
 
 use super::super::lookups::Lookups;
 use super::super::patch::{Found, Outcome};
 use super::{NAMESPACE, outcome, patched, pod, read, rules};
-use crate::simulated::Cluster;
 
 fn annotated(store: &str) -> Value {
     pod(json!({INJECT: store}), json!({}))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use annulus_fake_kubernetes::Cluster;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
@@ -14,7 +15,6 @@ use tokio::time::advance;
 use super::super::certificates::{Der, read_pem};
 use super::super::keeper::{Error, Keeper, SERVING, SERVING_KEY, WebhookObjects};
 use super::super::server::Certificate;
-use crate::simulated::Cluster;
 
 const NAMESPACE: &str = "annulus-system";
 const NAME: &str = "hook";

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_crds::StorageCluster;
 use annulus_crds::inject::INJECT;
+use annulus_fake_kubernetes::{Cluster, Fault, Rule};
 use base64::Engine;
 use bytes::Bytes;
 use http::{Request, StatusCode};
@@ -26,7 +27,6 @@ use super::super::lookups::Lookups;
 use super::super::server::{Certificate, Webhook, serve};
 use super::{pod, rules};
 use crate::metrics::Metrics;
-use crate::simulated::{Cluster, Fault, Rule};
 
 const LIMIT: Duration = Duration::from_secs(30);
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use annulus_crds::labels::INSTANCE;
 use serde_json::{Value, json};
 
-use super::Server;
-use super::resources::{Key, Kind};
-use super::rules::{is_deleting, label};
-use super::verbs::{Part, Writer, text};
+use crate::fields::{claims_of, is_deleting, items, label, node_of, text};
+use crate::resources::{Key, Kind};
+use crate::server::Server;
+use crate::verbs::{Part, Writer};
 
 const SCHEDULER: Writer<'static> = Writer { manager: "kube-scheduler", part: Part::All };
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -23,7 +23,7 @@ struct Snapshot {
 
 impl Server {
     /// Assigns each unscheduled pod to a node, or marks it as unschedulable.
-    pub(super) fn schedule(&mut self) {
+    pub(crate) fn schedule(&mut self) {
         for (key, pod) in self.store.list(Kind::pods(), None) {
             if !node_of(&pod).is_empty() || is_deleting(&pod) {
                 continue;
@@ -176,19 +176,6 @@ fn unavailable(reasons: &BTreeMap<String, usize>, snapshot: &Snapshot) -> String
         words.join(", "),
         preemption.join(", ")
     )
-}
-
-pub(super) fn node_of(pod: &Value) -> &str {
-    pod["spec"]["nodeName"].as_str().unwrap_or_default()
-}
-
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-/// The claims that a pod uses.
-pub(super) fn claims_of(pod: &Value) -> Vec<&str> {
-    items(&pod["spec"]["volumes"]).filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).collect()
 }
 
 fn tolerates(pod: &Value, taint: &Value) -> bool {

@@ -1,15 +1,17 @@
 //! Typed, direct access to the cluster for tests. It bypasses faults and is not recorded as client writes.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::Cluster;
-use super::error::Error;
-use super::resources::{Key, Kind};
-use super::verbs::{Deletion, Part, Patch, Writer};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::resources::{Key, Kind};
+use crate::verbs::{Deletion, Part, Patch, Writer};
 
 /// Field manager of direct writes.
 const TEST: Writer<'static> = Writer { manager: "test", part: Part::Main };
@@ -44,6 +46,17 @@ fn key<K: Resource<DynamicType = ()>>(namespace: &str, name: &str) -> Key {
 }
 
 impl Cluster {
+    /// A cluster of nodes `node-1` and so on, in zones `a`, `b` and `c` in turn, with a default storage class `local` whose
+    /// volumes stay on their node and can grow.
+    pub fn with_nodes(seed: u64, nodes: usize) -> Self {
+        let cluster = Self::new(seed);
+        for node in 0..nodes {
+            cluster.add_node(&format!("node-{}", node + 1), ["a", "b", "c"][node % 3]);
+        }
+        cluster.add_storage_class("local", &ClassOptions { is_default: true, can_grow: true, by_zone: false });
+        cluster
+    }
+
     /// Creates an object. Drops the status if the resource has a status subresource.
     pub fn create<K>(&self, object: &K) -> Result<K, Error>
     where
@@ -71,6 +84,16 @@ impl Cluster {
     pub fn list<K: Resource<DynamicType = ()> + DeserializeOwned>(&self, namespace: Option<&str>) -> Vec<K> {
         let objects = self.lock().store.list(Kind::of::<K>(), namespace);
         objects.iter().map(|(_, object)| typed(object)).collect()
+    }
+
+    /// Like [`Cluster::list`], but returns JSON. `plural` is the name of the resource in paths, such as `pods`.
+    ///
+    /// # Panics
+    ///
+    /// If the server has no such resource.
+    pub fn list_json(&self, plural: &str, namespace: Option<&str>) -> Vec<Arc<Value>> {
+        let kind = Kind::named(plural).unwrap_or_else(|| panic!("the simulated server has no {plural}"));
+        self.lock().store.list(kind, namespace).into_iter().map(|(_, object)| object).collect()
     }
 
     /// Changes an object by a merge patch.

@@ -4,8 +4,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolumeClaim, Pod};
 use kube::api::{Api, DeleteParams};
 use serde_json::json;
 
-use super::super::{ClassOptions, Cluster};
 use super::{claim, from, map, pod};
+use crate::{ClassOptions, Cluster};
 
 fn member(cluster: &Cluster, name: &str) {
     cluster.create(&claim(name)).unwrap();

@@ -13,8 +13,8 @@ use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::runtime::finalizer::{Event as FinalizerEvent, finalizer};
 use serde_json::json;
 
-use super::super::Cluster;
 use super::{claim, from, map, pod, refusal, stored};
+use crate::Cluster;
 
 #[tokio::test]
 async fn created_object_gets_server_metadata() {

@@ -10,48 +10,14 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use serde_json::{Value, json};
 
-use super::error::Error;
-use super::request::{Call, Selection};
-use super::resources::Kind;
-use super::store::{Change, Event};
-use super::{Server, lock};
+use crate::error::Error;
+use crate::faults::WatchEnd;
+use crate::request::{Call, Selection};
+use crate::resources::Kind;
+use crate::server::{Server, lock};
+use crate::store::{Change, Event};
 
-/// Ways to interrupt a watch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchEnd {
-    /// The server closes the stream cleanly.
-    Closed,
-    /// The connection breaks.
-    Broken,
-    /// The stream ends in the middle of a line.
-    Torn,
-    /// The server sends a 410, and the watcher must list again.
-    Expired,
-}
-
-/// Delay of watch events.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum WatchDelay {
-    #[default]
-    None,
-    /// Each event waits for this number of later writes.
-    Writes(u64),
-    /// Events after this version are withheld.
-    HeldAt(u64),
-}
-
-impl WatchDelay {
-    /// Returns the newest version that watchers may see.
-    pub(super) fn visible(self, newest: u64) -> u64 {
-        match self {
-            Self::None => newest,
-            Self::Writes(writes) => newest.saturating_sub(writes),
-            Self::HeldAt(version) => version.min(newest),
-        }
-    }
-}
-
-pub(super) struct WatchBody {
+pub(crate) struct WatchBody {
     server: Arc<Mutex<Server>>,
     session: usize,
     kind: Kind,
@@ -69,7 +35,7 @@ pub(super) struct WatchBody {
 
 impl WatchBody {
     /// Starts a watch. The caller holds the server's lock.
-    pub(super) fn new(
+    pub(crate) fn new(
         shared: &Arc<Mutex<Server>>,
         server: &Server,
         session: usize,
@@ -222,7 +188,7 @@ impl Body for WatchBody {
 }
 
 /// Converts an object to `PartialObjectMetadata`.
-pub(super) fn metadata_of(object: &Value) -> Value {
+pub(crate) fn metadata_of(object: &Value) -> Value {
     if object["kind"] == "Status" {
         return object.clone();
     }

@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::resources::Kind;
+use crate::resources::Kind;
 
-pub(super) type Path = Vec<String>;
-pub(super) type Fields = BTreeSet<Path>;
+pub(crate) type Path = Vec<String>;
+pub(crate) type Fields = BTreeSet<Path>;
 
 /// The kind of write by which a manager acquired fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Apply,
     /// Any write other than an apply.
     Update,
@@ -24,16 +24,16 @@ pub(super) enum Operation {
 
 /// A manager and the fields that it owns.
 #[derive(Clone, Debug)]
-pub(super) struct Owner {
-    pub(super) manager: String,
-    pub(super) operation: Operation,
-    pub(super) subresource: Option<String>,
-    pub(super) fields: Fields,
-    pub(super) time: String,
+pub(crate) struct Owner {
+    pub(crate) manager: String,
+    pub(crate) operation: Operation,
+    pub(crate) subresource: Option<String>,
+    pub(crate) fields: Fields,
+    pub(crate) time: String,
 }
 
 impl Owner {
-    pub(super) fn is(&self, manager: &str, operation: Operation, subresource: Option<&str>) -> bool {
+    pub(crate) fn is(&self, manager: &str, operation: Operation, subresource: Option<&str>) -> bool {
         self.manager == manager && self.operation == operation && self.subresource.as_deref() == subresource
     }
 
@@ -62,7 +62,7 @@ impl Owner {
 }
 
 /// Returns the value of `metadata.managedFields`.
-pub(super) fn managed_fields(kind: Kind, owners: &[Owner]) -> Value {
+pub(crate) fn managed_fields(kind: Kind, owners: &[Owner]) -> Value {
     owners.iter().filter(|owner| !owner.fields.is_empty()).map(|owner| owner.entry(kind)).collect()
 }
 
@@ -159,7 +159,7 @@ fn is_server_managed(path: &[String]) -> bool {
 }
 
 /// All fields of an object that can be owned.
-pub(super) fn fields(kind: Kind, object: &Value) -> Fields {
+pub(crate) fn fields(kind: Kind, object: &Value) -> Fields {
     let mut fields = Fields::new();
     collect(kind, object, &mut Path::new(), &mut fields);
     fields
@@ -207,7 +207,7 @@ fn collect(kind: Kind, value: &Value, path: &mut Path, fields: &mut Fields) {
 }
 
 /// The value of a field.
-pub(super) fn value<'a>(kind: Kind, object: &'a Value, path: &[String]) -> Option<&'a Value> {
+pub(crate) fn value<'a>(kind: Kind, object: &'a Value, path: &[String]) -> Option<&'a Value> {
     let mut at = object;
     for (depth, part) in path.iter().enumerate() {
         at = match part.split_at(2) {
@@ -228,7 +228,7 @@ fn list_at(kind: Kind, path: &[String], depth: usize) -> List {
 }
 
 /// Removes a field, and any parents that become empty.
-pub(super) fn remove(kind: Kind, object: &mut Value, path: &[String], depth: usize) {
+pub(crate) fn remove(kind: Kind, object: &mut Value, path: &[String], depth: usize) {
     let Some(part) = path.get(depth) else { return };
     let last = depth + 1 == path.len();
     let is_empty =
@@ -259,7 +259,7 @@ pub(super) fn remove(kind: Kind, object: &mut Value, path: &[String], depth: usi
 }
 
 /// Merges `applied` into `live`. With `null_removes`, this is a strategic merge patch without `$` directives.
-pub(super) fn merge(kind: Kind, live: &mut Value, applied: &Value, null_removes: bool) {
+pub(crate) fn merge(kind: Kind, live: &mut Value, applied: &Value, null_removes: bool) {
     merge_at(kind, live, applied, "", false, null_removes);
 }
 
@@ -306,7 +306,7 @@ fn merge_at(kind: Kind, live: &mut Value, applied: &Value, field: &str, in_metad
 }
 
 /// Assigns the changed fields to `manager`, and removes deleted fields from all owners.
-pub(super) fn updated(
+pub(crate) fn updated(
     kind: Kind,
     owners: &mut Vec<Owner>,
     (manager, subresource): (&str, Option<&str>),
@@ -346,7 +346,7 @@ pub(super) fn updated(
 }
 
 /// Computes an apply. Returns the new object and its owners, or the conflict messages.
-pub(super) fn applied(
+pub(crate) fn applied(
     kind: Kind,
     live: &Value,
     owners: &[Owner],

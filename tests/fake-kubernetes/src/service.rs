@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -13,24 +13,26 @@ use http_body_util::{BodyExt, Either, Full};
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::error::Error;
-use super::faults::Fault;
-use super::request::{Call, PatchType, Verb};
-use super::resources::{Key, Kind};
-use super::verbs::{Deletion, Part, Patch, STATUS, Writer};
-use super::watch::{WatchBody, metadata_of};
-use super::{Server, Session, Write, lock};
+use crate::error::Error;
+use crate::faults::Fault;
+use crate::request::{Call, PatchType, Verb};
+use crate::resources::{Key, Kind};
+use crate::server::{Server, Write, lock};
+use crate::verbs::{Deletion, Part, Patch, STATUS, Writer};
+use crate::watch::{WatchBody, metadata_of};
 
 type ApiResponse = Response<Either<Full<Bytes>, WatchBody>>;
 
 /// HTTP service for the client of one session.
-pub(super) struct ApiService {
-    session: Session,
+#[derive(Clone)]
+pub(crate) struct ApiService {
+    server: Arc<Mutex<Server>>,
+    session: usize,
 }
 
 impl ApiService {
-    pub(super) fn new(session: Session) -> Self {
-        Self { session }
+    pub(crate) fn new(server: Arc<Mutex<Server>>, session: usize) -> Self {
+        Self { server, session }
     }
 }
 
@@ -44,11 +46,11 @@ impl tower::Service<Request<Body>> for ApiService {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let session = self.session.clone();
+        let service = self.clone();
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
-            session.respond(&parts, &body)
+            service.respond(&parts, &body)
         })
     }
 }
@@ -63,10 +65,10 @@ struct Success {
     object: Value,
 }
 
-impl Session {
+impl ApiService {
     fn respond(&self, parts: &Parts, body: &Bytes) -> io::Result<ApiResponse> {
         let mut server = lock(&self.server);
-        if server.sessions[self.number].is_cut {
+        if server.sessions[self.session].is_cut {
             return Err(closed());
         }
         if parts.uri.path() == "/version" {
@@ -95,7 +97,7 @@ impl Session {
             _ => {}
         }
         if call.verb == Verb::Watch {
-            return match WatchBody::new(&self.server, &server, self.number, &call) {
+            return match WatchBody::new(&self.server, &server, self.session, &call) {
                 Ok(body) => Ok(response(200, "application/json", Either::Right(body))),
                 Err(error) => Ok(refused(&error)),
             };
@@ -135,7 +137,7 @@ impl Session {
         let done = server.change(call, &body)?;
         let name = done.object["metadata"]["name"].as_str().unwrap_or(&call.name).to_owned();
         server.wrote(Write {
-            session: self.number,
+            session: self.session,
             verb: call.verb,
             resource: call.kind.full_name(),
             subresource: call.subresource.clone().unwrap_or_default(),

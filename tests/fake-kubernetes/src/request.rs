@@ -4,8 +4,8 @@ use http::{Method, request::Parts};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use super::error::Error;
-use super::resources::{Key, Kind};
+use crate::error::Error;
+use crate::resources::{Key, Kind};
 
 /// Request verbs, named as in RBAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -31,8 +31,8 @@ impl Verb {
 
 /// Namespace, field selector and label selector of a request.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Selection {
-    pub(super) namespace: Option<String>,
+pub(crate) struct Selection {
+    pub(crate) namespace: Option<String>,
     name: Option<String>,
     labels: Vec<Requirement>,
     /// Excluded pod phases.
@@ -106,7 +106,7 @@ fn split_requirements(text: &str) -> Vec<&str> {
 }
 
 impl Selection {
-    pub(super) fn parse(namespace: Option<String>, fields: &str, labels: &str) -> Result<Self, Error> {
+    pub(crate) fn parse(namespace: Option<String>, fields: &str, labels: &str) -> Result<Self, Error> {
         let mut selection = Self { namespace, ..Self::default() };
         for field in split_requirements(fields) {
             if let Some(phase) = field.trim().strip_prefix("status.phase!=") {
@@ -125,7 +125,7 @@ impl Selection {
         Ok(selection)
     }
 
-    pub(super) fn matches(&self, key: &Key, object: &Value) -> bool {
+    pub(crate) fn matches(&self, key: &Key, object: &Value) -> bool {
         self.namespace.as_ref().is_none_or(|namespace| *namespace == key.namespace)
             && self.name.as_ref().is_none_or(|name| *name == key.name)
             && self.labels.iter().all(|requirement| requirement.holds(object))
@@ -134,7 +134,7 @@ impl Selection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PatchType {
+pub(crate) enum PatchType {
     Apply,
     Merge,
     Json,
@@ -143,26 +143,26 @@ pub(super) enum PatchType {
 
 /// A parsed request.
 #[derive(Debug)]
-pub(super) struct Call {
-    pub(super) verb: Verb,
-    pub(super) kind: Kind,
-    pub(super) namespace: Option<String>,
+pub(crate) struct Call {
+    pub(crate) verb: Verb,
+    pub(crate) kind: Kind,
+    pub(crate) namespace: Option<String>,
     /// Empty for a request on the collection.
-    pub(super) name: String,
-    pub(super) subresource: Option<String>,
-    pub(super) selection: Selection,
-    pub(super) query: Query,
-    pub(super) patch: Option<PatchType>,
+    pub(crate) name: String,
+    pub(crate) subresource: Option<String>,
+    pub(crate) selection: Selection,
+    pub(crate) query: Query,
+    pub(crate) patch: Option<PatchType>,
     /// Only metadata is wanted.
-    pub(super) metadata_only: bool,
+    pub(crate) metadata_only: bool,
 }
 
 impl Call {
-    pub(super) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         Key::new(self.kind, self.namespace.as_deref().unwrap_or_default(), &self.name)
     }
 
-    pub(super) fn parse(parts: &Parts) -> Result<Self, Error> {
+    pub(crate) fn parse(parts: &Parts) -> Result<Self, Error> {
         let query = Query::parse(parts.uri.query().unwrap_or_default());
         let path: Vec<String> = parts
             .uri
@@ -239,7 +239,7 @@ fn patch_type(kind: Kind, content_type: &str) -> Result<PatchType, Error> {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Query(Vec<(String, String)>);
+pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
     fn parse(text: &str) -> Self {
@@ -252,15 +252,15 @@ impl Query {
     }
 
     /// Returns the value of a parameter, or an empty string.
-    pub(super) fn get(&self, name: &str) -> &str {
+    pub(crate) fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(found, _)| found == name).map_or("", |(_, value)| value)
     }
 
-    pub(super) fn is(&self, name: &str) -> bool {
+    pub(crate) fn is(&self, name: &str) -> bool {
         ["true", "1"].contains(&self.get(name))
     }
 
-    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Error> {
+    pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, Error> {
         let text = self.get(name);
         if text.is_empty() {
             return Ok(None);

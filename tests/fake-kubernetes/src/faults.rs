@@ -1,9 +1,9 @@
-//! Fault injection for requests to the simulated server.
+//! Fault injection for requests and watches of the simulated server.
 
 use std::collections::BTreeMap;
 
-use super::request::{Call, Verb};
-use super::resources::Kind;
+use crate::request::{Call, Verb};
+use crate::resources::Kind;
 
 /// Effect of a rule on a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,38 +153,38 @@ pub struct RuleId(u64);
 
 /// Active rules, and a count for each fault.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(crate) struct Faults {
     rules: BTreeMap<RuleId, Rule>,
     given: u64,
     counts: BTreeMap<&'static str, u64>,
 }
 
 impl Faults {
-    pub(super) fn inject(&mut self, rule: Rule) -> RuleId {
+    pub(crate) fn inject(&mut self, rule: Rule) -> RuleId {
         self.given += 1;
         let id = RuleId(self.given);
         self.rules.insert(id, rule);
         id
     }
 
-    pub(super) fn lift(&mut self, id: RuleId) {
+    pub(crate) fn lift(&mut self, id: RuleId) {
         self.rules.remove(&id);
     }
 
-    pub(super) fn lift_all(&mut self) {
+    pub(crate) fn lift_all(&mut self) {
         self.rules.clear();
     }
 
-    pub(super) fn count(&mut self, name: &'static str) {
+    pub(crate) fn count(&mut self, name: &'static str) {
         *self.counts.entry(name).or_default() += 1;
     }
 
-    pub(super) fn counted(&self, name: &str) -> u64 {
+    pub(crate) fn counted(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or(0)
     }
 
     /// Returns the fault of the oldest matching rule.
-    pub(super) fn strike(&mut self, call: &Call, mut random: impl FnMut() -> u64) -> Option<Fault> {
+    pub(crate) fn strike(&mut self, call: &Call, mut random: impl FnMut() -> u64) -> Option<Fault> {
         let struck = self.rules.iter_mut().find_map(|(id, rule)| {
             if !rule.matches(call) || rule.times == Some(0) {
                 return None;
@@ -205,5 +205,40 @@ impl Faults {
         }
         self.count(fault.name());
         Some(fault)
+    }
+}
+
+/// Ways to interrupt a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WatchEnd {
+    /// The server closes the stream cleanly.
+    Closed,
+    /// The connection breaks.
+    Broken,
+    /// The stream ends in the middle of a line.
+    Torn,
+    /// The server sends a 410, and the watcher must list again.
+    Expired,
+}
+
+/// Delay of watch events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WatchDelay {
+    #[default]
+    None,
+    /// Each event waits for this number of later writes.
+    Writes(u64),
+    /// Events after this version are withheld.
+    HeldAt(u64),
+}
+
+impl WatchDelay {
+    /// Returns the newest version that watchers may see.
+    pub(crate) fn visible(self, newest: u64) -> u64 {
+        match self {
+            Self::None => newest,
+            Self::Writes(writes) => newest.saturating_sub(writes),
+            Self::HeldAt(version) => version.min(newest),
+        }
     }
 }

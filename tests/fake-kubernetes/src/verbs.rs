@@ -4,25 +4,29 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use super::apply::{self, Owner};
-use super::error::Error;
-use super::resources::{Key, Kind};
-use super::rules;
-use super::store::{Entry, Store};
+use crate::apply::{self, Owner};
+use crate::error::Error;
+use crate::fields::text;
+use crate::resources::{Key, Kind};
+use crate::rules;
+use crate::store::{Entry, Store};
 
-pub(super) const STATUS: &str = "status";
+pub(crate) const STATUS: &str = "status";
 
 /// Author and scope of a write.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     /// The field manager.
-    pub(super) manager: &'a str,
-    pub(super) part: Part,
+    pub(crate) manager: &'a str,
+    pub(crate) part: Part,
 }
+
+/// Author of the writes of the built-in controllers.
+pub(crate) const CONTROLLER: Writer<'static> = Writer { manager: "kube-controller-manager", part: Part::All };
 
 /// The part of an object that a write may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(crate) enum Part {
     /// Everything except the status.
     Main,
     /// Only the status.
@@ -37,7 +41,7 @@ impl Part {
     }
 }
 
-pub(super) enum Patch<'a> {
+pub(crate) enum Patch<'a> {
     Replace(&'a Value),
     /// JSON merge patch: replaces lists.
     Merge(&'a Value),
@@ -49,14 +53,14 @@ pub(super) enum Patch<'a> {
 
 /// Preconditions and grace period of a delete.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Deletion {
-    pub(super) uid: Option<String>,
-    pub(super) resource_version: Option<String>,
-    pub(super) grace_seconds: Option<i64>,
+pub(crate) struct Deletion {
+    pub(crate) uid: Option<String>,
+    pub(crate) resource_version: Option<String>,
+    pub(crate) grace_seconds: Option<i64>,
 }
 
 impl Store {
-    pub(super) fn create(&mut self, kind: Kind, mut object: Value, writer: Writer<'_>) -> Result<Arc<Value>, Error> {
+    pub(crate) fn create(&mut self, kind: Kind, mut object: Value, writer: Writer<'_>) -> Result<Arc<Value>, Error> {
         if !text(&object, "resourceVersion").is_empty() {
             return Err(Error::BadRequest("resourceVersion should not be set on objects to be created".to_owned()));
         }
@@ -123,7 +127,7 @@ impl Store {
     }
 
     /// Patches an object. Creates no new version if nothing changed.
-    pub(super) fn update(&mut self, key: &Key, patch: Patch<'_>, writer: Writer<'_>) -> Result<Arc<Value>, Error> {
+    pub(crate) fn update(&mut self, key: &Key, patch: Patch<'_>, writer: Writer<'_>) -> Result<Arc<Value>, Error> {
         let Entry { object: old, mut owners } = self.entry(key)?.clone();
         let mut new = match patch {
             Patch::Replace(new) => new.clone(),
@@ -158,7 +162,7 @@ impl Store {
     }
 
     /// Applies an object. Also returns whether it was created.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         key: &Key,
         applied: &Value,
@@ -223,7 +227,7 @@ impl Store {
     }
 
     /// Deletes an object. Returns the object if it remains for a finalizer or a grace period.
-    pub(super) fn delete(&mut self, key: &Key, deletion: &Deletion) -> Result<Option<Arc<Value>>, Error> {
+    pub(crate) fn delete(&mut self, key: &Key, deletion: &Deletion) -> Result<Option<Arc<Value>>, Error> {
         let Entry { object: old, owners } = self.entry(key)?.clone();
         for (wanted, field) in [(&deletion.uid, "uid"), (&deletion.resource_version, "resourceVersion")] {
             if let Some(wanted) = wanted
@@ -244,7 +248,7 @@ impl Store {
         if under_way && grace >= left {
             return Ok(Some(old));
         }
-        new["metadata"]["deletionTimestamp"] = json!(super::store::time_text(self.now_seconds() + grace));
+        new["metadata"]["deletionTimestamp"] = json!(crate::store::time_text(self.now_seconds() + grace));
         new["metadata"]["deletionGracePeriodSeconds"] = json!(grace);
         if !under_way && key.kind.resource().has_generation {
             raise_generation(&mut new);
@@ -283,11 +287,6 @@ fn is_done(object: &Value) -> bool {
 fn raise_generation(object: &mut Value) {
     let generation = object["metadata"]["generation"].as_i64().unwrap_or(0);
     object["metadata"]["generation"] = json!(generation + 1);
-}
-
-/// Returns a string field of the metadata, or an empty string.
-pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
-    object["metadata"][field].as_str().unwrap_or_default()
 }
 
 /// Returns the fields whose changes increase the generation.

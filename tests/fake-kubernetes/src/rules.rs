@@ -3,18 +3,17 @@
 use annulus_crds::quantity;
 use serde_json::{Value, json};
 
-use super::error::Error;
-use super::resources::{Key, Kind};
-use super::verbs::text;
+use crate::error::Error;
+use crate::resources::{Key, Kind};
 
 /// Keeps a claim as long as a pod uses it.
-pub(super) const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
+pub(crate) const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// Longest note of an event.
 const MAX_NOTE_BYTES: usize = 1024;
 /// Default termination grace period.
 const GRACE_SECONDS: i64 = 30;
 
-pub(super) fn check_name(key: &Key) -> Result<(), Error> {
+pub(crate) fn check_name(key: &Key) -> Result<(), Error> {
     let is_service = key.kind == Kind::services();
     let most = if is_service { 63 } else { 253 };
     let allowed = |letter: char| {
@@ -38,7 +37,7 @@ pub(super) fn check_name(key: &Key) -> Result<(), Error> {
 }
 
 /// Refuses an event with a note of more than 1024 bytes.
-pub(super) fn check_event(key: &Key, object: &Value) -> Result<(), Error> {
+pub(crate) fn check_event(key: &Key, object: &Value) -> Result<(), Error> {
     let is_long = |field: &str| object[field].as_str().is_some_and(|note| note.len() > MAX_NOTE_BYTES);
     if key.kind.resource().kind == "Event" && (is_long("note") || is_long("message")) {
         let why = format!("message: Invalid value: can have at most {MAX_NOTE_BYTES} characters");
@@ -59,7 +58,7 @@ fn items<'a>(object: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut
 }
 
 /// Fills in a subset of the real server's defaults, enough to make a stored object differ from the written one.
-pub(super) fn default(key: &Key, object: &mut Value) {
+pub(crate) fn default(key: &Key, object: &mut Value) {
     let Some(spec) = object.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     if key.kind == Kind::pods() {
         fill(
@@ -107,7 +106,7 @@ pub(super) fn default(key: &Key, object: &mut Value) {
 }
 
 /// Sets the defaults, status and finalizers of a new object.
-pub(super) fn admit(key: &Key, object: &mut Value, version: u64) {
+pub(crate) fn admit(key: &Key, object: &mut Value, version: u64) {
     default(key, object);
     if key.kind == Kind::pods() {
         fill(object, &[("status", json!({"phase": "Pending", "qosClass": "BestEffort"}))]);
@@ -130,7 +129,7 @@ pub(super) fn admit(key: &Key, object: &mut Value, version: u64) {
 }
 
 /// Rejects changes of immutable fields and invalid combinations.
-pub(super) fn check_change(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<(), Error> {
+pub(crate) fn check_change(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<(), Error> {
     let finalizers = |object: &Value| object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
     if !old["metadata"]["deletionTimestamp"].is_null() {
         let before = finalizers(old);
@@ -176,7 +175,7 @@ fn fixed_of_pod(spec: &Value) -> Value {
 }
 
 /// Returns the requested size of a claim.
-pub(super) fn claim_bytes(claim: &Value) -> u64 {
+pub(crate) fn claim_bytes(claim: &Value) -> u64 {
     claim["spec"]["resources"]["requests"]["storage"].as_str().and_then(quantity::bytes).unwrap_or(0)
 }
 
@@ -220,20 +219,11 @@ fn check_claim(key: &Key, old: &Value, new: &Value, can_grow: bool) -> Result<()
 }
 
 /// Returns the grace period of a deleted pod. It is 0 if the pod is unscheduled or finished.
-pub(super) fn pod_grace(pod: &Value, asked_seconds: Option<i64>) -> i64 {
+pub(crate) fn pod_grace(pod: &Value, asked_seconds: Option<i64>) -> i64 {
     let has_node = pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
     let has_ended = ["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == *phase);
     if !has_node || has_ended {
         return 0;
     }
     asked_seconds.or_else(|| pod["spec"]["terminationGracePeriodSeconds"].as_i64()).unwrap_or(GRACE_SECONDS)
-}
-
-pub(super) fn label<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
-    object["metadata"]["labels"][name].as_str()
-}
-
-/// Whether an object is being deleted.
-pub(super) fn is_deleting(object: &Value) -> bool {
-    !text(object, "deletionTimestamp").is_empty()
 }

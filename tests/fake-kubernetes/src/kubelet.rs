@@ -1,70 +1,21 @@
-//! Simulates kubelets, the volume provisioner and the garbage collector, one transition per step.
+//! Simulates kubelets, the node controller and the garbage collector, one transition per step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulus_crds::quantity;
 use serde_json::{Value, json};
 
-use super::error::Error;
-use super::resources::{Key, Kind};
-use super::rules::{CLAIM_PROTECTION, claim_bytes, is_deleting, label};
-use super::scheduler::{claims_of, items, node_of};
-use super::verbs::{Deletion, Part, Patch, Writer, text};
-use super::{Cluster, Server};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::fields::{is_deleting, items, node_of, text};
+use crate::machines::NodeState;
+use crate::resources::{Key, Kind};
+use crate::server::Server;
+use crate::verbs::{CONTROLLER, Deletion, Part, Writer};
 
 const KUBELET: Writer<'static> = Writer { manager: "kubelet", part: Part::All };
-const CONTROLLER: Writer<'static> = Writer { manager: "kube-controller-manager", part: Part::All };
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// Upper bound for the steps until the cluster stops changing.
 const STEPS_TO_SETTLE: usize = 1000;
-
-/// Health of a simulated node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NodeState {
-    #[default]
-    Running,
-    /// Pods keep running, but the node is disconnected from the API server.
-    Cut,
-    /// Pods are stopped, and the node is disconnected from the API server.
-    Dead,
-}
-
-/// A provisioned volume.
-#[derive(Clone, Debug)]
-pub(super) struct Volume {
-    claim_uid: String,
-    name: String,
-    pub(super) node: String,
-    pub(super) zone: String,
-    pub(super) by_zone: bool,
-    /// Number of times that its data was erased.
-    emptied: u64,
-}
-
-/// Returns whether the pod with this name is ready.
-type ReadyCheck = Box<dyn FnMut(&str) -> bool + Send>;
-
-/// State of nodes and volumes that the API does not show.
-#[derive(Default)]
-pub(super) struct Machines {
-    ready: Option<ReadyCheck>,
-    nodes: BTreeMap<String, NodeState>,
-    /// Images that can't be pulled.
-    missing_images: BTreeSet<String>,
-    /// Unschedulable pods, with the reason.
-    pub(super) refused: BTreeMap<String, String>,
-    /// Pods that never finish terminating.
-    stuck: BTreeSet<String>,
-    volumes: BTreeMap<(String, String), Volume>,
-    volume_count: u64,
-    addresses: u64,
-}
-
-impl Machines {
-    fn node(&self, name: &str) -> NodeState {
-        self.nodes.get(name).copied().unwrap_or_default()
-    }
-}
 
 impl Cluster {
     /// Advances each simulated component by one transition. Returns the number of changes.
@@ -213,11 +164,6 @@ impl Cluster {
 }
 
 impl Server {
-    /// Patches an object on behalf of a simulated component. Ignores a missing object.
-    pub(super) fn write_own(&mut self, key: &Key, patch: &Value, writer: Writer<'_>) {
-        let _ = self.store.update(key, Patch::Merge(patch), writer);
-    }
-
     /// Returns the names of running pods on healthy nodes.
     fn running(&self) -> Vec<String> {
         self.store
@@ -227,23 +173,6 @@ impl Server {
             .filter(|(_, pod)| self.machines.node(node_of(pod)) == NodeState::Running)
             .map(|(key, _)| key.name)
             .collect()
-    }
-
-    /// Sets a condition. Its transition time changes only with its status.
-    pub(super) fn set_condition(&self, status: &mut Value, mut condition: Value) {
-        if !status["conditions"].is_array() {
-            status["conditions"] = json!([]);
-        }
-        let Some(conditions) = status["conditions"].as_array_mut() else { return };
-        let old = conditions.iter_mut().find(|old| old["type"] == condition["type"]);
-        condition["lastTransitionTime"] = match &old {
-            Some(old) if old["status"] == condition["status"] => old["lastTransitionTime"].clone(),
-            _ => json!(self.store.now()),
-        };
-        match old {
-            Some(old) => *old = condition,
-            None => conditions.push(condition),
-        }
     }
 
     /// Taints unreachable nodes and marks their pods as not ready.
@@ -368,75 +297,6 @@ impl Server {
         reported["started"] = json!(runs);
         reported["ready"] = json!(runs && was_running && ready);
         reported
-    }
-
-    pub(super) fn volume_of(&self, namespace: &str, claim: &str) -> Option<&Volume> {
-        let object = self.store.get(&Key::new(Kind::claims(), namespace, claim))?;
-        let volume = self.machines.volumes.get(&(namespace.to_owned(), claim.to_owned()))?;
-        (volume.claim_uid == text(object, "uid")).then_some(volume)
-    }
-
-    /// Provisions a pod's volumes on its node.
-    pub(super) fn bind_claims(&mut self, pod_key: &Key, pod: &Value, node: &Value) {
-        for name in claims_of(pod) {
-            let key = Key::new(Kind::claims(), &pod_key.namespace, name);
-            let Some(claim) = self.store.get(&key).cloned() else { continue };
-            if self.volume_of(&key.namespace, name).is_some() || claim["status"]["phase"] != "Pending" {
-                continue;
-            }
-            let class = claim["spec"]["storageClassName"].as_str().unwrap_or_default();
-            let class = self.store.get(&Key::new(Kind::classes(), "", class));
-            let by_zone = class.is_some_and(|class| class["parameters"]["scope"] == "zone");
-            self.machines.volume_count += 1;
-            let volume = Volume {
-                claim_uid: text(&claim, "uid").to_owned(),
-                name: format!("pvc-{}", self.machines.volume_count),
-                node: text(node, "name").to_owned(),
-                zone: label(node, "topology.kubernetes.io/zone").unwrap_or_default().to_owned(),
-                by_zone,
-                emptied: 0,
-            };
-            let capacity = claim["spec"]["resources"]["requests"]["storage"].clone();
-            let patch = json!({
-                "metadata": {"annotations": {
-                    "pv.kubernetes.io/bind-completed": "yes", "volume.kubernetes.io/selected-node": volume.node,
-                }},
-                "spec": {"volumeName": volume.name},
-                "status": {
-                    "phase": "Bound", "capacity": {"storage": capacity}, "accessModes": claim["spec"]["accessModes"],
-                },
-            });
-            self.machines.volumes.insert((key.namespace.clone(), name.to_owned()), volume);
-            self.write_own(&key, &patch, CONTROLLER);
-        }
-    }
-
-    /// Expands volumes, and finishes the deletion of unused claims.
-    fn sync_claims(&mut self) {
-        let used: BTreeSet<(String, String)> = self
-            .store
-            .list(Kind::pods(), None)
-            .iter()
-            .flat_map(|(key, pod)| {
-                claims_of(pod).into_iter().map(|claim| (key.namespace.clone(), claim.to_owned())).collect::<Vec<_>>()
-            })
-            .collect();
-        for (key, claim) in self.store.list(Kind::claims(), None) {
-            let has = claim["status"]["capacity"]["storage"].as_str().and_then(quantity::bytes).unwrap_or(0);
-            if claim["status"]["phase"] == "Bound" && claim_bytes(&claim) > has {
-                let capacity = claim["spec"]["resources"]["requests"]["storage"].clone();
-                self.write_own(&key, &json!({"status": {"capacity": {"storage": capacity}}}), CONTROLLER);
-            }
-            if is_deleting(&claim) && !used.contains(&(key.namespace.clone(), key.name.clone())) {
-                let left: Vec<&Value> = items(&claim["metadata"]["finalizers"])
-                    .filter(|finalizer| *finalizer != CLAIM_PROTECTION)
-                    .collect();
-                self.write_own(&key, &json!({"metadata": {"finalizers": left}}), CONTROLLER);
-            }
-        }
-        let claims = self.store.list(Kind::claims(), None);
-        let uids: BTreeSet<&str> = claims.iter().map(|(_, claim)| text(claim, "uid")).collect();
-        self.machines.volumes.retain(|_, volume| uids.contains(volume.claim_uid.as_str()));
     }
 
     /// Deletes objects whose owners are all gone.

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{Api, GetParams, ListParams, Patch, PatchParams, PostParams, WatchParams};
 use serde_json::json;
 
-use super::super::{Cluster, Fault, Rule, Verb};
 use super::{map, refusal, soon, stored};
+use crate::{Cluster, Fault, Rule, Verb};
 
 #[tokio::test]
 async fn rejected_write_has_no_effect() {

@@ -7,15 +7,15 @@ use std::task::Waker;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
-use super::apply::Owner;
-use super::error::Error;
-use super::resources::{Key, Kind};
+use crate::apply::Owner;
+use crate::error::Error;
+use crate::resources::{Key, Kind};
 
 /// Number of changes kept. A watch from an older version gets a 410.
 const HISTORY: usize = 100_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Added,
     Modified,
     Deleted,
@@ -23,25 +23,25 @@ pub(super) enum Change {
 
 /// One change of one object.
 #[derive(Clone, Debug)]
-pub(super) struct Event {
-    pub(super) version: u64,
-    pub(super) key: Key,
-    pub(super) change: Change,
+pub(crate) struct Event {
+    pub(crate) version: u64,
+    pub(crate) key: Key,
+    pub(crate) change: Change,
     /// The object after the change, or its last state if it was deleted.
-    pub(super) object: Arc<Value>,
-    pub(super) before: Option<Arc<Value>>,
+    pub(crate) object: Arc<Value>,
+    pub(crate) before: Option<Arc<Value>>,
 }
 
 /// An object and the owners of its fields.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
-    pub(super) object: Arc<Value>,
-    pub(super) owners: Vec<Owner>,
+pub(crate) struct Entry {
+    pub(crate) object: Arc<Value>,
+    pub(crate) owners: Vec<Owner>,
 }
 
 /// All objects. Each change takes the next number of one counter, which is the object's resource version.
 #[derive(Clone, Debug)]
-pub(super) struct Store {
+pub(crate) struct Store {
     objects: BTreeMap<Key, Entry>,
     version: u64,
     history: VecDeque<Event>,
@@ -54,7 +54,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             objects: BTreeMap::new(),
             version: 1,
@@ -68,20 +68,20 @@ impl Store {
         }
     }
 
-    pub(super) fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
-    pub(super) fn entry(&self, key: &Key) -> Result<&Entry, Error> {
+    pub(crate) fn entry(&self, key: &Key) -> Result<&Entry, Error> {
         self.objects.get(key).ok_or_else(|| Error::not_found(key))
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<&Arc<Value>> {
+    pub(crate) fn get(&self, key: &Key) -> Option<&Arc<Value>> {
         self.objects.get(key).map(|entry| &entry.object)
     }
 
     /// The objects of a resource, in all namespaces or in one, by namespace and name.
-    pub(super) fn list(&self, kind: Kind, namespace: Option<&str>) -> Vec<(Key, Arc<Value>)> {
+    pub(crate) fn list(&self, kind: Kind, namespace: Option<&str>) -> Vec<(Key, Arc<Value>)> {
         self.objects
             .iter()
             .filter(|(key, _)| is_in(key, kind, namespace))
@@ -89,12 +89,12 @@ impl Store {
             .collect()
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (&Key, &Arc<Value>)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&Key, &Arc<Value>)> {
         self.objects.iter().map(|(key, entry)| (key, &entry.object))
     }
 
     /// The objects of a resource as they were when `version` was the newest.
-    pub(super) fn list_at(
+    pub(crate) fn list_at(
         &self,
         kind: Kind,
         namespace: Option<&str>,
@@ -117,7 +117,7 @@ impl Store {
     }
 
     /// The first change after `version`.
-    pub(super) fn next_event(&self, version: u64) -> Result<Option<&Event>, Error> {
+    pub(crate) fn next_event(&self, version: u64) -> Result<Option<&Event>, Error> {
         if version < self.forgotten {
             return Err(Error::Expired { asked: version, oldest: self.forgotten });
         }
@@ -125,18 +125,18 @@ impl Store {
     }
 
     /// The oldest version that is remembered.
-    pub(super) fn oldest(&self) -> u64 {
+    pub(crate) fn oldest(&self) -> u64 {
         self.forgotten
     }
 
     /// Forgets all changes until now.
-    pub(super) fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.history.clear();
         self.forgotten = self.version;
     }
 
     /// Stores an object under the next version.
-    pub(super) fn put(&mut self, key: &Key, mut object: Value, owners: Vec<Owner>) -> Arc<Value> {
+    pub(crate) fn put(&mut self, key: &Key, mut object: Value, owners: Vec<Owner>) -> Arc<Value> {
         self.version += 1;
         object["metadata"]["resourceVersion"] = Value::String(self.version.to_string());
         let object = Arc::new(object);
@@ -148,7 +148,7 @@ impl Store {
     }
 
     /// Removes an object. `last` is its final state, if that differs from the stored one.
-    pub(super) fn take(&mut self, key: &Key, last: Option<Value>) -> Result<Arc<Value>, Error> {
+    pub(crate) fn take(&mut self, key: &Key, last: Option<Value>) -> Result<Arc<Value>, Error> {
         let entry = self.objects.remove(key).ok_or_else(|| Error::not_found(key))?;
         let before = entry.object;
         self.version += 1;
@@ -176,39 +176,39 @@ impl Store {
     }
 
     /// Wakes all waiting watches.
-    pub(super) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         for waker in self.wakers.drain(..) {
             waker.wake();
         }
     }
 
-    pub(super) fn wait(&mut self, waker: &Waker) {
+    pub(crate) fn wait(&mut self, waker: &Waker) {
         if !self.wakers.iter().any(|waiting| waiting.will_wake(waker)) {
             self.wakers.push(waker.clone());
         }
     }
 
-    pub(super) fn now_seconds(&self) -> i64 {
+    pub(crate) fn now_seconds(&self) -> i64 {
         self.now_seconds
     }
 
-    pub(super) fn set_now(&mut self, seconds: i64) {
+    pub(crate) fn set_now(&mut self, seconds: i64) {
         self.now_seconds = seconds;
         self.wake();
     }
 
     /// Returns the current time in RFC 3339 format.
-    pub(super) fn now(&self) -> String {
+    pub(crate) fn now(&self) -> String {
         time_text(self.now_seconds)
     }
 
-    pub(super) fn new_uid(&mut self) -> String {
+    pub(crate) fn new_uid(&mut self) -> String {
         self.uids += 1;
         format!("00000000-0000-4000-8000-{:012x}", self.uids)
     }
 
     /// Returns the next pseudo-random number (splitmix64).
-    pub(super) fn random(&mut self) -> u64 {
+    pub(crate) fn random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -216,7 +216,7 @@ impl Store {
     }
 
     /// Returns a random suffix for `generateName`.
-    pub(super) fn suffix(&mut self) -> String {
+    pub(crate) fn suffix(&mut self) -> String {
         const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
         let mut random = self.random();
         (0..5)
@@ -230,10 +230,10 @@ impl Store {
 }
 
 /// A time as Kubernetes writes it.
-pub(super) fn time_text(seconds: i64) -> String {
+pub(crate) fn time_text(seconds: i64) -> String {
     Timestamp::from_second(seconds).expect("the simulated time is in range").to_string()
 }
 
-pub(super) fn is_in(key: &Key, kind: Kind, namespace: Option<&str>) -> bool {
+pub(crate) fn is_in(key: &Key, kind: Kind, namespace: Option<&str>) -> bool {
     key.kind == kind && namespace.is_none_or(|namespace| namespace == key.namespace)
 }

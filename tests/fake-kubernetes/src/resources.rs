@@ -87,6 +87,11 @@ impl Kind {
         RESOURCES.iter().position(found).map(Self)
     }
 
+    /// The first resource with this name in paths, in any group.
+    pub(crate) fn named(plural: &str) -> Option<Self> {
+        RESOURCES.iter().position(|resource| resource.plural == plural).map(Self)
+    }
+
     /// The resource of a type.
     ///
     /// # Panics
@@ -115,27 +120,27 @@ impl Kind {
         if group.is_empty() { (*plural).to_owned() } else { format!("{plural}.{group}") }
     }
 
-    pub(super) fn pods() -> Self {
+    pub(crate) fn pods() -> Self {
         Self::of::<k8s_openapi::api::core::v1::Pod>()
     }
 
-    pub(super) fn claims() -> Self {
+    pub(crate) fn claims() -> Self {
         Self::of::<k8s_openapi::api::core::v1::PersistentVolumeClaim>()
     }
 
-    pub(super) fn nodes() -> Self {
+    pub(crate) fn nodes() -> Self {
         Self::of::<k8s_openapi::api::core::v1::Node>()
     }
 
-    pub(super) fn classes() -> Self {
+    pub(crate) fn classes() -> Self {
         Self::of::<k8s_openapi::api::storage::v1::StorageClass>()
     }
 
-    pub(super) fn budgets() -> Self {
+    pub(crate) fn budgets() -> Self {
         Self::of::<k8s_openapi::api::policy::v1::PodDisruptionBudget>()
     }
 
-    pub(super) fn services() -> Self {
+    pub(crate) fn services() -> Self {
         Self::of::<k8s_openapi::api::core::v1::Service>()
     }
 }

@@ -10,8 +10,8 @@ use kube::core::PartialObjectMeta;
 use kube::runtime::watcher::{Config, Error, Event, watcher};
 use serde_json::json;
 
-use super::super::{Cluster, WatchDelay, WatchEnd};
 use super::{map, soon};
+use crate::{Cluster, WatchDelay, WatchEnd};
 
 fn describe(event: Result<Event<ConfigMap>, Error>) -> String {
     match event {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::resources::{Key, Kind};
+use crate::resources::{Key, Kind};
 
 /// Error response of the simulated server.
 #[derive(thiserror::Error, Clone, Debug, PartialEq, Eq)]
@@ -60,30 +60,30 @@ pub enum Error {
 }
 
 impl Error {
-    pub(super) fn not_found(key: &Key) -> Self {
+    pub(crate) fn not_found(key: &Key) -> Self {
         Self::NotFound { resource: key.kind.full_name(), name: key.name.clone() }
     }
 
-    pub(super) fn already_exists(key: &Key) -> Self {
+    pub(crate) fn already_exists(key: &Key) -> Self {
         Self::AlreadyExists { resource: key.kind.full_name(), name: key.name.clone() }
     }
 
-    pub(super) fn conflict(key: &Key, why: impl Into<String>) -> Self {
+    pub(crate) fn conflict(key: &Key, why: impl Into<String>) -> Self {
         Self::Conflict { resource: key.kind.full_name(), name: key.name.clone(), why: why.into() }
     }
 
-    pub(super) fn modified(key: &Key) -> Self {
+    pub(crate) fn modified(key: &Key) -> Self {
         Self::conflict(
             key,
             "the object has been modified; please apply your changes to the latest version and try again",
         )
     }
 
-    pub(super) fn invalid(kind: Kind, name: &str, why: impl Into<String>) -> Self {
+    pub(crate) fn invalid(kind: Kind, name: &str, why: impl Into<String>) -> Self {
         Self::Invalid { kind: kind.resource().kind, name: name.to_owned(), why: why.into() }
     }
 
-    pub(super) fn forbidden(key: &Key, why: impl Into<String>) -> Self {
+    pub(crate) fn forbidden(key: &Key, why: impl Into<String>) -> Self {
         Self::Forbidden { resource: key.kind.full_name(), name: key.name.clone(), why: why.into() }
     }
 
@@ -121,7 +121,7 @@ impl Error {
     }
 
     /// Returns the `Status` object for the response body.
-    pub(super) fn status(&self) -> Value {
+    pub(crate) fn status(&self) -> Value {
         json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
             "message": self.to_string(), "reason": self.reason(), "code": self.code(),

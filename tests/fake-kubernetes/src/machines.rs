@@ -1,0 +1,51 @@
+//! State of nodes and volumes that the API does not show.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Health of a simulated node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum NodeState {
+    #[default]
+    Running,
+    /// Pods keep running, but the node is disconnected from the API server.
+    Cut,
+    /// Pods are stopped, and the node is disconnected from the API server.
+    Dead,
+}
+
+/// A provisioned volume.
+#[derive(Clone, Debug)]
+pub(crate) struct Volume {
+    pub(crate) claim_uid: String,
+    pub(crate) name: String,
+    pub(crate) node: String,
+    pub(crate) zone: String,
+    pub(crate) by_zone: bool,
+    /// Number of times that its data was erased.
+    pub(crate) emptied: u64,
+}
+
+/// Returns whether the pod with this name is ready.
+pub(crate) type ReadyCheck = Box<dyn FnMut(&str) -> bool + Send>;
+
+/// Nodes, images and volumes of a cluster.
+#[derive(Default)]
+pub(crate) struct Machines {
+    pub(crate) ready: Option<ReadyCheck>,
+    pub(crate) nodes: BTreeMap<String, NodeState>,
+    /// Images that can't be pulled.
+    pub(crate) missing_images: BTreeSet<String>,
+    /// Unschedulable pods, with the reason.
+    pub(crate) refused: BTreeMap<String, String>,
+    /// Pods that never finish terminating.
+    pub(crate) stuck: BTreeSet<String>,
+    pub(crate) volumes: BTreeMap<(String, String), Volume>,
+    pub(crate) volume_count: u64,
+    pub(crate) addresses: u64,
+}
+
+impl Machines {
+    pub(crate) fn node(&self, name: &str) -> NodeState {
+        self.nodes.get(name).copied().unwrap_or_default()
+    }
+}
