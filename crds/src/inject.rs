@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::StorageClusterSpec;
+use crate::storage_cluster::StorageClusterSpec;
 
 /// Pod annotation that requests a sidecar for a StorageCluster, given as `NAME` or `NAME.NAMESPACE`. As a namespace
 /// label, it sets the default for the namespace's pods.

@@ -5,7 +5,10 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube::CustomResourceExt;
 
-use crate::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
+use crate::storage_access::StorageAccess;
+use crate::storage_backup::StorageBackup;
+use crate::storage_backup_schedule::StorageBackupSchedule;
+use crate::storage_cluster::StorageCluster;
 
 /// The annotation with which Helm keeps a resource when its release is uninstalled. Deleting the definition would delete all
 /// StorageClusters.

@@ -7,7 +7,10 @@ use kube::CustomResourceExt;
 use serde_json::Value;
 
 use crate::manifests::unwrap_lines;
-use crate::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
+use crate::storage_access::StorageAccess;
+use crate::storage_backup::StorageBackup;
+use crate::storage_backup_schedule::StorageBackupSchedule;
+use crate::storage_cluster::StorageCluster;
 
 const INTRODUCTION: &str = "\
 # Resource reference

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::schema;
 use crate::storage_access::Grant;
-use crate::{StorageClusterSpec, schema};
 
 /// Key of the CA bundle in ConfigMaps and Secrets.
 pub const CA_KEY: &str = "ca.crt";
@@ -58,18 +58,6 @@ pub fn admin_service_account(cluster: &str) -> String {
 /// Splits `NAME` or `NAME.NAMESPACE`, as written in `own_namespace`, into the name and the namespace of a StorageCluster.
 pub fn split_reference<'a>(reference: &'a str, own_namespace: &'a str) -> (&'a str, &'a str) {
     reference.split_once('.').unwrap_or((reference, own_namespace))
-}
-
-impl StorageClusterSpec {
-    /// Whether new sidecars get https, the CA bundle and a token.
-    pub fn sidecars_use_tls(&self) -> bool {
-        self.security.clients == Clients::Authenticated || self.tls.clients.is_some_and(|tls| tls != TlsClients::Off)
-    }
-
-    /// Whether pods and StorageAccess resources of `client_namespace` may refer to this store.
-    pub fn admits_namespace(&self, store_namespace: &str, client_namespace: &str) -> bool {
-        store_namespace == client_namespace || self.access.namespaces.iter().any(|listed| listed == client_namespace)
-    }
 }
 
 /// Authentication of clients.

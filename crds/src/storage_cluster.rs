@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::backup::{FinalBackup, Progress, Restore};
 #[cfg(not(feature = "kubernetes"))]
 use crate::objects::{Condition, EnvVar, ResourceRequirements, Toleration};
-use crate::security::{Access, Security, SecurityStatus, Tls};
+use crate::security::{Access, Clients, Security, SecurityStatus, Tls, TlsClients};
 use crate::{quantity, schema};
 
 /// Maximum number of members of a store.
@@ -156,6 +156,18 @@ pub struct StorageClusterSpec {
     /// the whole namespace is deleted. Default: false.
     #[serde(default)]
     pub paused: bool,
+}
+
+impl StorageClusterSpec {
+    /// Whether new sidecars get https, the CA bundle and a token.
+    pub fn sidecars_use_tls(&self) -> bool {
+        self.security.clients == Clients::Authenticated || self.tls.clients.is_some_and(|tls| tls != TlsClients::Off)
+    }
+
+    /// Whether pods and StorageAccess resources of `client_namespace` may refer to this store.
+    pub fn admits_namespace(&self, store_namespace: &str, client_namespace: &str) -> bool {
+        store_namespace == client_namespace || self.access.namespaces.iter().any(|listed| listed == client_namespace)
+    }
 }
 
 /// Image pull policy, as in a container.
