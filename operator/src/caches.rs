@@ -1,7 +1,8 @@
 //! Caches that the watches fill. They can be stale, so the operator reads from the API server before it changes
 //! anything.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageCluster};
 use futures_util::FutureExt;
@@ -13,8 +14,8 @@ use kube::Resource;
 use kube::api::PartialObjectMeta;
 use kube::runtime::reflector::{ObjectRef, Store};
 
-use crate::inject::missing::MissingSidecars;
-use crate::watches::Troubles;
+use crate::queue::Key;
+use crate::troubles::Troubles;
 
 /// One cache for each watched kind.
 #[derive(Clone)]
@@ -83,5 +84,24 @@ impl<K: 'static + Resource<DynamicType = ()> + Clone> Cache<K> {
     /// Returns whether the cache is empty, which it also is before the first list.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(Store::is_empty)
+    }
+}
+
+/// Pod counts by requested cluster.
+pub(crate) type Counts = BTreeMap<Key, u32>;
+
+/// The number of pods without a sidecar in each namespace, as of the last check.
+#[derive(Debug, Clone, Default)]
+pub struct MissingSidecars(Arc<Mutex<BTreeMap<String, Counts>>>);
+
+impl MissingSidecars {
+    /// Returns the count for one cluster, across all namespaces that it admits.
+    pub fn of(&self, namespace: &str, cluster: &str) -> u32 {
+        let key = (namespace.to_owned(), cluster.to_owned());
+        self.lock().values().filter_map(|counts| counts.get(&key)).sum()
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Counts>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::StatusCode;
 
 use crate::metrics::Metrics;
-use crate::watches::Troubles;
+use crate::troubles::Troubles;
 
 /// State that the endpoints report.
 #[derive(Clone)]

@@ -11,7 +11,7 @@ use annulus_operator::inject::keeper::WebhookObjects;
 use annulus_operator::inject::request::{Missing, Rules};
 use annulus_operator::inject::sidecars::VERSION;
 use annulus_operator::operate::{self, Settings};
-use annulus_operator::reconcile::chain;
+use annulus_operator::text::chain;
 use annulus_tls::{Pem, ServerTls};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};

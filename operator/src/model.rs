@@ -10,7 +10,7 @@ use annulus_crds::{StorageClusterSpec, StorageClusterStatus};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::inject::sidecars::ByVersion;
-use crate::resources::network_policy::Network;
+use crate::resources::Network;
 use crate::security::settings::Settings;
 
 /// Everything that one round has read about a cluster.

@@ -16,17 +16,20 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backups;
+use crate::context::Context;
 use crate::health::{self, Health};
 use crate::inject::{self, Injection};
 use crate::lease::{self, Leases};
 use crate::metrics::Metrics;
 use crate::observe::Defaults;
 use crate::queue::{self, Key, Outcome};
-use crate::reconcile::{Context, chain, reconcile};
+use crate::reconcile::reconcile;
 use crate::requests;
 use crate::security::{self, discovery};
 use crate::stores::{Http, Stores};
-use crate::watches::{self, Troubles};
+use crate::text::chain;
+use crate::troubles::Troubles;
+use crate::watches;
 
 /// Capacity of the change channel. Watches block while it is full.
 const CHANGES: usize = 1024;

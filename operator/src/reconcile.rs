@@ -5,26 +5,24 @@
 //! No step of a plan relies on caches. The cached state only shows whether there is work. Before changing anything, the
 //! round reads the resource, its objects and the store again.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_crds::{FINALIZER, StorageCluster, StorageClusterStatus};
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::events::{EventType, Recorder};
-use kube::{Client, Resource, ResourceExt};
+use kube::runtime::events::EventType;
+use kube::{Resource, ResourceExt};
 use serde_json::json;
 
 use crate::apply::{self, Executor};
-use crate::caches::Caches;
+use crate::context::Context;
 use crate::events::{self, publish};
-use crate::metrics::Metrics;
 use crate::model::Observed;
-use crate::observe::{self, Defaults, Freshness, facts, observe};
+use crate::observe::{self, Freshness, facts, observe};
 use crate::plan::{Plan, plan, without};
 use crate::resources::field_managers;
-use crate::security;
 use crate::status::{describe, restarting, status};
 use crate::stores::Stores;
+use crate::text::chain;
 use crate::validate::Problem;
 
 /// Delay of the next round after a change.
@@ -37,27 +35,6 @@ const QUIET: Duration = Duration::from_secs(10);
 /// attempts, a scale-down could finish before the operator manages to cancel it.
 const MAX_ATTEMPTS: u32 = 10;
 const GONE: Round = Round { again: QUIET, status: None, acted: false };
-
-/// Clients and state that all rounds share.
-pub struct Context {
-    pub client: Client,
-    pub caches: Caches,
-    pub stores: Arc<dyn Stores>,
-    pub defaults: Defaults,
-    pub recorder: Recorder,
-    pub metrics: Arc<Metrics>,
-    /// The generation of the operator's lease.
-    pub fence: u64,
-    /// Certificates and keys, which the security rounds keep current.
-    pub security: Arc<security::State>,
-}
-
-impl Context {
-    /// Returns a client with the credentials for this store, for use in one round.
-    pub fn stores_of(&self, resource: &StorageCluster) -> Arc<dyn Stores> {
-        Arc::clone(&self.stores).with_credentials(self.security.credentials(resource))
-    }
-}
 
 /// Failure of a round.
 #[derive(Debug, thiserror::Error)]
@@ -268,26 +245,3 @@ pub fn explain(error: &apply::Error) -> String {
 
 #[doc(hidden)]
 pub use self::explain as told;
-
-/// Formats an error with its causes. Includes only the `message` of an API server error.
-pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let message_of = |error: &(dyn std::error::Error + 'static)| {
-        let unboxed = error.downcast_ref::<Box<kube::Error>>().map(|error| &**error);
-        match error.downcast_ref::<kube::Error>().or(unboxed) {
-            Some(kube::Error::Api(status)) => (status.message.clone(), true),
-            _ => (error.to_string(), false),
-        }
-    };
-    let (mut text, mut is_last) = message_of(error);
-    let mut source = error.source().filter(|_| !is_last);
-    while let Some(cause) = source {
-        let (cause_text, ends) = message_of(cause);
-        is_last = ends;
-        // Some errors already include their cause.
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        source = cause.source().filter(|_| !is_last);
-    }
-    text
-}

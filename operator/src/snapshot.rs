@@ -11,10 +11,9 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::caches::{Cache, Caches};
-use crate::inject::missing::MissingSidecars;
+use crate::caches::{Cache, Caches, MissingSidecars};
 use crate::inject::sidecars;
-use crate::watches::Troubles;
+use crate::troubles::Troubles;
 
 /// Lists the objects of a resource, such as `pods`, in one namespace or in all.
 pub type List<'a> = &'a dyn Fn(&str, Option<&str>) -> Vec<Arc<Value>>;

@@ -1,4 +1,4 @@
-//! Shortens logs and errors for use in events and the status.
+//! Formats and shortens logs and errors for use in events and the status.
 
 const ELLIPSIS: &str = " … ";
 
@@ -24,6 +24,29 @@ pub fn last_message(log: &str) -> String {
     let fields = ["message", "error"].into_iter().filter_map(|field| entry.get(field)?.as_str());
     let text = fields.collect::<Vec<_>>().join(": ");
     if text.is_empty() { line.to_owned() } else { text }
+}
+
+/// Formats an error with its causes. Includes only the `message` of an API server error.
+pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let message_of = |error: &(dyn std::error::Error + 'static)| {
+        let unboxed = error.downcast_ref::<Box<kube::Error>>().map(|error| &**error);
+        match error.downcast_ref::<kube::Error>().or(unboxed) {
+            Some(kube::Error::Api(status)) => (status.message.clone(), true),
+            _ => (error.to_string(), false),
+        }
+    };
+    let (mut text, mut is_last) = message_of(error);
+    let mut source = error.source().filter(|_| !is_last);
+    while let Some(cause) = source {
+        let (cause_text, ends) = message_of(cause);
+        is_last = ends;
+        // Some errors already include their cause.
+        if !text.contains(&cause_text) {
+            text = format!("{text}: {cause_text}");
+        }
+        source = cause.source().filter(|_| !is_last);
+    }
+    text
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use annulus_crds::security::split_reference;
 use annulus_crds::{
@@ -21,35 +21,10 @@ use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use crate::caches::{Cache, Caches};
-use crate::inject::missing::MissingSidecars;
+use crate::caches::{Cache, Caches, MissingSidecars};
 use crate::inject::sidecars;
 use crate::queue::Key;
-
-/// The current error of each watch, by resource kind.
-#[derive(Debug, Clone, Default)]
-pub struct Troubles(Arc<Mutex<std::collections::BTreeMap<&'static str, String>>>);
-
-impl Troubles {
-    /// Returns all error messages.
-    pub fn messages(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
-    }
-
-    /// Sets or clears the error for `kind`, and logs it if it is new.
-    pub fn set(&self, kind: &'static str, trouble: Option<String>) {
-        let mut troubles = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match trouble {
-            None => drop(troubles.remove(kind)),
-            Some(trouble) => {
-                if troubles.get(kind) != Some(&trouble) {
-                    tracing::warn!("{trouble}");
-                }
-                troubles.insert(kind, trouble);
-            }
-        }
-    }
-}
+use crate::troubles::Troubles;
 
 /// Starts all watches and returns their caches. Empty `namespaces` means all. Changed clusters are sent to `changed`
 /// for the main rounds and to `security_changed` for the security rounds.
@@ -352,6 +327,6 @@ pub(crate) fn explained(kind: &str, error: &watcher::Error) -> String {
         Some(403) => format!(
             "the operator may not list and watch {kind}: its role lacks that permission; install the chart annulus-operator of this version"
         ),
-        _ => format!("could not watch {kind}: {}", crate::reconcile::chain(error)),
+        _ => format!("could not watch {kind}: {}", crate::text::chain(error)),
     }
 }

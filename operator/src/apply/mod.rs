@@ -11,6 +11,8 @@
 //! - No ordinal is used twice: it is stored in the status before the first object uses it.
 //! - No step runs before the member ids of the plan are recorded on their claims.
 
+mod error;
+mod executor;
 mod shared;
 
 use std::collections::BTreeSet;
@@ -21,9 +23,8 @@ use annulus_client::node::Bootstrap;
 use annulus_crds::{FINALIZER, StorageCluster, annotations, labels};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::{Client, Resource, ResourceExt};
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::{Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -34,80 +35,13 @@ use crate::observe::{address, addresses};
 use crate::plan::{Action, Plan, Step, Stop};
 use crate::resources::{self, ADMIN_PORT, Facts, MemberName, field_managers};
 use crate::security;
-use crate::stores::{self, Stores};
+use crate::stores;
+use crate::subset::is_within;
+use error::failed;
+use executor::{controller, ignore_gone, of_uid};
 
-pub use shared::is_within;
-
-/// Failure to execute a part of a plan.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("{what} {name} could not be {verb}")]
-    Kubernetes {
-        /// Past participle, such as "created".
-        verb: &'static str,
-        /// Kind of the object.
-        what: &'static str,
-        name: String,
-        source: Box<kube::Error>,
-    },
-    /// An object with this name exists and does not belong to the cluster.
-    #[error(
-        "{what} {name} already exists in namespace {namespace} and does not belong to this cluster: {whose}. \
-         Delete it, or give the StorageCluster another name"
-    )]
-    NameTaken {
-        /// Kind of the object.
-        what: &'static str,
-        name: String,
-        namespace: String,
-        /// Description of the object's owner.
-        whose: String,
-    },
-    #[error("could not {step}: {source}")]
-    Store {
-        /// Verb phrase, such as "update the member list".
-        step: &'static str,
-        source: stores::Error,
-    },
-}
-
-impl Error {
-    /// Returns whether the API server rejected only this request, so that others can still succeed.
-    pub fn is_refusal(&self) -> bool {
-        match self {
-            Self::NameTaken { .. } => true,
-            Self::Kubernetes { source, .. } => {
-                matches!(&**source, kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 429)
-            }
-            Self::Store { .. } => false,
-        }
-    }
-
-    /// Returns the reason and message if the store rejected the step and would also reject a retry.
-    pub fn refused_by_store(&self) -> Option<(&str, &str)> {
-        match self {
-            Self::Store { source: source @ stores::Error::Refused { reason, message }, .. } if source.is_refusal() => {
-                Some((reason, message))
-            }
-            _ => None,
-        }
-    }
-
-    /// Whether the store rejected a step because it was planned for an older map.
-    pub fn is_map_changed(&self) -> bool {
-        matches!(self, Self::Store { source: stores::Error::Refused { reason, .. }, .. } if reason == "map-changed")
-    }
-
-    /// Returns whether the store has seen a newer operator. This operator must then stop.
-    pub fn is_fenced(&self) -> bool {
-        matches!(self, Self::Store { source, .. } if source.is_fenced())
-    }
-}
-
-fn failed(verb: &'static str, what: &'static str, name: &str) -> impl FnOnce(kube::Error) -> Error {
-    let name = name.to_owned();
-    move |source| Error::Kubernetes { verb, what, name, source: Box::new(source) }
-}
+pub use error::Error;
+pub use executor::Executor;
 
 /// Kinds of objects that exist once per member.
 trait Member:
@@ -117,15 +51,6 @@ trait Member:
 
 impl Member for Pod {}
 impl Member for PersistentVolumeClaim {}
-
-/// Clients and state needed to execute a plan.
-pub struct Executor<'a> {
-    pub client: &'a Client,
-    pub caches: &'a Caches,
-    pub stores: &'a dyn Stores,
-    /// The generation of the operator's lease.
-    pub fence: u64,
-}
 
 #[doc(hidden)]
 pub use self::Executor as Hands;
@@ -491,26 +416,5 @@ fn check_dry_run<T>(dry_run: kube::Result<T>) -> kube::Result<()> {
         // An admission webhook with side effects does not support dry runs. Assume success.
         Err(kube::Error::Api(status)) if status.code == 400 && status.message.contains("dry run") => Ok(()),
         dry_run => dry_run.map(drop),
-    }
-}
-
-fn of_uid(uid: &str) -> DeleteParams {
-    DeleteParams {
-        preconditions: Some(Preconditions { uid: Some(uid.to_owned()), resource_version: None }),
-        ..DeleteParams::default()
-    }
-}
-
-/// Returns the owner reference that is marked as the controller.
-fn controller<K: Resource>(object: &K) -> Option<&OwnerReference> {
-    object.owner_references().iter().find(|owner| owner.controller == Some(true))
-}
-
-/// Treats a deletion as successful if the object is already gone or has another UID.
-fn ignore_gone(response: kube::Result<()>, what: &'static str, name: &str) -> Result<(), Error> {
-    match response {
-        Ok(()) => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
-        Err(error) => Err(failed("deleted", what, name)(error)),
     }
 }

@@ -9,24 +9,12 @@ use annulus_crds::backup::{Location, Progress, Restore, phases};
 use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupSpec, StorageCluster};
 use kube::ResourceExt;
 
+use super::awaited::{awaits_final_backup, awaits_restore};
 use super::backup::is_settled;
 use super::job;
 use super::outcome::{Run, State, Step, starting};
 use super::report::{self, Cause, RETRY_AFTER_S};
 use super::store::Store;
-
-/// Returns whether the store has `spec.restore` and does not have its data yet.
-pub fn awaits_restore(resource: &StorageCluster) -> bool {
-    let progress = resource.status.as_ref().and_then(|status| status.restore.as_ref());
-    resource.spec.restore.is_some() && !progress.is_some_and(Progress::is_finished)
-}
-
-/// Returns whether a deletion must wait for a backup. A store without data needs none.
-pub fn awaits_final_backup(resource: &StorageCluster) -> bool {
-    let Some(status) = resource.status.as_ref().filter(|status| status.cluster_id.is_some()) else { return false };
-    let is_finished = status.final_backup.as_ref().is_some_and(Progress::is_finished);
-    resource.spec.final_backup.is_some() && !is_finished && !awaits_restore(resource)
-}
 
 fn progress(phase: &str, cause: Cause) -> Progress {
     Progress { phase: phase.to_owned(), reason: cause.reason.to_owned(), message: cause.message, ..Progress::default() }

@@ -14,12 +14,11 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::store::Store;
-use crate::resources::ADMIN_PORT;
 use crate::resources::pod::{container_security, merge_with_ours, pod_security};
+use crate::resources::{ADMIN_PORT, job_pod_selector};
 
 /// Label on a pod: the name of its Job.
 pub(super) const JOB_LABEL: &str = "annulus.dev/job";
-const APP: &str = "annulus-backup";
 pub(super) const CONTAINER: &str = "backup";
 const VOLUME_PATH: &str = "/backups";
 const KEY_PATH: &str = "/etc/annulus/encryption";
@@ -37,11 +36,6 @@ pub(super) enum Task {
     Delete,
     Restore,
     Archive,
-}
-
-/// Returns the labels that select the pods of a store's Jobs.
-pub fn pod_selector(cluster: &str) -> BTreeMap<String, String> {
-    [(labels::NAME, APP), (labels::INSTANCE, cluster)].map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
 /// Returns a text that distinguishes a resource from earlier ones with its name.
@@ -81,7 +75,7 @@ impl Task {
         K: Resource<DynamicType = ()>,
     {
         let (name, namespace) = (self.job_name(owner), owner.namespace().unwrap_or_default());
-        let mut ours = pod_selector(&store.name);
+        let mut ours = job_pod_selector(&store.name);
         ours.insert(labels::MANAGED_BY.to_owned(), labels::MANAGER.to_owned());
         ours.insert(labels::COMPONENT.to_owned(), CONTAINER.to_owned());
         ours.insert(JOB_LABEL.to_owned(), name.clone());
@@ -214,6 +208,7 @@ mod tests {
     use annulus_crds::StorageBackup;
 
     use super::*;
+    use crate::resources::JOB_APP;
 
     fn pod(task: Task, needs_token: bool, location: Value) -> Value {
         let mut owner = StorageBackup::new(&"a.b".repeat(80), Default::default());
@@ -254,6 +249,6 @@ mod tests {
     fn labels_of_the_user_do_not_make_the_pod_a_member() {
         let given = json!({"podLabels": {labels::NAME: labels::APP, labels::COMPONENT: "member", "team": "a"}});
         let labels = &pod(Task::Archive, true, given)["metadata"]["labels"];
-        assert_eq!([&labels[labels::NAME], &labels[labels::COMPONENT], &labels["team"]], [APP, "backup", "a"]);
+        assert_eq!([&labels[labels::NAME], &labels[labels::COMPONENT], &labels["team"]], [JOB_APP, "backup", "a"]);
     }
 }

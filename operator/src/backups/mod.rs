@@ -21,6 +21,7 @@
 //!
 //! The members' certificate would also open the peer port. A ServiceAccount token has only the right `admin`, and expires.
 
+pub mod awaited;
 mod backup;
 mod cluster;
 mod cron;
@@ -34,6 +35,4 @@ mod round;
 mod schedule;
 mod store;
 
-pub use cluster::{awaits_final_backup, awaits_restore};
-pub use job::pod_selector;
 pub use round::reconcile;

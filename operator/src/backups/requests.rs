@@ -20,8 +20,9 @@ use super::job::JOB_LABEL;
 use super::outcome::{Run, Step};
 use super::report::Cause;
 use super::store::Store;
-use crate::reconcile::{Context, chain};
+use crate::context::Context;
 use crate::resources::field_managers;
+use crate::text::chain;
 
 const MIN_KEY_BYTES: usize = 32;
 

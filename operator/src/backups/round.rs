@@ -14,6 +14,7 @@ use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
 use serde_json::json;
 
+use super::awaited::awaits_restore;
 use super::job::Task;
 use super::metrics::Sample;
 use super::outcome::{Run, Step};
@@ -21,9 +22,10 @@ use super::report::{self, Cause};
 use super::requests::{Object, Requests, rejected};
 use super::store::Store;
 use super::{backup, cluster, schedule};
+use crate::context::Context;
 use crate::events;
 use crate::queue::{Key, Outcome};
-use crate::reconcile::{Context, chain};
+use crate::text::chain;
 
 /// Time until the next round while a Job exists or is needed. Jobs and Secrets are polled.
 const BUSY: Duration = Duration::from_secs(2);
@@ -194,7 +196,7 @@ impl Round<'_> {
 
     /// Advances the restore and the final backup.
     async fn cluster(&self, cached: &StorageCluster) -> Again {
-        let has_work = |it: &StorageCluster| cluster::awaits_restore(it) || cluster::final_backup(it).is_some();
+        let has_work = |it: &StorageCluster| awaits_restore(it) || cluster::final_backup(it).is_some();
         if !has_work(cached) {
             return Ok(None);
         }

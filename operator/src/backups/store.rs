@@ -5,7 +5,7 @@ use annulus_crds::security::TlsMembers;
 use annulus_crds::storage_cluster::{PodTemplate, PullPolicy};
 use kube::ResourceExt;
 
-use super::cluster::awaits_restore;
+use super::awaited::awaits_restore;
 use super::report::Cause;
 use crate::security::blocker::Reason;
 

@@ -5,7 +5,7 @@
 //! namespaces that have a StorageCluster or are listed in the `spec.access.namespaces` of one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_crds::{StorageCluster, inject};
@@ -19,7 +19,7 @@ use super::Injection;
 use super::pod::Pod;
 use super::request::{Requested, Rules, by_default, requested};
 use super::sidecars::RUNNING;
-use crate::caches::Caches;
+use crate::caches::{Caches, Counts};
 use crate::queue::Key;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -27,25 +27,6 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const FIRST_AFTER: Duration = Duration::from_secs(5);
 /// Pods in one response.
 const PAGE: u32 = 500;
-
-/// Pod counts by requested cluster.
-type Counts = BTreeMap<Key, u32>;
-
-/// The number of pods without a sidecar in each namespace, as of the last check.
-#[derive(Debug, Clone, Default)]
-pub struct MissingSidecars(Arc<Mutex<BTreeMap<String, Counts>>>);
-
-impl MissingSidecars {
-    /// Returns the count for one cluster, across all namespaces that it admits.
-    pub fn of(&self, namespace: &str, cluster: &str) -> u32 {
-        let key = (namespace.to_owned(), cluster.to_owned());
-        self.lock().values().filter_map(|counts| counts.get(&key)).sum()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Counts>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Updates the counts periodically until the process exits.
 pub async fn count(client: &Client, injection: Option<&Injection>, caches: &Caches) {

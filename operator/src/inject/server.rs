@@ -31,7 +31,7 @@ use super::lookups::Lookups;
 use super::patch::Outcome;
 use super::review;
 use crate::metrics::Metrics;
-use crate::reconcile::chain;
+use crate::text::chain;
 
 /// The URL path of the webhook.
 pub const PATH: &str = "/inject";

@@ -1,6 +1,6 @@
 //! Converts pods and claims into the members of the model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use annulus_crds::{annotations, labels, quantity};
@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use kube::api::ObjectMeta;
 use kube::runtime::reflector::ObjectRef;
 
-use super::{Taken, identity, resize, trouble};
+use super::{identity, resize, trouble};
 use crate::caches::Caches;
 use crate::model::{Cluster, Leftovers, Member, Pod, Trouble, TroubleKind, Volume};
 use crate::resources;
@@ -31,7 +31,7 @@ pub(super) fn instance(meta: &ObjectMeta) -> Option<&str> {
 pub(super) struct Found {
     pub(super) members: BTreeMap<String, Member>,
     /// Names of unrelated objects.
-    pub(super) taken: Taken,
+    pub(super) taken: BTreeSet<String>,
     /// UIDs of pods that the resource owns but that are not members, by name.
     pub(super) strays: BTreeMap<String, String>,
 }
@@ -43,7 +43,7 @@ pub(super) fn members(
     volumes: &[Arc<PersistentVolumeClaim>],
     now_s: i64,
 ) -> Found {
-    let (mut members, mut taken) = (BTreeMap::<String, Member>::new(), Taken::new());
+    let (mut members, mut taken) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
     let mut strays = BTreeMap::new();
     let names = Names::of(cluster, volumes.iter().map(|it| &it.metadata).chain(pods.iter().map(|it| &it.metadata)));
     for volume in volumes {

@@ -26,12 +26,11 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::backups;
+use crate::backups::awaited::{awaits_final_backup, awaits_restore};
 use crate::caches::Caches;
 use crate::inject::sidecars;
 use crate::model::{Cluster, Leftovers, Member, Observed, Store};
-use crate::resources::network_policy::{Isolation, Network};
-use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts};
+use crate::resources::{self, ADMIN_PORT, CLIENT_PORT, Facts, Isolation, Network};
 use crate::security::settings;
 use crate::stores::{NodeAddress, Stores};
 use crate::validate::{self, Problem};
@@ -73,10 +72,10 @@ pub async fn observe(
     let (pods, volumes) = found(client, caches, &cluster, freshness).await?;
     let known = resource.status.as_ref().and_then(|status| status.cluster_id.as_ref()?.parse().ok());
     identity::resolve(&mut cluster, known, &volumes);
-    if !backups::awaits_restore(resource) || cluster.leftovers != Leftovers::None || cluster.continues_earlier_store() {
+    if !awaits_restore(resource) || cluster.leftovers != Leftovers::None || cluster.continues_earlier_store() {
         cluster.spec.restore = None;
     }
-    if !backups::awaits_final_backup(resource) {
+    if !awaits_final_backup(resource) {
         cluster.spec.final_backup = None;
     }
     let kubernetes::Found { mut members, taken, strays } =
@@ -353,6 +352,3 @@ async fn store(stores: &dyn Stores, cluster: &Cluster, members: &BTreeMap<String
         Err(error) => Store::Unreachable { reason: error.to_string() },
     }
 }
-
-/// Names of pods and claims that do not belong to a member.
-type Taken = BTreeSet<String>;

@@ -9,8 +9,7 @@ use kube::core::{Selector, SelectorExt};
 
 use crate::caches::Cache;
 use crate::model::Cluster;
-use crate::resources::member_labels;
-use crate::resources::network_policy::Isolation;
+use crate::resources::{Isolation, member_labels};
 
 pub(super) fn isolation(policies: &Cache<NetworkPolicy>, cluster: &Cluster) -> Isolation {
     let is_foreign = |policy: &NetworkPolicy| {

@@ -7,8 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use annulus_client::ClusterId;
 
+use super::changes::{Action, Plan, Wait};
 use super::create::is_empty;
-use super::{Action, Gate, Plan, Wait, ensure_objects, why_silent};
+use super::gate::Gate;
+use super::objects::ensure_objects;
+use super::reasons::why_silent;
 use crate::model::{Leftovers, Observed};
 
 /// Returns `None` if no volumes need to be examined.

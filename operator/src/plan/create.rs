@@ -1,6 +1,10 @@
 //! Plans for a cluster whose store is not created yet or is unreachable.
 
-use super::{Gate, Plan, Step, Wait, create_members, ensure_objects, stranded, why_new_is_silent, why_silent};
+use super::changes::{Plan, Step, Wait};
+use super::gate::Gate;
+use super::objects::{create_members, ensure_objects};
+use super::reasons::{why_new_is_silent, why_silent};
+use super::stranded;
 use crate::addresses;
 use crate::model::{Member, Observed, START_SECONDS, Store};
 use crate::security::settings::Settings;

@@ -7,10 +7,12 @@ use annulus_client::node::MemberSpec;
 use annulus_client::{MemberId, MemberState};
 use annulus_crds::annotations;
 
+use super::changes::{Step, Wait};
 use super::create::zone;
-use super::quorum::holders_of_lost;
+use super::gate::Gate;
+use super::quorum::{holders_of_lost, is_heard};
 use super::room::{Held, room_for};
-use super::{Gate, Step, Wait, is_heard, stranded};
+use super::stranded;
 use crate::addresses;
 use crate::model::{Member, Observed, Refused, StoreView};
 

@@ -6,7 +6,8 @@ use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 
 use super::membership::staying;
-use super::{is_heard, roll};
+use super::quorum::is_heard;
+use super::roll;
 use crate::model::{Member, Observed, StoreView};
 
 /// Two zones between which a member should move.

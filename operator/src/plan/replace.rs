@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 
+use super::changes::{Step, Wait};
+use super::gate::Gate;
 use super::membership::staying;
-use super::quorum::holders_of_lost;
-use super::{Gate, Step, Wait, is_heard};
+use super::quorum::{holders_of_lost, is_heard};
 use crate::model::{Observed, StoreView};
 
 /// Lost members.

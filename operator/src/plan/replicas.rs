@@ -4,8 +4,9 @@ use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 use annulus_crds::annotations;
 
+use super::changes::{Step, Wait};
+use super::gate::Gate;
 use super::room::room_for_more;
-use super::{Gate, Step, Wait};
 use crate::model::{Observed, StoreView};
 
 /// Returns the step to the desired replication factor, or the reason to wait.

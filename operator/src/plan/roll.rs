@@ -2,9 +2,12 @@
 
 use annulus_client::admin::PlannedMember;
 
+use super::changes::{Step, Wait};
+use super::gate::Gate;
 use super::membership::staying;
-use super::quorum::lost_without;
-use super::{Gate, Step, Wait, is_heard, is_outdated, pod_problem};
+use super::objects::is_outdated;
+use super::quorum::{is_heard, lost_without};
+use super::reasons::pod_problem;
 use crate::model::{Member, Observed, StoreView};
 
 /// Returns the next outdated member: unhealthy ones first, then those that lead nothing, then by ordinal.

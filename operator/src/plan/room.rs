@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use annulus_client::MemberId;
 use annulus_client::node::{MemberSpec, Status};
 
-use super::{Gate, Wait};
+use super::changes::Wait;
+use super::gate::Gate;
 use crate::model::{Observed, StoreView};
 
 /// Disks of equal size on one node count as the same disk if their free space differs by at most the size divided by

@@ -8,12 +8,14 @@ use annulus_client::admin::PlannedMember;
 use annulus_crds::annotations;
 use annulus_crds::storage_cluster::WhenScaled;
 
+use super::changes::{Action, Plan, Step, Wait};
 use super::create::{discard, foreign, is_empty};
+use super::gate::Gate;
 use super::membership::{self, Membership};
-use super::{
-    Action, Gate, Plan, Step, Wait, create_members, ensure_objects, is_heard, pod_problem, rebalance, replace,
-    replicas, roll, stranded, why_new_is_silent, why_terminating,
-};
+use super::objects::{create_members, ensure_objects};
+use super::quorum::is_heard;
+use super::reasons::{pod_problem, why_new_is_silent, why_terminating};
+use super::{rebalance, replace, replicas, roll, stranded};
 use crate::model::{Member, Observed, Pod, StoreView, Volume};
 
 pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {

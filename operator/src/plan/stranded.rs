@@ -2,7 +2,8 @@
 //!
 //! They are not in the map, so the normal replacement does not cover them, and the operator would wait forever.
 
-use super::{Gate, Wait};
+use super::changes::Wait;
+use super::gate::Gate;
 use crate::model::{Member, Observed};
 
 /// Returns whether a member that never joined must be abandoned, because it is stranded or its volume is lost. Its

@@ -2,7 +2,8 @@
 
 use annulus_crds::storage_cluster::WhenDeleted;
 
-use super::{Action, Plan, Step, Stop, why_terminating};
+use super::changes::{Action, Plan, Step, Stop};
+use super::reasons::why_terminating;
 use crate::model::{Observed, Volume};
 
 pub(super) fn plan(observed: &Observed) -> Plan {

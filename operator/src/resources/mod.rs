@@ -33,9 +33,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, 
 use kube::Resource;
 
 use crate::security::settings::Settings;
-use network_policy::Network;
 
-pub use name::{last_of_names, member_name, new_members, was_made};
+pub use name::{MemberName, last_of_names, member_name, new_members, was_made};
 
 /// Port for clients.
 pub const CLIENT_PORT: i32 = 7070;
@@ -63,6 +62,9 @@ pub mod field_managers {
 /// Value of the component label on pods and claims.
 const MEMBER_COMPONENT: &str = "member";
 
+/// Value of the name label on the pods of backup Jobs.
+pub(crate) const JOB_APP: &str = "annulus-backup";
+
 /// Inputs from which the objects of a cluster are built.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Facts {
@@ -83,15 +85,25 @@ pub struct Facts {
     pub network: Network,
 }
 
-/// Name, ordinal and zone of a member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberName {
-    /// The name of the member, its pod and its volume.
-    pub name: String,
-    /// Sequence number within the cluster, starting at 1.
-    pub ordinal: u64,
-    /// The zone that it has to run in; `None`: any.
-    pub zone: Option<String>,
+/// The inputs of the NetworkPolicy that are not in the spec.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Network {
+    /// Namespace of the operator's pods.
+    pub operator_namespace: String,
+    /// The policy without `spec.networkPolicy.enabled`.
+    pub isolation: Isolation,
+}
+
+/// The default policy of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// There is none.
+    #[default]
+    None,
+    /// It leaves the client port to the user's policies.
+    WithoutClients,
+    /// It allows the client port to all sources.
+    WithAllClients,
 }
 
 /// Returns the labels that select exactly the pods and claims of a cluster's members.
@@ -115,6 +127,11 @@ pub fn member_labels(cluster: &str, member: &str) -> BTreeMap<String, String> {
     let mut all = cluster_labels(cluster);
     all.extend(owned([(labels::COMPONENT, MEMBER_COMPONENT), (labels::MEMBER, member)]));
     all
+}
+
+/// Returns the labels that select the pods of a store's Jobs.
+pub fn job_pod_selector(cluster: &str) -> BTreeMap<String, String> {
+    owned([(labels::NAME, JOB_APP), (labels::INSTANCE, cluster)])
 }
 
 /// Returns a member's DNS name and port. The address stays the same when the pod moves.

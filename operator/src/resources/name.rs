@@ -12,12 +12,21 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
-use super::MemberName;
-
 /// Has no vowels, to avoid forming words, and no digits that look like letters.
 const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Length of the name suffix.
 const LETTERS: usize = 5;
+
+/// Name, ordinal and zone of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberName {
+    /// The name of the member, its pod and its volume.
+    pub name: String,
+    /// Sequence number within the cluster, starting at 1.
+    pub ordinal: u64,
+    /// The zone that it has to run in; `None`: any.
+    pub zone: Option<String>,
+}
 
 /// Returns the name of the member with this ordinal.
 ///

@@ -7,29 +7,7 @@ use k8s_openapi::api::networking::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Facts, owned};
-use crate::backups;
-
-/// The inputs of the policy that are not in the spec.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Network {
-    /// Namespace of the operator's pods.
-    pub operator_namespace: String,
-    /// The policy without `spec.networkPolicy.enabled`.
-    pub isolation: Isolation,
-}
-
-/// The default policy of a store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Isolation {
-    /// There is none.
-    #[default]
-    None,
-    /// It leaves the client port to the user's policies.
-    WithoutClients,
-    /// It allows the client port to all sources.
-    WithAllClients,
-}
+use super::{Facts, Isolation, job_pod_selector, owned};
 
 /// Allows the peer port only to members, and the admin port also to the operator and to backup Jobs.
 ///
@@ -42,7 +20,7 @@ pub fn network_policy(facts: &Facts) -> Option<NetworkPolicy> {
     };
     let members = rule(Some(vec![pods(facts.label_selector())]), &["client", "admin", "peer"]);
     let operator = rule(Some(vec![operator]), &["client", "admin"]);
-    let jobs = LabelSelector { match_labels: Some(backups::pod_selector(&facts.name)), match_expressions: None };
+    let jobs = LabelSelector { match_labels: Some(job_pod_selector(&facts.name)), match_expressions: None };
     // The lists differ in their order, because `is_within` does not notice that only `from` was removed.
     let mut ingress = if facts.spec.network_policy.enabled {
         let listed = facts.spec.access.namespaces.iter().map(|name| namespace(name));

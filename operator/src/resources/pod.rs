@@ -23,6 +23,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::scheduling::{merged_affinity, tolerations, topology_spread};
+use super::template::is_reserved_variable;
 use super::{ADMIN_PORT, CLIENT_PORT, Facts, MemberName, PEER_PORT, template, unless_empty};
 
 /// The name of the container that the member runs in.
@@ -77,11 +78,6 @@ pub fn pod(facts: &Facts, member: &MemberName) -> Pod {
         }),
         status: None,
     }
-}
-
-/// Returns whether only the operator may set this environment variable.
-pub(super) fn is_reserved_variable(name: &str) -> bool {
-    name.starts_with("ANNULUS_")
 }
 
 /// Merges the user's labels or annotations with ours. Ours win, because selectors and the planner depend on them.

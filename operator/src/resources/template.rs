@@ -10,7 +10,6 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 use super::Facts;
-use super::pod::is_reserved_variable;
 
 /// Returns the digest of all user settings that affect a pod. A pod with another digest is restarted.
 ///
@@ -20,6 +19,11 @@ pub fn digest(facts: &Facts) -> String {
     inputs.sort_all_objects();
     let digest = Sha256::digest(inputs.to_string());
     digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns whether only the operator may set this environment variable.
+pub(super) fn is_reserved_variable(name: &str) -> bool {
+    name.starts_with("ANNULUS_")
 }
 
 fn inputs(facts: &Facts) -> Value {

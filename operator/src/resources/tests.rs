@@ -23,10 +23,7 @@ pub(crate) fn default() -> Facts {
         image: "registry.example/annulus:1.0.0".to_owned(),
         restarted_at: None,
         security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
-        network: Network {
-            operator_namespace: "annulus-system".to_owned(),
-            isolation: network_policy::Isolation::WithAllClients,
-        },
+        network: Network { operator_namespace: "annulus-system".to_owned(), isolation: Isolation::WithAllClients },
     }
 }
 

@@ -12,8 +12,7 @@ use serde_json::json;
 use super::blocker::Blocker;
 use super::objects::CONCURRENCY;
 use super::rules::Verdict;
-use crate::reconcile::chain;
-use crate::text::shortened;
+use crate::text::{chain, shortened};
 
 const MAX_MESSAGE_BYTES: usize = 1024;
 

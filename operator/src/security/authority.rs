@@ -7,10 +7,9 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
 use super::blocker::{Blocker, Reason};
-use super::objects::{Objects, annotation, failed, pair};
+use super::objects::{Objects, annotation, failed, is_managed, pair};
 use super::request::Request;
 use super::rotation::is_due;
-use super::round::is_managed;
 
 /// UID of the StorageCluster. A later one with the same name may have another owner, so it gets another CA.
 const CLUSTER_UID: &str = "annulus.dev/cluster-uid";

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::reconcile::chain;
+use crate::text::chain;
 
 /// Time between two reads.
 pub const INTERVAL: Duration = Duration::from_secs(60);

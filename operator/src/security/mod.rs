@@ -34,11 +34,12 @@ mod rotation;
 mod round;
 mod rules;
 pub mod settings;
-mod state;
+pub(crate) mod state;
 mod tokens;
 
 #[doc(hidden)]
 pub use self::blocker as hindrance;
 
-pub use round::{is_managed, reconcile, remove};
+pub use objects::is_managed;
+pub use round::{reconcile, remove};
 pub use state::State;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use annulus_crds::security::{CERTIFICATE_KEY, PRIVATE_KEY};
-use annulus_crds::{StorageCluster, annotations, labels};
+use annulus_crds::{FINALIZER, StorageCluster, annotations, labels};
 use annulus_tls::issue::Pair;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::{ByteString, NamespaceResourceScope};
@@ -20,10 +20,11 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::blocker::{Blocker, Reason};
-use crate::apply::is_within;
+use crate::backups::awaited::awaits_final_backup;
 use crate::caches::Cache;
-use crate::reconcile::chain;
 use crate::resources::{cluster_labels, field_managers};
+use crate::subset::is_within;
+use crate::text::chain;
 
 /// Number of requests that one round sends at the same time.
 pub(super) const CONCURRENCY: usize = 16;
@@ -146,6 +147,14 @@ impl<'a> Objects<'a> {
             deleted => deleted.map(drop),
         }
     }
+}
+
+/// Returns whether the operator manages certificates for this store. The finalizer guarantees that [`remove`](super::remove) runs on
+/// deletion.
+pub fn is_managed(resource: &StorageCluster) -> bool {
+    let waits = resource.spec.paused || resource.spec.deletion_protection || awaits_final_backup(resource);
+    let keeps_running = resource.metadata.deletion_timestamp.is_none() || waits;
+    keeps_running && resource.finalizers().iter().any(|it| it == FINALIZER)
 }
 
 /// Explains a failed request.

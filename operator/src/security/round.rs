@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use annulus_access::{MemberTlsStep, VersionedPolicy};
 use annulus_crds::security::{admin_service_account, ca_config_map, split_reference};
-use annulus_crds::{FINALIZER, StorageAccess, StorageCluster, annotations};
+use annulus_crds::{StorageAccess, StorageCluster, annotations};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};
 use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
-use kube::{Client, Resource, ResourceExt};
+use kube::{Client, Resource};
 
 use super::access_status::{self, Finding};
 use super::blocker::{Blocker, Reason};
 use super::discovery::Signer;
-use super::objects::{Objects, annotation};
+use super::objects::{Objects, annotation, is_managed};
 use super::policy::Parts;
 use super::request::Request;
 use super::rotation::Step;
@@ -23,12 +23,12 @@ use super::settings::{self, Settings};
 use super::state::{Memory, SecretsRead};
 use super::tokens::Tokens;
 use super::{authority, bundles, report};
-use crate::backups;
 use crate::caches::Caches;
+use crate::context::Context;
 use crate::events;
 use crate::queue::{Key, Outcome};
-use crate::reconcile::{Context, chain};
 use crate::stores::{self, NodeAddress, Stores};
+use crate::text::chain;
 
 /// Time until the next round while the store is expected to change.
 const SOON: Duration = Duration::from_millis(700);
@@ -41,14 +41,6 @@ const QUIET: Duration = Duration::from_secs(30);
 /// Secrets are polled, because a watch needs the permission to list all of them.
 const READ_INTERVAL_S: u64 = 60;
 const RETRY_INTERVAL_S: u64 = 5;
-
-/// Returns whether the operator manages certificates for this store. The finalizer guarantees that [`remove`] runs on
-/// deletion.
-pub fn is_managed(resource: &StorageCluster) -> bool {
-    let waits = resource.spec.paused || resource.spec.deletion_protection || backups::awaits_final_backup(resource);
-    let keeps_running = resource.metadata.deletion_timestamp.is_none() || waits;
-    keeps_running && resource.finalizers().iter().any(|it| it == FINALIZER)
-}
 
 /// Runs one security round. The store does not have to exist.
 pub async fn reconcile(context: &Context, key: &Key) -> Outcome {

@@ -9,7 +9,7 @@ use annulus_crds::{StorageClusterStatus, security};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
-use super::describe;
+use super::description::describe;
 use super::members::{loses_volume, member_problem, resize_trouble, restarting};
 use crate::model::{Leftovers, Member, Observed, StoreView};
 use crate::plan::{Passes, Plan, at_risk, uneven};

@@ -4,6 +4,7 @@
 //! only updated together with another change, or once per minute.
 
 mod conditions;
+mod description;
 mod members;
 
 use annulus_client::MemberState;
@@ -16,6 +17,7 @@ use crate::model::{Leftovers, Observed, StoreView};
 use crate::plan::{Action, Plan, Step, last_ordinal};
 use crate::validate::Problem;
 
+pub use description::describe;
 pub use members::restarting;
 
 /// Age of the last check at which the status is written again, also without another change.
@@ -162,24 +164,6 @@ fn plan_status(plan: &Plan, view: Option<&StoreView>, failure: Option<&str>) -> 
         moves_left,
         bytes_left,
     })
-}
-
-/// Describes a step for the status, events and logs.
-pub fn describe(step: &Step) -> String {
-    match step {
-        Step::Bootstrap { members } => format!("creating the store with {} members", members.len()),
-        Step::SetMembers { change, .. } => format!("changing the members of the store: {change}"),
-        Step::SetReplicationFactor { from, to, .. } => {
-            format!("changing the number of replicas of each key from {from} to {to}")
-        }
-        Step::Drain { member } => format!("moving all replicas away from {member}"),
-        Step::Undrain { member } => format!("ending the drain of {member}, so that it can hold replicas again"),
-        Step::Roll { member, .. } => format!("restarting {member} with its new settings"),
-        Step::DiscardPod { member, .. } => format!("deleting the pod of {member}, which is not a member"),
-        Step::DiscardVolume { member, .. } => format!("deleting the volume of {member}, which is not a member"),
-        Step::StopPods { pods } => format!("stopping {} pods, because the StorageCluster is being deleted", pods.len()),
-        Step::Finish => "finished deleting the StorageCluster; only retained volumes remain".to_owned(),
-    }
 }
 
 /// Rounds up to two significant digits, so that the status changes less often.

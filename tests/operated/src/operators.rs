@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use annulus_fake_kubernetes::{Cluster, Session};
 use annulus_operator::caches::Caches;
+use annulus_operator::context::Context;
 use annulus_operator::observe::Defaults;
-use annulus_operator::reconcile::{Context, chain, reconcile};
+use annulus_operator::reconcile::reconcile;
 use annulus_operator::stores::Stores;
+use annulus_operator::text::chain;
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::{Recorder, Reporter};
 use tokio::sync::Notify;

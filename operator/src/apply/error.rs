@@ -1,0 +1,74 @@
+//! Failures of the execution of a plan.
+
+use crate::stores;
+
+/// Failure to execute a part of a plan.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{what} {name} could not be {verb}")]
+    Kubernetes {
+        /// Past participle, such as "created".
+        verb: &'static str,
+        /// Kind of the object.
+        what: &'static str,
+        name: String,
+        source: Box<kube::Error>,
+    },
+    /// An object with this name exists and does not belong to the cluster.
+    #[error(
+        "{what} {name} already exists in namespace {namespace} and does not belong to this cluster: {whose}. \
+         Delete it, or give the StorageCluster another name"
+    )]
+    NameTaken {
+        /// Kind of the object.
+        what: &'static str,
+        name: String,
+        namespace: String,
+        /// Description of the object's owner.
+        whose: String,
+    },
+    #[error("could not {step}: {source}")]
+    Store {
+        /// Verb phrase, such as "update the member list".
+        step: &'static str,
+        source: stores::Error,
+    },
+}
+
+impl Error {
+    /// Returns whether the API server rejected only this request, so that others can still succeed.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Self::NameTaken { .. } => true,
+            Self::Kubernetes { source, .. } => {
+                matches!(&**source, kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 429)
+            }
+            Self::Store { .. } => false,
+        }
+    }
+
+    /// Returns the reason and message if the store rejected the step and would also reject a retry.
+    pub fn refused_by_store(&self) -> Option<(&str, &str)> {
+        match self {
+            Self::Store { source: source @ stores::Error::Refused { reason, message }, .. } if source.is_refusal() => {
+                Some((reason, message))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the store rejected a step because it was planned for an older map.
+    pub fn is_map_changed(&self) -> bool {
+        matches!(self, Self::Store { source: stores::Error::Refused { reason, .. }, .. } if reason == "map-changed")
+    }
+
+    /// Returns whether the store has seen a newer operator. This operator must then stop.
+    pub fn is_fenced(&self) -> bool {
+        matches!(self, Self::Store { source, .. } if source.is_fenced())
+    }
+}
+
+pub(super) fn failed(verb: &'static str, what: &'static str, name: &str) -> impl FnOnce(kube::Error) -> Error {
+    let name = name.to_owned();
+    move |source| Error::Kubernetes { verb, what, name, source: Box::new(source) }
+}
