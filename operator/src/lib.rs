@@ -37,6 +37,7 @@ pub mod queue;
 pub mod reconcile;
 pub mod requests;
 pub mod resources;
+mod rotation;
 pub mod security;
 pub mod snapshot;
 pub mod status;

@@ -1,17 +1,7 @@
-//! Plans the rotation of the webhook's certificates: a pure function from the current state and time to the next step.
+//! Plans the changes of the webhook's certificates: a pure function from the current state and time to the next step.
 //!
-//! ```text
-//!  no Secret ──Begin──▶ new CA ──Trust──▶ CA in caBundle ──Issue──▶ serving ──┐
-//!                         ▲                                          ▲        │ after 2/3 of
-//!                         └───────── Begin: add a CA ──────── Issue ─┴────────┘ the lifetime
-//! ```
-//!
-//! # Invariants
-//!
-//! The API server trusts the certificate of every replica at every step:
-//!
-//! - No CA issues a certificate before the API server trusts it.
-//! - No CA is removed while a certificate that it signed may still be served.
+//! `rotation` decides the order of the steps. This module compares the Secret and the webhook configuration for it, and
+//! computes how long to wait. The API server trusts the certificate of every replica at every step.
 //!
 //! # Why the operator manages its certificates
 //!
@@ -29,6 +19,8 @@
 
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
+
+use crate::rotation::{self, Ca, Delays, Situation, renewal_s};
 
 /// Lifetime of a CA, in seconds.
 pub const AUTHORITY_S: i64 = 10 * 365 * 24 * 3600;
@@ -86,33 +78,40 @@ pub fn decide(kept: Option<&Kept>, trusted: &[Vec<Der>], trusted_for_s: i64, now
     let Some(newest) = newest else {
         return begin(kept.authorities.iter().chain(of_configuration()), now_s);
     };
-    if trusted.iter().any(|bundle| *bundle != kept.authorities) {
-        return Step::Trust;
-    }
-    let serving = kept.serving.as_ref().filter(|serving| is_usable(serving, newest, now_s, names));
-    let Some(serving) = serving else {
-        // A certificate from an older CA may still be in use. That is better than a new one that only some API servers
-        // trust.
-        let wait = TRUST_DELAY_S - trusted_for_s;
-        return if kept.authorities.len() > 1 && wait > 0 { Step::Wait(wait) } else { Step::Issue };
+    let serving = kept.serving.as_ref().filter(|serving| is_usable(serving, newest, now_s, names)).and_then(valid);
+    let serving_due_s = serving.map_or(now_s, |(from, until)| renewal_s(from, until));
+    let authority_due_s = valid(newest).map_or(now_s, |(from, until)| renewal_s(from, until));
+    let situation = Situation {
+        lacks_ca: trusted.iter().any(|bundle| *bundle != kept.authorities),
+        has_old_cas: kept.authorities.len() > 1,
+        has_old_signer: serving.is_none(),
+        is_outdated: now_s >= serving_due_s,
+        issued_for_s: serving.map_or(0, |(from, _)| now_s - (from + BACKDATED_S)),
+        // Replicas and API servers don't report what they have loaded, so only the delays apply.
+        is_confirmed: true,
+        published_for_s: trusted_for_s,
+        ..Situation::default()
     };
-    let Some((serving_due_s, issued_s)) = due(serving).zip(valid(serving).map(|(from, _)| from + BACKDATED_S)) else {
-        return Step::Issue;
-    };
-    let authority_due_s = due(newest).unwrap_or(now_s);
-    if now_s >= authority_due_s {
+    let ca = if now_s >= authority_due_s { Ca::Outdated } else { Ca::Current };
+    if ca.must_be_replaced(situation.lacks_ca || situation.has_old_signer) {
         return begin(kept.authorities.iter(), now_s);
     }
-    if now_s >= serving_due_s {
-        return Step::Issue;
-    }
-    let forget_s = issued_s + OLD_CA_RETENTION_S;
-    match kept.authorities.len() {
-        1 => {}
-        _ if now_s >= forget_s => return Step::Forget,
-        _ => return Step::Wait((forget_s - now_s).clamp(1, CHECK_INTERVAL_S)),
-    }
-    Step::Wait((serving_due_s.min(authority_due_s) - now_s).clamp(1, CHECK_INTERVAL_S))
+    let delays = Delays {
+        // A certificate from an older CA may still be in use. That is better than a new one that only some API servers
+        // trust. Without an older CA, there is no such certificate.
+        distribution_s: if situation.has_old_cas { TRUST_DELAY_S } else { 0 },
+        last_chance_s: None,
+        retention_s: Some(OLD_CA_RETENTION_S),
+    };
+    let wait_s = match rotation::next(situation, delays) {
+        Some(rotation::Step::AddCa) => return Step::Trust,
+        Some(rotation::Step::Issue) => return Step::Issue,
+        Some(rotation::Step::DropOldCas) => return Step::Forget,
+        None if situation.has_old_signer => delays.distribution_s - trusted_for_s,
+        None if situation.has_old_cas => OLD_CA_RETENTION_S - situation.issued_for_s,
+        None => serving_due_s.min(authority_due_s) - now_s,
+    };
+    Step::Wait(wait_s.clamp(1, CHECK_INTERVAL_S))
 }
 
 fn begin<'a>(known: impl Iterator<Item = &'a Der>, now_s: i64) -> Step {
@@ -129,11 +128,6 @@ fn begin<'a>(known: impl Iterator<Item = &'a Der>, now_s: i64) -> Step {
 fn valid(certificate: &Der) -> Option<(i64, i64)> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     Some((parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp()))
-}
-
-/// Returns the renewal time, which is after two thirds of the lifetime.
-fn due(certificate: &Der) -> Option<i64> {
-    valid(certificate).map(|(from, until)| from + (until - from) / 3 * 2)
 }
 
 fn is_valid(parsed: &X509Certificate<'_>, now_s: i64) -> bool {

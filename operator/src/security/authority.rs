@@ -9,7 +9,8 @@ use kube::ResourceExt;
 use super::blocker::{Blocker, Reason};
 use super::objects::{Objects, annotation, failed, is_managed, pair};
 use super::request::Request;
-use super::rotation::is_due;
+use super::timing::is_due;
+use crate::rotation::Ca;
 
 /// UID of the StorageCluster. A later one with the same name may have another owner, so it gets another CA.
 const CLUSTER_UID: &str = "annulus.dev/cluster-uid";
@@ -35,7 +36,13 @@ pub(super) async fn load(
     {
         let is_as_requested = (requested.is_empty() || requested == annotation(secret, annotations::ROTATE_CA))
             && certificate.not_after_s - certificate.not_before_s == validity.not_after_s - validity.not_before_s;
-        if !is_due(certificate, now_s) && (is_as_requested || is_rotating) {
+        let state = match (is_due(certificate, now_s), is_as_requested) {
+            // Its certificates could outlive it.
+            (true, _) => Ca::Unusable,
+            (false, false) => Ca::Outdated,
+            (false, true) => Ca::Current,
+        };
+        if !state.must_be_replaced(is_rotating) {
             return Ok(Authority(pair));
         }
     }

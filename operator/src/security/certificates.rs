@@ -18,7 +18,8 @@ use super::blocker::{Blocker, Reason};
 use super::cert_manager::{self, Issued};
 use super::objects::{Objects, annotation, digest, pair, text};
 use super::request::Request;
-use super::rotation::{self, Situation, Step};
+use super::timing::{self, DELAYS};
+use crate::rotation::{self, Situation, Step};
 
 /// Digest of the CA that has signed the certificate.
 const SIGNER: &str = "annulus.dev/signer";
@@ -89,8 +90,8 @@ impl Certificates {
         now_s: i64,
     ) -> Result<Option<Step>, Blocker> {
         let (Some(source), Some(installed)) = (&self.source, &self.installed) else { return Ok(None) };
-        let is_due = matches!(source, Source::Operator(_)) && rotation::is_due(&installed.certificate, now_s);
-        let step = rotation::next(Situation {
+        let is_due = matches!(source, Source::Operator(_)) && timing::is_due(&installed.certificate, now_s);
+        let situation = Situation {
             lacks_ca: !installed.bundle.contains(source.ca()),
             has_old_cas: installed.bundle != source.ca(),
             has_old_signer: installed.signer != digest(source.ca()),
@@ -98,7 +99,9 @@ impl Certificates {
             expires_in_s: installed.certificate.not_after_s - now_s,
             is_confirmed,
             published_for_s,
-        });
+            ..Situation::default()
+        };
+        let step = rotation::next(situation, DELAYS);
         let with_bundle = |bundle| Installed { bundle, ..installed.clone() };
         let wanted = match step {
             None => return Ok(None),

@@ -30,11 +30,11 @@ mod objects;
 mod policy;
 mod report;
 mod request;
-mod rotation;
 mod round;
 mod rules;
 pub mod settings;
 pub(crate) mod state;
+mod timing;
 mod tokens;
 
 #[doc(hidden)]

@@ -17,7 +17,6 @@ use super::discovery::Signer;
 use super::objects::{Objects, annotation, is_managed};
 use super::policy::Parts;
 use super::request::Request;
-use super::rotation::Step;
 use super::rules::{self, Verdict};
 use super::settings::{self, Settings};
 use super::state::{Memory, SecretsRead};
@@ -27,6 +26,7 @@ use crate::caches::Caches;
 use crate::context::Context;
 use crate::events;
 use crate::queue::{Key, Outcome};
+use crate::rotation::Step;
 use crate::stores::{self, NodeAddress, Stores};
 use crate::text::chain;
 

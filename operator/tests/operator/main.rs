@@ -6,7 +6,7 @@
 //!  objects ────▶ scene                  the same, while users edit or delete the cluster's own objects
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
-//!  access, certificates, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
+//!  access, certificates, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
 //!  backups, restoring ─▶ backup_jobs ─▶ scene   the backup rounds
 //!  transport                            requests to members over sockets
 //!  settings                             the command line and its variables
@@ -25,6 +25,7 @@ mod nodes;
 mod objects;
 mod planner;
 mod reconciler;
+mod released_secrets;
 mod restoring;
 mod scene;
 mod settings;

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use annulus_fake_kubernetes::Cluster;
+use annulus_tls::issue::{Authority, Pair, Validity};
+use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
@@ -18,6 +20,7 @@ use super::super::server::Certificate;
 
 const NAMESPACE: &str = "annulus-system";
 const NAME: &str = "hook";
+const NOW_S: i64 = 1_800_000_000;
 
 struct Fixture {
     cluster: Cluster,
@@ -51,7 +54,7 @@ fn configuration() -> MutatingWebhookConfiguration {
 impl Fixture {
     fn new() -> Self {
         let cluster = Cluster::new(1);
-        let now_s = Arc::new(AtomicI64::new(1_800_000_000));
+        let now_s = Arc::new(AtomicI64::new(NOW_S));
         cluster.create(&configuration()).unwrap();
         Self { keeper: keeper(&cluster, &now_s), cluster, now_s }
     }
@@ -91,7 +94,7 @@ impl Fixture {
         self.cluster
             .edit::<MutatingWebhookConfiguration>("", NAME, |configuration| {
                 let webhook = &mut configuration.webhooks.as_mut().unwrap()[index];
-                webhook.client_config.ca_bundle = Some(k8s_openapi::ByteString(bundle.as_bytes().to_vec()));
+                webhook.client_config.ca_bundle = Some(ByteString(bundle.as_bytes().to_vec()));
             })
             .unwrap();
     }
@@ -187,5 +190,60 @@ async fn certificates_are_renewed_in_time_and_stay_trusted() {
         fixture.settle(Some(&served)).await;
         assert!(is_trusted(&fixture.serving(), &fixture.bundles()[0]));
         assert_eq!(fixture.serving() == served, days == 1);
+    }
+}
+
+/// Creates a Secret as release 0.1.0 writes it: the newest CA first, and only its key.
+fn released_secret(authorities: &[&Pair], serving: &Pair) -> Secret {
+    let bundle: String = authorities.iter().map(|authority| &*authority.certificate).collect();
+    let data = [
+        ("ca.crt", &bundle),
+        ("ca.key", &authorities[0].key),
+        ("tls.crt", &serving.certificate),
+        ("tls.key", &serving.key),
+    ];
+    let mut secret: Secret = serde_json::from_value(
+        json!({"metadata": {"name": NAME, "namespace": NAMESPACE}, "type": "kubernetes.io/tls"}),
+    )
+    .unwrap();
+    secret.data = Some(data.map(|(key, text)| (key.to_owned(), ByteString(text.clone().into_bytes()))).into());
+    secret
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rotation_of_the_released_operator_continues_from_each_step() {
+    const DAY_S: i64 = 24 * 3600;
+    let validity = |days| Validity { not_before_s: NOW_S - 3600, not_after_s: NOW_S - 3600 + days * DAY_S };
+    let names = ["hook", "hook.annulus-system", "hook.annulus-system.svc"].map(str::to_owned);
+    let [(old, by_old), (new, by_new)] = [(); 2].map(|()| {
+        let authority = Authority::new("annulus-operator webhook", validity(3650)).unwrap();
+        let serving = authority.server("annulus-operator webhook", &names, validity(90)).unwrap();
+        (authority.0, serving)
+    });
+    let both = [&new, &old];
+    for (step, stored, trusted, serving) in [
+        ("begin", &both[..], &[&old][..], &by_old),
+        ("trust", &both, &both, &by_old),
+        ("issue", &both, &both, &by_new),
+        ("forget", &[&new], &both, &by_new),
+        ("done", &[&new], &[&new], &by_new),
+    ] {
+        let mut fixture = Fixture::new();
+        fixture.cluster.create(&released_secret(stored, serving)).unwrap();
+        let bundle: String = trusted.iter().map(|authority| &*authority.certificate).collect();
+        (0..2).for_each(|index| fixture.set_bundle(index, &bundle));
+        let (served, version) = (fixture.serving(), fixture.cluster.version());
+        fixture.settle(Some(&served)).await;
+        assert_eq!(fixture.serving() == served, *serving == by_new, "{step}");
+        fixture.now_s.fetch_add(2 * 3600, Ordering::Relaxed);
+        fixture.settle(Some(&fixture.serving())).await;
+
+        let text = |key: &str| String::from_utf8(fixture.data().remove(key).unwrap()).unwrap();
+        let serving = Pair { certificate: text("tls.crt"), key: text("tls.key") };
+        assert!(serving.is_matching() && serving.is_signed_by(&new.certificate), "{step}");
+        let secret = fixture.cluster.get::<Secret>(NAMESPACE, NAME).unwrap();
+        assert!(secret.data == released_secret(&[&new], &serving).data, "{step}");
+        assert_eq!(fixture.bundles(), vec![read_pem(new.certificate.as_bytes()); 2], "{step}");
+        assert_eq!(fixture.cluster.version() == version, step == "done", "{step}");
     }
 }
