@@ -29,45 +29,12 @@ use std::sync::Arc;
 use annulus_core::state::TableId;
 use redb::{Database, TableDefinition};
 
+use super::checkpoint_stages::{Checkpointed, Frozen, Segment};
 use super::disk::Disk;
 use super::error::{Error, Result};
 use super::overlay::{Overlay, OverlayTable};
 use super::store::{self, Metadata, PacingBypass, StoreFile, Tables};
 use super::volume::{LaneSpace, Volume};
-use super::wal::Segment;
-
-/// An immutable overlay that is waiting for its checkpoint.
-#[derive(Debug)]
-pub struct Frozen {
-    pub(super) overlay: Arc<Overlay>,
-}
-
-impl Frozen {
-    /// Returns the overlay's size in memory.
-    pub fn bytes(&self) -> usize {
-        self.overlay.bytes()
-    }
-}
-
-/// A checkpoint that is durable.
-#[derive(Debug)]
-pub struct Checkpointed {
-    pub(super) tables: Tables,
-    pub(super) segment: Segment,
-    pub(super) number: u64,
-}
-
-impl Checkpointed {
-    /// Returns the segment at which replay starts. Earlier segments can be dropped.
-    pub fn segment(&self) -> Segment {
-        self.segment
-    }
-
-    /// Returns the checkpoint's sequence number within its lane.
-    pub fn number(&self) -> u64 {
-        self.number
-    }
-}
 
 /// Writes a lane's checkpoints.
 #[derive(Debug)]

@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::disk::Disk;
 use super::error::{Error, Result};
+use super::volume::LANE_PREFIX;
 
 const FILE: &str = "identity";
 const UNFINISHED: &str = "identity.new";
@@ -144,7 +145,7 @@ impl IdentityFile {
         let error = |operation, source| Error::io(operation, shown.clone(), source);
         if !disk.exists(FILE).map_err(|source| error("look for", source))? {
             let names = disk.list("").map_err(|source| error("list the directory of", source))?;
-            let lane = names.iter().find_map(|name| name.strip_prefix(super::LANE_PREFIX)?.parse().ok());
+            let lane = names.iter().find_map(|name| name.strip_prefix(LANE_PREFIX)?.parse().ok());
             let reason = format!("the volume has lanes, but `{shown}` is missing");
             return lane.map_or(Ok(None), |lane| Err(Error::LostState { lane, reason }));
         }

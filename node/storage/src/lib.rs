@@ -19,12 +19,15 @@
 //! - No WAL segment is deleted before its checkpoint is durable.
 
 mod checkpoint;
+mod checkpoint_stages;
+mod directory;
 mod disk;
 mod error;
 mod free_pages;
 mod identity;
 #[cfg(test)]
 mod memory_disk;
+mod options;
 mod overlay;
 mod overlay_key;
 mod state;
@@ -38,39 +41,23 @@ use std::sync::Arc;
 
 use annulus_core::lane::GroupWrite;
 
-pub use self::checkpoint::{Checkpointed, Checkpointer, Frozen};
-pub use self::disk::{Directory, Disk, DiskFile, Space};
+pub use self::checkpoint::Checkpointer;
+pub use self::checkpoint_stages::{Checkpointed, Frozen, Segment};
+pub use self::directory::Directory;
+pub use self::disk::{Disk, DiskFile, Space};
 pub use self::error::{Error, Result};
 pub use self::identity::{Identity, IdentityFile, Mark};
+pub use self::options::Options;
 pub use self::state::LaneState;
 #[doc(hidden)]
 pub use self::store::PacingBypass as Haste;
 pub use self::store::PacingBypass;
 pub use self::volume::{LaneSpace, RESERVE, Volume, WeakVolume};
-pub use self::wal::{Segment, Wal};
+pub use self::wal::Wal;
 
 use self::store::{Metadata, Tables};
-use self::wal::{Recovered, Start};
-
-/// A lane's directory name is this prefix and the lane's number.
-const LANE_PREFIX: &str = "lane-";
-
-/// Storage settings of a lane.
-#[derive(Debug, Clone, Copy)]
-pub struct Options {
-    /// Size of redb's page cache.
-    pub cache_bytes: usize,
-    /// WAL segments are preallocated in steps of this size.
-    pub wal_step_bytes: u64,
-    /// Number of old WAL segments that are kept for reuse.
-    pub wal_spares: usize,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { cache_bytes: 64 << 20, wal_step_bytes: 4 << 20, wal_spares: 2 }
-    }
-}
+use self::volume::LANE_PREFIX;
+use self::wal::recover::{Recovered, Start, has_segments, recover};
 
 /// A lane's storage after recovery.
 #[derive(Debug)]
@@ -106,11 +93,11 @@ pub fn open_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, options: &
     }
     let segment = Segment { number: metadata.segment, sequence: metadata.sequence };
     let start = Start { lane, segment, fresh: mark.is_none() && metadata.checkpoint == 0 };
-    let Recovered { wal, rounds } = wal::recover(disk, &directory, start, options)?;
+    let Recovered { wal, rounds } = recover(disk, &directory, start, options)?;
     let found = wal.mark_at(metadata.checkpoint);
     check_mark(lane, mark, found)?;
     let state = LaneState::new(Tables::open(&database, &store, &file)?);
-    let volume = disk.volume().unwrap_or_else(|| Volume::open(Arc::clone(disk)));
+    let volume = Volume::of(disk);
     let checkpointer = Checkpointer { database, store, file, metadata, pacing_bypass, volume, reusable: 0 };
     Ok(OpenedLane { state, wal, checkpointer, replay: rounds, mark: found })
 }
@@ -120,7 +107,7 @@ fn create_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, directory: &
     disk.create_directory(directory).map_err(|source| Error::io("create", &shown, source))?;
     disk.sync_directory("").map_err(|source| Error::io("sync the directory of", &shown, source))?;
     // The redb file is durable before the first segment is created, so a crash during creation can't cause this.
-    if mark.is_some() || wal::has_segments(&**disk, directory)? {
+    if mark.is_some() || has_segments(&**disk, directory)? {
         return Err(Error::LostState { lane, reason: format!("`{}` is missing", disk.path(name)) });
     }
     store::create(disk, directory, name, Metadata { lane, checkpoint: 0, segment: 1, sequence: 1 })

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use annulus_core::state::{Error, State, TableId, View, Visit};
 use bytes::Bytes;
 
-use super::checkpoint::{Checkpointed, Frozen};
+use super::checkpoint_stages::{Checkpointed, Frozen};
 use super::overlay::{Layers, Overlay, OverlayTable};
 use super::store::{StoredTable, Tables};
 

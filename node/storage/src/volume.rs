@@ -11,6 +11,7 @@
 //!
 //! `docs/storage.md#why-a-full-disk-stops-only-growth` explains the design.
 
+use std::any::Any;
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -19,11 +20,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use annulus_core::lane::DiskState;
 
-use super::LANE_PREFIX;
 use super::disk::{Disk, DiskFile, Space};
 use super::error::is_full;
 use super::state::LaneState;
 
+/// A lane's directory name is this prefix and the lane's number.
+pub(super) const LANE_PREFIX: &str = "lane-";
 /// The file that holds the reserve.
 pub const RESERVE: &str = "reserve";
 /// The reserve is the disk's size divided by this.
@@ -107,6 +109,12 @@ impl Volume {
         volume.0.find_reserve();
         volume.tend();
         volume
+    }
+
+    /// Returns `disk` itself if it is a volume, so that all its lanes share one reserve. Otherwise opens a volume on it.
+    pub(super) fn of(disk: &Arc<dyn Disk>) -> Self {
+        let any: &dyn Any = &**disk;
+        any.downcast_ref::<Self>().cloned().unwrap_or_else(|| Self::open(Arc::clone(disk)))
     }
 
     /// Measures the free space, and fills the reserve up if there is enough. Call it several times a second.
@@ -337,10 +345,6 @@ impl Disk for Volume {
 
     fn space(&self) -> io::Result<Option<Space>> {
         self.0.disk.space()
-    }
-
-    fn volume(&self) -> Option<Volume> {
-        Some(self.clone())
     }
 
     fn is_short_of_space(&self) -> bool {

@@ -14,7 +14,7 @@
 //! payload.
 
 mod record;
-mod recover;
+pub(super) mod recover;
 #[cfg(test)]
 mod tests;
 
@@ -25,22 +25,11 @@ use annulus_core::bugs::{Bug, planted};
 use annulus_core::lane::GroupWrite;
 
 use self::record::{BASE, Header, ROUND, encode};
-use super::Options;
-use super::checkpoint::Checkpointed;
+use super::checkpoint_stages::{Checkpointed, Segment};
 use super::disk::{Disk, DiskFile, write_zeros};
 use super::error::{Error, Result};
 use super::identity::Mark;
-
-pub(super) use self::recover::{Recovered, Start, has_segments, recover};
-
-/// A segment whose base is durable: a replay can start there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Segment {
-    /// Counts the lane's segments from 1.
-    pub(super) number: u64,
-    /// The sequence of the base.
-    pub(super) sequence: u64,
-}
+use super::options::Options;
 
 /// The WAL of a lane.
 pub struct Wal {

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use annulus_core::lane::GroupWrite;
 
 use super::record::{BASE, ROUND, Record, VERSION, find_synced};
-use super::{Opened, Segment, Wal, parse_segment_name, segment_name};
-use crate::Options;
+use super::{Opened, Wal, parse_segment_name, segment_name};
+use crate::checkpoint_stages::Segment;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Error, Result};
+use crate::options::Options;
 
 /// The starting point of a replay.
 #[derive(Debug, Clone, Copy)]

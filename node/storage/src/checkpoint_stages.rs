@@ -1,0 +1,49 @@
+//! The values that pass between the state, the WAL and the checkpointer. Each one proves that a step of a checkpoint is
+//! complete. [`super::checkpoint`] shows their order.
+
+use std::sync::Arc;
+
+use super::overlay::Overlay;
+use super::store::Tables;
+
+/// An immutable overlay that is waiting for its checkpoint.
+#[derive(Debug)]
+pub struct Frozen {
+    pub(super) overlay: Arc<Overlay>,
+}
+
+impl Frozen {
+    /// Returns the overlay's size in memory.
+    pub fn bytes(&self) -> usize {
+        self.overlay.bytes()
+    }
+}
+
+/// A segment whose base is durable: a replay can start there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Segment {
+    /// Counts the lane's segments from 1.
+    pub(super) number: u64,
+    /// The sequence of the base.
+    pub(super) sequence: u64,
+}
+
+/// A checkpoint that is durable.
+#[derive(Debug)]
+pub struct Checkpointed {
+    pub(super) tables: Tables,
+    pub(super) segment: Segment,
+    pub(super) number: u64,
+}
+
+impl Checkpointed {
+    /// Returns the segment at which replay starts. Earlier segments can be dropped.
+    pub fn segment(&self) -> Segment {
+        self.segment
+    }
+
+    /// Returns the checkpoint's sequence number within its lane.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+}
