@@ -13,5 +13,7 @@ pub mod actions;
 mod machines;
 mod names;
 mod operators;
+mod perform;
 pub mod run;
 mod stores;
+pub mod suite;

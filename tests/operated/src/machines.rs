@@ -6,13 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use annulus_fake_kubernetes::Cluster;
 use annulus_simulator::admin::AdminCommand;
+use annulus_simulator::error::RunError;
 use annulus_simulator::operated::Operated;
-use annulus_simulator::world::RunError;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use crate::names::NAMESPACE;
 
+/// Number of Kubernetes nodes.
+pub const NODES: usize = 7;
 /// Maximum number of simulated members. Each new volume uses one slot.
 pub const SLOTS: usize = 48;
 

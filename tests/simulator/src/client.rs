@@ -10,37 +10,23 @@
 
 use std::collections::VecDeque;
 
-use annulus_core::id::{GroupId, MemberId};
+use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
-use annulus_core::partition::{self, Condition, Consistency, Item, Key, Outcome, Page, Scan, TxnQuery};
+use annulus_core::partition::{self, Condition, Consistency, Item, Outcome, Page, Scan, TxnQuery};
 use bytes::Bytes;
 
+use crate::environment::Environment;
+use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
 use crate::history::{Change, History, Read, Seen, StaleRead, WriteId, value_of, without_ttl, write_of};
+use crate::names::{key_name, key_number, members_index, scan_all};
 use crate::requester::{RequestOptions, Requester};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
-use crate::world::{Environment, RunError, members_index};
 
 /// Time for which a client retries an operation before it gives up.
 const RETRY_FOR_US: u64 = 3_000_000;
-const KEY_PREFIX: &str = "key-";
-
-/// Returns the key with this number.
-pub fn key_name(number: usize) -> Key {
-    Key::new(Bytes::from(format!("{KEY_PREFIX}{number:02}"))).expect("a short key")
-}
-
-/// The inverse of [`key_name`].
-pub fn key_number(name: &[u8]) -> Option<usize> {
-    std::str::from_utf8(name).ok()?.strip_prefix(KEY_PREFIX)?.parse().ok()
-}
-
-/// A scan of all keys of one partition.
-pub fn scan_all() -> Scan {
-    Scan { prefix: Bytes::from_static(KEY_PREFIX.as_bytes()), after: None, limit: 1000, values: true, txns: None }
-}
 
 /// An operation that the test prescribes, instead of a random one.
 #[derive(Debug, Clone, Copy)]
@@ -503,9 +489,4 @@ fn show(reply: &Reply) -> String {
         Reply::Scan(page) => format!("a page of {}", page.items.len()),
         other => format!("{other:?}"),
     }
-}
-
-/// Returns the id of the member at this index.
-pub fn member_id(index: usize) -> MemberId {
-    MemberId::new(index as u64 + 1).expect("not 0")
 }

@@ -4,10 +4,11 @@ use annulus_core::id::GroupId;
 use annulus_core::replica::Replica;
 
 use crate::disk::CrashMode;
+use crate::error::RunError;
 use crate::events::Event;
 use crate::faults::{Fault, FaultEvent};
 use crate::lane;
-use crate::world::{RunError, World};
+use crate::world::World;
 
 impl World {
     /// Turns an injected disk fault into a crash. Any other error fails the run.

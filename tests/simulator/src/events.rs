@@ -1,17 +1,17 @@
 //! Virtual time and the event queue. Time passes only between scheduled events.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use annulus_core::id::GroupId;
+use annulus_core::changes::Filter;
+use annulus_core::id::{GroupId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
-use annulus_core::txn::Answer;
+use annulus_core::txn::{Answer, Transaction};
+use annulus_core::watch::{self, Start};
 use bytes::Bytes;
 
 use crate::admin::{AdminRequest, AdminResponse};
 use crate::faults::FaultEvent;
-use crate::txns::runner::{RunnerEvent, TxnRequest};
-use crate::watches::serving::ServingEvent;
-use crate::watches::watcher::WatcherEvent;
 
 /// An event in the simulation.
 #[derive(Debug)]
@@ -97,6 +97,75 @@ pub struct ClientRequest {
     /// Whether the member may forward the request to the leader.
     pub forward: bool,
     pub operation: Operation,
+}
+
+/// A client's transaction on its way to a member.
+#[derive(Debug, Clone)]
+pub struct TxnRequest {
+    pub client: usize,
+    /// The client's number for this attempt.
+    pub attempt: u64,
+    pub timeout_ms: u32,
+    pub transaction: Transaction,
+}
+
+/// A timer event of the transaction runner.
+#[derive(Debug, Clone, Copy)]
+pub enum RunnerEvent {
+    /// An agent's timer has fired.
+    Wake {
+        agent: u64,
+        /// Identifies the timer, so that superseded ones are ignored.
+        timer: u64,
+    },
+    Deadline {
+        agent: u64,
+    },
+    /// A call's backoff has elapsed.
+    Retry {
+        call_id: u64,
+    },
+    /// An attempt of a call has timed out.
+    Timeout {
+        call_id: u64,
+        attempt: usize,
+    },
+}
+
+/// An event for the watches of a member.
+#[derive(Debug)]
+pub enum ServingEvent {
+    Open {
+        connection: u64,
+        watcher: usize,
+        filter: Arc<Filter>,
+        start: Start,
+    },
+    Close {
+        connection: u64,
+    },
+    /// The watcher has read the last batch, or a pause has ended.
+    Continue {
+        connection: u64,
+    },
+    Poll(PartitionId),
+    Lost {
+        call: u64,
+    },
+    Tick,
+}
+
+/// An event that a watcher handles.
+#[derive(Debug)]
+pub enum WatcherEvent {
+    /// Opens a new connection, unless `after` is no longer the current one.
+    Reconnect {
+        after: u64,
+    },
+    Batch {
+        connection: u64,
+        events: Vec<watch::Event>,
+    },
 }
 
 /// An event that a client handles.

@@ -15,13 +15,14 @@ use annulus_core::partition::{Change, Condition, Consistency, Key, Write};
 use annulus_core::replica::Replica;
 use bytes::Bytes;
 
+use crate::environment::Environment;
 use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
 use crate::lane;
 use crate::node::Member;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::work::Work;
-use crate::world::{self, Environment};
+use crate::world;
 
 /// Clients for each member.
 const CLIENTS: usize = 43;

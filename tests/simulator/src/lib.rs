@@ -22,10 +22,13 @@
 //! [`rng::Rng`].
 
 pub mod admin;
+mod admin_port;
 pub mod checks;
 pub mod client;
 mod crashes;
 pub mod disk;
+pub mod environment;
+pub mod error;
 pub mod events;
 pub mod faults;
 pub mod growth;
@@ -35,22 +38,25 @@ pub mod linearizability;
 pub mod locks;
 mod membership;
 pub mod moments;
+pub mod names;
 mod nemesis;
 pub mod network;
 pub mod node;
 pub mod operated;
 pub mod operator;
+mod profile;
 mod releases;
 pub mod requester;
 pub mod ring_checks;
 pub mod rng;
 pub mod scenario;
 pub mod seeds;
+pub mod suite;
 pub mod trace;
 pub mod txns;
 pub mod watches;
 pub mod work;
 pub mod world;
 
-pub use scenario::Profile;
+pub use profile::Profile;
 pub use world::{Report, run};

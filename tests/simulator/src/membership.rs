@@ -7,11 +7,13 @@ use annulus_core::frame::{FrameWriter, Hello, Item};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::map::Map;
 
-use crate::admin::{AdminResponse, send_admin_response};
+use crate::admin::AdminResponse;
+use crate::admin_port::send_admin_response;
+use crate::environment::Environment;
 use crate::events::NodeEvent;
+use crate::names::members_index;
 use crate::node::{FrameKind, LONGEST_DISK_WORK_US, Member};
 use crate::scenario::Scenario;
-use crate::world::{Environment, members_index};
 
 impl Member {
     /// Sends this member's map epoch to all other members.

@@ -7,12 +7,14 @@ use annulus_core::id::GroupId;
 use annulus_core::map::Map;
 use annulus_core::replica::Replica;
 
+use crate::error::RunError;
 use crate::events::Event;
 use crate::faults::{Fault, FaultEvent};
+use crate::names::members_index;
 use crate::network::MessageFaults;
 use crate::node::Member;
 use crate::scenario::Kind;
-use crate::world::{Phase, RunError, World, members_index};
+use crate::world::{Phase, World};
 
 /// Maximum time until other members can reach a resumed machine.
 const LINKS_BACK_WITHIN_US: u64 = 200_000;

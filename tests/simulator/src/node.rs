@@ -19,7 +19,7 @@ use std::time::Duration;
 use annulus_core::bugs::{Bug, planted};
 use annulus_core::frame::Ticket;
 use annulus_core::frame::{self, Forward, FrameWriter, HEADER_BYTES, Item};
-use annulus_core::id::{ClusterId, GroupId, MemberId, RequestId};
+use annulus_core::id::{GroupId, MemberId, RequestId};
 use annulus_core::lane::{Input, Lane, LeaderChange, Operation, Output, Refusal, Reply, Request};
 use annulus_core::map::Map;
 use annulus_core::map::level::MemberLevels;
@@ -31,18 +31,17 @@ use annulus_storage::{self as storage, Identity, IdentityFile, LaneState, Option
 use bytes::Bytes;
 
 use crate::admin::{AdminRequest, Eviction};
-use crate::client::{member_id, scan_all};
 use crate::disk::SimulatedDisk;
+use crate::environment::{Contents, Environment, Probed};
 use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
 use crate::faults::Fault;
 use crate::lane::{Error, LaneThreads, WalDone};
 use crate::locks::all_locks;
+use crate::names::{member_id, members_index, scan_all};
 use crate::network::Delivery;
-use crate::releases::Release;
 use crate::scenario::Scenario;
-use crate::txns::runner::TxnRunner;
-use crate::watches::serving::Serving;
-use crate::world::{Contents, Environment, Probed, members_index};
+use crate::txns::agents::TxnRunner;
+use crate::watches::sessions::Serving;
 
 /// Retry delay of the WAL thread when the disk is full.
 const FULL_DISK_PAUSE_US: u64 = 200_000;
@@ -103,6 +102,17 @@ pub struct Member {
     /// Probability that a finish step is sent without batching, per mille.
     pub unbatched: u32,
     pub(super) clock: Clock,
+}
+
+/// The release of a member's process.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Release {
+    /// Highest format level that the process supports.
+    pub(super) supported: u16,
+    /// Highest format level that any process of this member has supported.
+    pub(super) highest_supported: u16,
+    /// The process has received a map that it can't read.
+    pub(super) is_too_old: bool,
 }
 
 /// The in-memory state of a running member.
@@ -777,6 +787,3 @@ fn show(message: &PeerMessage) -> String {
 fn group_id(number: usize) -> GroupId {
     GroupId(u32::try_from(number).expect("few groups"))
 }
-
-/// The cluster id of all simulated stores.
-pub const CLUSTER: ClusterId = ClusterId(*b"annulus, in test");

@@ -9,11 +9,12 @@ use annulus_core::map::Map;
 
 use crate::admin::{ADMIN_CLIENT, AdminCommand, AdminRequest, AdminResponse};
 use crate::disk::CrashMode;
+use crate::error::{RunError, catch_panic};
 use crate::events::{ClientRequest, Event, NodeEvent};
 use crate::network::Delivery;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
-use crate::world::{Report, RunError, World, catch_panic};
+use crate::world::{Report, World};
 
 /// Timeout of requests to the map group.
 const MAP_TIMEOUT_MS: u32 = 2_000;

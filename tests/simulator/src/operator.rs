@@ -16,13 +16,14 @@ use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::history::Event as Past;
 use annulus_core::map::{self, Command, Desired, Intent, Map, MemberState};
 
+use crate::environment::Environment;
 use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
 use crate::faults::Fault;
+use crate::names::members_index;
 use crate::network::Delivery;
 use crate::ring_checks::Violation;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
-use crate::world::{Environment, members_index};
 
 /// Maximum number of attempts of a random command.
 const MAX_TRIES: u32 = 8;

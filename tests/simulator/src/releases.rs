@@ -7,24 +7,15 @@ use annulus_core::map::Map;
 use annulus_core::map::level::SUPPORTED;
 use annulus_core::replica::Replica;
 
-use crate::client::member_id;
 use crate::disk::CrashMode;
+use crate::environment::Environment;
+use crate::error::RunError;
 use crate::faults::Fault;
-use crate::node::{FrameKind, Member};
+use crate::names::{member_id, members_index};
+use crate::node::{FrameKind, Member, Release};
 use crate::ring_checks::Violation;
 use crate::scenario::Scenario;
-use crate::world::{Environment, RunError, World, members_index};
-
-/// The release of a member's process.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Release {
-    /// Highest format level that the process supports.
-    supported: u16,
-    /// Highest format level that any process of this member has supported.
-    highest_supported: u16,
-    /// The process has received a map that it can't read.
-    is_too_old: bool,
-}
+use crate::world::World;
 
 impl Member {
     /// Chooses the release of a new process. If an older release can't read the map on the disk, this release starts instead.

@@ -5,12 +5,12 @@ use annulus_core::lane::Operation;
 use annulus_core::map::Map;
 use annulus_core::txn::Transaction;
 
-use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
+use crate::environment::Environment;
+use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent, TxnRequest};
+use crate::names::members_index;
 use crate::network::Delivery;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
-use crate::txns::runner::TxnRequest;
-use crate::world::{Environment, members_index};
 
 /// Time that a client waits beyond the timeout of its request.
 const GRACE_US: u64 = 20_000;

@@ -11,8 +11,8 @@ use annulus_core::state::{State, TableId};
 use annulus_core::time::Instant;
 
 use crate::faults::{Counters, Fault};
+use crate::names::members_index;
 use crate::node::Member;
-use crate::world::members_index;
 
 /// Number of table generations to search. No run reaches this number.
 const GENERATIONS: u32 = 60;

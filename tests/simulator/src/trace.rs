@@ -1,6 +1,8 @@
 //! The event log of a run. The same seed always produces the same bytes.
 
 use std::fmt::{self, Write as _};
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
@@ -29,6 +31,13 @@ impl Trace {
     /// Returns the complete log.
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    /// Writes the log to `NAME.txt` in `folder`, and returns the path of that file.
+    pub fn save(&self, folder: &str, name: &str) -> PathBuf {
+        let path = Path::new(folder).join(format!("{name}.txt"));
+        fs::create_dir_all(folder).and_then(|()| fs::write(&path, &self.text)).expect("the folder can be written");
+        path
     }
 
     /// SHA-256 of all lines, in hexadecimal digits.

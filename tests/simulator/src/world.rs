@@ -12,42 +12,38 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use annulus_core::id::{GroupId, MemberId};
+use annulus_core::id::GroupId;
 use annulus_core::map::{Desired, Map, Member as MapMember, MemberState};
-use annulus_core::partition::lock::View as LockView;
-use annulus_core::partition::{Consistency, Outcome, Page};
+use annulus_core::partition::Consistency;
 use annulus_core::state::State;
 use sha2::{Digest, Sha256};
 
 use crate::admin::{ADMIN_CLIENT, AdminResponse};
-use crate::checks::{self, Monotone, Violation};
+use crate::checks::{self, Monotone};
 use crate::client::{Client, Order, page_contents};
-use crate::events::{ClientEvent, Event, Events, NodeEvent};
+use crate::environment::{Contents, Environment, Probed};
+use crate::error::{RunError, catch_panic};
+use crate::events::{ClientEvent, Event, NodeEvent, WatcherEvent};
 use crate::faults::{Counters, Fault, FaultEvent};
-use crate::history::{History, StaleRead, WriteId};
-use crate::lane;
-use crate::locks;
+use crate::history::{History, StaleRead};
 use crate::locks::lock_client::{LockClient, Shared};
 use crate::locks::observations::Observations;
 use crate::locks::record::Record;
-use crate::moments;
 use crate::moments::moment_client::{self, MomentClient};
-use crate::network::Network;
-use crate::node::{CLUSTER, Member};
+use crate::names::{CLUSTER, members_index};
+use crate::node::Member;
 use crate::operator::{Fences, Goal, Operator, Slot, View};
+use crate::profile::Profile;
 use crate::ring_checks::{self, Ring};
 use crate::rng::Rng;
-use crate::scenario::{Profile, Scenario};
+use crate::scenario::Scenario;
 use crate::trace::Trace;
-use crate::txns;
 use crate::txns::record::Record as TxnRecord;
 use crate::txns::txn_client::{self, TxnClient};
-use crate::watches::truth::Truth;
-use crate::watches::watcher::{self, Watcher, WatcherEvent};
-use crate::work::Work;
+use crate::watches::watcher::Watcher;
+use crate::{locks, moments, txns};
 
 /// Time limit for reading and writing every key after the last fault. Also the limit for replicas to converge.
 const SETTLED_WITHIN_US: u64 = 10_000_000;
@@ -69,109 +65,6 @@ const LOCK_RECORD: u8 = 5;
 const PROBE_EVERY_US: u64 = 150_000;
 /// Interval between checks for the end of a phase.
 const PHASE_EVERY_US: u64 = 50_000;
-
-/// State shared by all components of a run.
-pub struct Environment {
-    pub events: Events,
-    pub rng: Rng,
-    pub trace: Trace,
-    pub network: Network,
-    pub counters: Counters,
-    /// Replica contents that have not been checked yet.
-    pub probed: Vec<Probed>,
-    /// Elections (group, term, member) that have not been checked yet.
-    pub elected: Vec<(GroupId, u64, usize)>,
-    /// Applied maps that have not been checked yet.
-    pub maps: Vec<Arc<Map>>,
-    /// Admin responses that the operator has not collected yet.
-    pub responses: Vec<(u64, AdminResponse)>,
-    pub work: Work,
-    /// The applied entries, in runs with watches.
-    pub truth: Truth,
-}
-
-impl Environment {
-    /// Creates the initial environment, with tracing disabled.
-    pub fn new(scenario: &Scenario, rng: Rng) -> Self {
-        Self {
-            events: Events::default(),
-            network: Network::new(scenario.latency_us),
-            rng,
-            trace: Trace::silent(),
-            counters: Counters::default(),
-            probed: Vec::new(),
-            elected: Vec::new(),
-            maps: Vec::new(),
-            responses: Vec::new(),
-            work: Work::default(),
-            truth: Truth::default(),
-        }
-    }
-}
-
-/// The result of scanning one replica.
-#[derive(Debug)]
-pub struct Probed {
-    pub member: usize,
-    /// Identifies the member's process, and the replica within that process.
-    pub life: (u64, u64),
-    pub group: GroupId,
-    pub contents: Contents,
-}
-
-/// All keys or all locks of a replica.
-#[derive(Debug)]
-pub enum Contents {
-    Keys(Page),
-    Locks(Vec<LockView>),
-}
-
-/// The reason for a failed run.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    #[error(transparent)]
-    Check(#[from] Violation),
-    #[error(transparent)]
-    Ring(#[from] ring_checks::Violation),
-    #[error(transparent)]
-    Locks(#[from] locks::checks::Violation),
-    #[error(transparent)]
-    Txns(#[from] txns::checks::Violation),
-    #[error(transparent)]
-    Watches(#[from] watcher::Violation),
-    #[error(transparent)]
-    Moments(#[from] moments::checks::Violation),
-    #[error("the ring had not settled {0} s after the last fault: {1}")]
-    RingNotSettled(u64, String),
-    #[error("member {member} stopped: {}", chain(source))]
-    Stopped { member: usize, source: lane::Error },
-    /// An assertion failed.
-    #[error("panicked: {0}")]
-    Panicked(String),
-    /// A client received an impossible response.
-    #[error("{0}")]
-    BadResponse(&'static str),
-    #[error("write {write} returned {first:?}, but {second:?} when it was repeated")]
-    RepeatDiffers { write: WriteId, first: Outcome, second: Outcome },
-    #[error("some keys were still unavailable {0} s after the last fault")]
-    NotLive(u64),
-    #[error("some locks were still unavailable {0} s after the workload ended")]
-    LocksNotFreed(u64),
-    #[error("transactions were still open {0} s after the workload ended: {1}")]
-    TxnsNotEnded(u64, String),
-    #[error("the replicas of {group} did not converge, or kept expired data: {replicas}")]
-    Different { group: GroupId, replicas: String },
-}
-
-fn chain(error: &lane::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(error) = source {
-        text = format!("{text}: {error}");
-        source = error.source();
-    }
-    text
-}
 
 /// The result of a run.
 #[derive(Debug)]
@@ -241,14 +134,6 @@ pub fn run(seed: u64, profile: Profile) -> Report {
     world.report(ended.err())
 }
 
-/// Runs `work`, and converts a panic into an error.
-pub(super) fn catch_panic<T>(work: impl FnOnce() -> Result<T, RunError>) -> Result<T, RunError> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        Err(RunError::Panicked(text.unwrap_or("non-string panic payload").to_owned()))
-    })
-}
-
 /// Returns a member's entry for the member list.
 fn desired(member: &Member, scenario: &Scenario) -> Desired {
     let index = member.index;
@@ -278,11 +163,6 @@ pub(super) fn first_map(scenario: &Scenario, members: &[Member]) -> Arc<Map> {
         map.epoch = 0;
     }
     Arc::new(map)
-}
-
-/// Returns the index of the member with this id.
-pub fn members_index(member: MemberId) -> usize {
-    usize::try_from(member.get() - 1).expect("few members")
 }
 
 impl World {

@@ -21,19 +21,20 @@ use annulus_core::partition::{self, Condition, Fence, Outcome};
 use annulus_core::txn::{Answer as TxnAnswer, Transaction};
 use bytes::Bytes;
 
-use super::checks::Violation;
 use super::locked_txn::{self, TxnOutcome};
 use super::plan::{Intent, Plan};
 use super::record::{AcquisitionId, Action, Answer, LockCondition, Record, Refused, owner_of, request_of};
+use super::violation::Violation;
 use super::{TRUSTED_PER_MILLE, lock_name};
-use crate::client::key_name;
+use crate::environment::Environment;
+use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
 use crate::faults::Fault;
 use crate::history::{self, Change, History, WriteId, value_of};
+use crate::names::{key_name, members_index};
 use crate::requester::{Attempt, RequestOptions, Requester, TxnOptions};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
-use crate::world::{Environment, RunError, members_index};
 
 /// Time for which a lock holder retries an operation.
 const RETRY_FOR_US: u64 = 1_500_000;

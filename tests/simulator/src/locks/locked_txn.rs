@@ -5,8 +5,8 @@ use annulus_core::partition::{self, Change, Fence};
 use annulus_core::txn::{Answer, Failure, Transaction};
 
 use super::lock_name;
-use crate::client::key_name;
 use crate::history::WriteId;
+use crate::names::key_name;
 use crate::rng::Rng;
 
 /// A write of one key under a lock.

@@ -18,6 +18,7 @@ mod locked_txn;
 pub mod observations;
 pub mod plan;
 pub mod record;
+pub mod violation;
 
 use annulus_core::partition::Scan;
 use annulus_core::partition::lock::Name;

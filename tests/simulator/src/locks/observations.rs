@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use annulus_core::partition::lock::{Mode, PlaceView, View};
 use bytes::Bytes;
 
-use super::checks::Violation;
 use super::lock_number;
+use super::violation::Violation;
 
 /// The lock states observed on replicas so far.
 #[derive(Debug, Default)]

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use annulus_core::partition::lock::Mode;
 
+use crate::profile::Profile;
 use crate::rng::Rng;
-use crate::scenario::Profile;
 
 const LONGEST_TTL_MS: u64 = 3000;
 const LONGEST_WAIT_MS: u64 = 5000;

@@ -6,10 +6,11 @@ use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
 
+use crate::environment::Environment;
 use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
+use crate::names::members_index;
 use crate::network::Delivery;
 use crate::rng::Rng;
-use crate::world::{Environment, members_index};
 
 /// Maximum delay of a retry without a known leader.
 const RETRY_DELAY_US: u64 = 20_000;

@@ -14,30 +14,16 @@ use std::collections::BTreeSet;
 
 use annulus_core::id::MomentId;
 use annulus_core::partition::{Item, Key};
-use bytes::Bytes;
 
+use super::violation::Violation;
 use super::{Counts, Keys};
-use crate::client::{key_name, seen};
+use crate::client::seen;
+use crate::error::RunError;
 use crate::history::{History, Read};
+use crate::names::key_name;
 use crate::scenario::Scenario;
 use crate::txns::record::{AccountRead, Record as TxnRecord};
 use crate::txns::{self, TxnId, account_key, baton_key};
-use crate::world::RunError;
-
-/// A violated guarantee for moments.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Violation {
-    #[error("moment {0} ended before its expiry time")]
-    EndedEarly(MomentId),
-    #[error("moment {id}: a read with {how} differs from the first read")]
-    ReadsDiffer { id: MomentId, how: String },
-    #[error("moment {id}: the version of {key:?} is not below that of the mark")]
-    NewerThanMark { id: MomentId, key: Bytes },
-    #[error("moment {id} has a part of transaction {txn}: its accounts and key {key} differ")]
-    PartOfTxn { id: MomentId, txn: TxnId, key: usize },
-    #[error("the moments do not match the history: {0}")]
-    History(String),
-}
 
 /// All moments of a run that were read.
 #[derive(Debug, Default)]
@@ -91,7 +77,7 @@ fn add_reads(moment: &Seen, scenario: &Scenario, history: &mut History, txns: &m
         batons.extend(txns.observe(txns.baton(), place, item(baton_key(place)).as_ref())?);
     }
     if batons.len() > 1 {
-        return Err(txns::checks::Violation::TwoBatons { seen: batons.into_iter().map(Some).collect() }.into());
+        return Err(txns::violation::Violation::TwoBatons { seen: batons.into_iter().map(Some).collect() }.into());
     }
     accounts.extend((scenario.txns.places > 0).then(|| (txns.baton(), batons.pop())));
 

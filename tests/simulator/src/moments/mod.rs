@@ -12,6 +12,7 @@ mod calls;
 pub mod checks;
 pub mod moment_client;
 mod reading;
+pub mod violation;
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;

@@ -18,11 +18,13 @@ use annulus_core::partition::moment::{Command, MOMENT_LEVEL, Moment, Request, Re
 
 use super::Keys;
 use super::calls::{Calls, Timing};
-use super::checks::{Record, Seen, Violation};
+use super::checks::{Record, Seen};
 use super::reading::{Method, Reading};
+use super::violation::Violation;
+use crate::environment::Environment;
+use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
 use crate::rng::Rng;
-use crate::world::{Environment, RunError};
 
 /// Number of moments that a client keeps.
 const MAX_KEPT: usize = 3;

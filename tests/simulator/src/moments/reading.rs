@@ -7,7 +7,7 @@ use annulus_core::partition::moment::{Moment, Read, RecordsQuery, Request, Respo
 use bytes::Bytes;
 
 use super::{Content, Keys};
-use crate::world::RunError;
+use crate::error::RunError;
 
 /// The kind of request for the pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

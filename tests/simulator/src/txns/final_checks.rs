@@ -7,9 +7,11 @@ use annulus_core::partition::txn::Name;
 use super::TxnId;
 use super::checks::{self, KnownBy};
 use super::txn_client::Order;
+use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
+use crate::names::members_index;
 use crate::node::Member;
-use crate::world::{RunError, World, members_index};
+use crate::world::World;
 
 /// Maximum number of open transactions in a failure message.
 const MAX_SHOWN: usize = 4;

@@ -7,10 +7,10 @@ use annulus_core::partition::txn::{Action, Check, Condition, Name};
 use annulus_core::partition::{self, Key};
 use annulus_core::txn::Transaction;
 
-use super::record::{Record, Reported, Txn};
-use super::{Account, AccountId, TxnId, account_key, baton_key};
-use crate::client::key_name;
+use super::record::{Record, Txn};
+use super::{Account, AccountId, Reported, TxnId, account_key, baton_key};
 use crate::history::{Change, History, value_of};
+use crate::names::key_name;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use super::checks::Violation;
-use super::record::{Record, Reported};
-use super::{AccountId, TxnId};
+use super::record::Record;
+use super::violation::Violation;
+use super::{AccountId, Reported, TxnId};
 
 /// A transaction or read, which takes effect atomically.
 struct Node {

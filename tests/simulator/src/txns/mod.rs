@@ -14,14 +14,16 @@
 //! The baton is an extra account that exists under exactly one of several keys, called its places. A transaction moves
 //! it by deleting one key and writing another.
 
+pub mod agents;
 pub mod checks;
 mod final_checks;
 pub mod generate;
 pub mod graph;
 pub mod plan;
 pub mod record;
-pub mod runner;
+mod runner;
 pub mod txn_client;
+pub mod violation;
 
 use annulus_core::partition::Key;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -36,6 +38,18 @@ pub type AccountId = usize;
 
 /// The initial balance of an account.
 pub const OPENING_BALANCE: i64 = 100;
+
+/// The outcome of a transaction, as reported to its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reported {
+    Unknown,
+    /// The `then` branch was applied.
+    Committed,
+    /// The transaction had no effect and never will.
+    Aborted,
+    /// A condition was false, so only the reads of the `otherwise` branch ran.
+    Otherwise,
+}
 
 /// The value of an account key.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use crate::profile::Profile;
 use crate::rng::Rng;
-use crate::scenario::Profile;
 
 /// The transaction workload of a run. Probabilities are per mille.
 #[derive(Debug, Clone)]

@@ -6,21 +6,9 @@ use annulus_core::id::GroupId;
 use annulus_core::partition::Item;
 use annulus_core::partition::txn::Name;
 
-use super::checks::Violation;
-use super::{Account, AccountId, OPENING_BALANCE, TxnId};
+use super::violation::Violation;
+use super::{Account, AccountId, OPENING_BALANCE, Reported, TxnId};
 use crate::history::WriteId;
-
-/// The outcome of a transaction, as reported to its client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reported {
-    Unknown,
-    /// The `then` branch was applied.
-    Committed,
-    /// The transaction had no effect and never will.
-    Aborted,
-    /// A condition was false, so only the reads of the `otherwise` branch ran.
-    Otherwise,
-}
 
 /// A recorded transaction, or a plain write of an account.
 #[derive(Debug, Clone)]

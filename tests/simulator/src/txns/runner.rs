@@ -9,25 +9,24 @@
 //!
 //! An agent is one running state machine. All agents are lost when the process exits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem::take;
-use std::time::Duration;
 
 use annulus_core::frame::Ticket;
 use annulus_core::frame::{Forward, FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply, UnknownCause};
-use annulus_core::partition::txn::{Blocker, Command, Decision, Done, FinishStep, Id, Outcome, Pointer};
+use annulus_core::partition::txn::{Blocker, Command, Decision, Done, Outcome, Pointer};
 use annulus_core::partition::{self, Many, Partition, lock};
-use annulus_core::txn::{
-    Answer, Coordinator, Failure, GroupRequest, Machine, Recovery, Seen, Snapshot, Transaction, Turn,
-};
+use annulus_core::txn::{Answer, Coordinator, Failure, GroupRequest, Recovery, Seen, Snapshot, Transaction};
 
-use crate::events::{ClientEvent, Event, NodeEvent};
+use super::agents::{Agent, AgentResult, Call, Caller, Input, Kind, Role, Step, TxnRunner};
+use crate::environment::Environment;
+use crate::events::{ClientEvent, Event, NodeEvent, RunnerEvent, TxnRequest};
 use crate::faults::Fault;
+use crate::names::members_index;
 use crate::network::Delivery;
 use crate::node::{Forwarded, FrameKind, Member, Process, ReplyTo};
-use crate::world::{Environment, members_index};
 
 /// Timeout of the requests that finish a transaction after its deadline or its response.
 const FINISH_TIMEOUT_US: u64 = 2_000_000;
@@ -44,191 +43,6 @@ const MAX_RECOVERIES: usize = 256;
 const HOLDS: u32 = 100;
 /// An agent that outlives its deadline by this much is considered stuck.
 const LONGEST_END_US: u64 = 60_000_000;
-
-/// A client's transaction on its way to a member.
-#[derive(Debug, Clone)]
-pub struct TxnRequest {
-    pub client: usize,
-    /// The client's number for this attempt.
-    pub attempt: u64,
-    pub timeout_ms: u32,
-    pub transaction: Transaction,
-}
-
-/// A timer event of the transaction runner.
-#[derive(Debug, Clone, Copy)]
-pub enum RunnerEvent {
-    /// An agent's timer has fired.
-    Wake {
-        agent: u64,
-        /// Identifies the timer, so that superseded ones are ignored.
-        timer: u64,
-    },
-    Deadline {
-        agent: u64,
-    },
-    /// A call's backoff has elapsed.
-    Retry {
-        call_id: u64,
-    },
-    /// An attempt of a call has timed out.
-    Timeout {
-        call_id: u64,
-        attempt: usize,
-    },
-}
-
-/// The running transactions of a process, and their calls to groups.
-#[derive(Debug, Default)]
-pub struct TxnRunner {
-    numbers: u64,
-    agents: BTreeMap<u64, Agent>,
-    calls: BTreeMap<u64, Call>,
-    /// Queued finish steps, for each group with a batch in flight.
-    finish_queues: BTreeMap<GroupId, Vec<Step>>,
-    recovering: BTreeSet<(GroupId, Id)>,
-}
-
-#[derive(Debug)]
-struct Agent {
-    machine: Kind,
-    role: Role,
-    deadline: u64,
-    /// Whether the agent has produced its result.
-    answered: bool,
-    gave_up: bool,
-    /// Number of timers set so far.
-    timers: u64,
-    sleeps: bool,
-    /// Number of calls in flight.
-    open: usize,
-    /// Number of rounds of calls so far.
-    turns: u32,
-    groups: BTreeSet<GroupId>,
-}
-
-#[derive(Debug)]
-enum Kind {
-    Coordinator(Coordinator),
-    /// Keeps the transaction, to fall back to holding the keys if they keep changing.
-    Snapshot(Snapshot, Transaction),
-    Recovery(Recovery),
-}
-
-#[derive(Debug, Clone)]
-enum Role {
-    Client { client: usize, attempt: u64 },
-    Recovery(GroupId, Id),
-}
-
-/// A request to a group, across all its attempts.
-#[derive(Debug)]
-struct Call {
-    caller: Caller,
-    group: GroupId,
-    operation: Operation,
-    until: u64,
-    pause: u64,
-    /// Number of attempts so far.
-    attempt: usize,
-    /// The recipient of the current attempt, unless that is local.
-    sent_to: Option<MemberId>,
-    is_open: bool,
-    unknown: Option<UnknownCause>,
-}
-
-#[derive(Debug)]
-enum Caller {
-    /// The agent, and its number for this call.
-    Agent(u64, u32),
-    /// A batch of finish steps, and whether to send the next batch after it.
-    Steps(Vec<Step>, bool),
-}
-
-#[derive(Debug)]
-struct Step {
-    agent: u64,
-    number: u32,
-    settle: FinishStep,
-    until: u64,
-}
-
-enum AgentResult {
-    Answer(Answer),
-    Seen(Seen),
-    Decision(Option<Decision>),
-}
-
-struct Progress {
-    asks: Vec<GroupRequest>,
-    wake_in: Option<Duration>,
-    result: Option<AgentResult>,
-    is_over: bool,
-}
-
-impl Progress {
-    fn of<A>(turn: Turn<A>, result: impl FnOnce(A) -> AgentResult) -> Self {
-        let Turn { asks, wake_in, answer, is_over } = turn;
-        Self { asks, wake_in, result: answer.map(result), is_over }
-    }
-}
-
-enum Input {
-    Begin,
-    Reply(u32, Reply),
-    Wake,
-    GiveUp,
-}
-
-impl Kind {
-    fn step(&mut self, what: Input) -> Progress {
-        fn turn<M: Machine>(
-            machine: &mut M,
-            what: Input,
-            give_up: impl FnOnce(&mut M) -> Turn<M::Answer>,
-        ) -> Turn<M::Answer> {
-            match what {
-                Input::Begin => machine.begin(),
-                Input::Reply(number, reply) => machine.hear(number, reply),
-                Input::Wake => machine.wake(),
-                Input::GiveUp => give_up(machine),
-            }
-        }
-        match self {
-            Self::Coordinator(machine) => Progress::of(turn(machine, what, Coordinator::give_up), AgentResult::Answer),
-            Self::Snapshot(machine, _) => {
-                let give_up = |_: &mut Snapshot| Turn { is_over: true, ..Turn::default() };
-                Progress::of(turn(machine, what, give_up), AgentResult::Seen)
-            }
-            Self::Recovery(machine) => {
-                let give_up = |_: &mut Recovery| Turn { is_over: true, ..Turn::default() };
-                Progress::of(turn(machine, what, give_up), AgentResult::Decision)
-            }
-        }
-    }
-}
-
-impl TxnRunner {
-    fn next(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
-    }
-
-    /// Returns the number of running agents.
-    pub fn len(&self) -> usize {
-        self.agents.len()
-    }
-
-    /// Whether no agent is running.
-    pub fn is_empty(&self) -> bool {
-        self.agents.is_empty()
-    }
-
-    /// Returns the number of running coordinators.
-    pub fn coordinators(&self) -> u64 {
-        self.agents.values().filter(|agent| matches!(agent.machine, Kind::Coordinator(_))).count() as u64
-    }
-}
 
 impl Member {
     fn runner(&mut self) -> &mut TxnRunner {

@@ -15,18 +15,20 @@ use annulus_core::partition::txn::{Action, Done, Name};
 use annulus_core::partition::{Consistency, Item, Outcome};
 use annulus_core::txn::{Answer, Failure, Transaction};
 
-use super::checks::Violation;
 use super::generate::{GeneratedTxn, Generator, Known, KnownState, Target, sample};
-use super::record::{AccountRead, Record, Reported};
-use super::{Account, AccountId, TxnId, account_key, baton_key};
-use crate::client::{key_name, seen};
+use super::record::{AccountRead, Record};
+use super::violation::Violation;
+use super::{Account, AccountId, Reported, TxnId, account_key, baton_key};
+use crate::client::seen;
+use crate::environment::Environment;
+use crate::error::RunError;
 use crate::events::{ClientEvent, Event};
 use crate::faults::Fault;
 use crate::history::{History, Read};
+use crate::names::{key_name, members_index};
 use crate::requester::{RequestOptions, Requester, TxnOptions};
 use crate::rng::Rng;
 use crate::scenario::Scenario;
-use crate::world::{Environment, RunError, members_index};
 
 /// An account and its observed last writer.
 type SeenAccount = (AccountId, Option<TxnId>);

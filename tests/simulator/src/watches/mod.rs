@@ -6,7 +6,9 @@
 //!  serving: Feed and Watch of a member ──events──▶ watcher: reads slowly, and reconnects anywhere at any event
 //! ```
 
-pub mod serving;
+mod connections;
+mod serving;
+pub mod sessions;
 pub mod truth;
 pub mod watcher;
 

@@ -1,19 +1,19 @@
 //! A member's side of watches. Runs the core's feed and watches as the server does, with events instead of tasks.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use annulus_core::changes::{Filter, WATCH_LEVEL};
+use annulus_core::changes::WATCH_LEVEL;
 use annulus_core::frame::{Forward, FrameWriter, Item, Ticket};
 use annulus_core::id::{GroupId, PartitionId};
 use annulus_core::lane::{Operation, Refusal, Reply};
-use annulus_core::watch::{self, Bookmark, Call, Feed, Next, Start, Watch};
+use annulus_core::watch::{self, Call, Feed, Next, Watch};
 
 use super::Plan;
-use super::watcher::WatcherEvent;
-use crate::events::{Event, NodeEvent};
+use super::sessions::{Purpose, Serving, Session};
+use crate::environment::Environment;
+use crate::events::{Event, NodeEvent, ServingEvent, WatcherEvent};
+use crate::names::members_index;
 use crate::node::{Forwarded, FrameKind, Member, ReplyTo};
-use crate::world::{Environment, members_index};
 
 const CALL_TIMEOUT_MS: u32 = 1000;
 /// Time after which a request without a reply fails.
@@ -23,56 +23,6 @@ const PAUSE_US: u64 = 50_000;
 const TICK_US: u64 = 100_000;
 /// Time that a batch of events takes to its watcher.
 const LATENCY_US: u64 = 100;
-
-/// An event for the watches of a member.
-#[derive(Debug)]
-pub enum ServingEvent {
-    Open {
-        connection: u64,
-        watcher: usize,
-        filter: Arc<Filter>,
-        start: Start,
-    },
-    Close {
-        connection: u64,
-    },
-    /// The watcher has read the last batch, or a pause has ended.
-    Continue {
-        connection: u64,
-    },
-    Poll(PartitionId),
-    Lost {
-        call: u64,
-    },
-    Tick,
-}
-
-/// The feed and the watches of a process.
-#[derive(Debug, Default)]
-pub struct Serving {
-    feed: Option<Feed>,
-    sessions: BTreeMap<u64, Session>,
-    calls: BTreeMap<u64, (Call, Purpose)>,
-    last_call: u64,
-}
-
-#[derive(Debug)]
-struct Session {
-    watcher: usize,
-    watch: Watch,
-    /// Whether it waits for the feed, and not for a reply or for its watcher.
-    is_idle: bool,
-}
-
-#[derive(Debug)]
-enum Purpose {
-    Poll,
-    Watch {
-        connection: u64,
-    },
-    /// The bookmark is used when this save succeeds.
-    Save(Option<Bookmark>),
-}
 
 impl Member {
     fn serving(&mut self) -> &mut Serving {

@@ -5,51 +5,30 @@ use std::sync::Arc;
 
 use annulus_core::changes::{Change, Effect, Filter, Name, Position, Selector, Space};
 use annulus_core::id::{ClusterId, PartitionId};
-use annulus_core::replica::Replica;
 use annulus_core::watch::{self, EventKind, Id, Published, ResetReason, Start, id_at};
 use bytes::Bytes;
 
-use super::serving::ServingEvent;
 use super::truth::{Content, Revision, Truth};
-use crate::client::key_name;
-use crate::events::{Event, NodeEvent};
-use crate::faults::Fault;
-use crate::node::CLUSTER;
+use crate::names::{CLUSTER, key_name};
 use crate::rng::Rng;
-use crate::world::{Phase, World, members_index};
 
 const OTHER_CLUSTER: ClusterId = ClusterId(*b"an earlier store");
-/// Time for which a watcher keeps a connection after the last fault. It is enough for a reset.
-const CALM_CONNECTION_US: u64 = 3_000_000;
 
 /// A violated guarantee of watches.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("watcher {watcher}: {fault}")]
 pub struct Violation {
-    watcher: usize,
-    fault: String,
-}
-
-/// An event that a watcher handles.
-#[derive(Debug)]
-pub enum WatcherEvent {
-    /// Opens a new connection, unless `after` is no longer the current one.
-    Reconnect {
-        after: u64,
-    },
-    Batch {
-        connection: u64,
-        events: Vec<watch::Event>,
-    },
+    pub(super) watcher: usize,
+    pub(super) fault: String,
 }
 
 /// A client with one watch.
 #[derive(Debug)]
 pub struct Watcher {
-    rng: Rng,
-    filter: Arc<Filter>,
+    pub(super) rng: Rng,
+    pub(super) filter: Arc<Filter>,
     /// The number and the member of its connection.
-    connection: (u64, usize),
+    pub(super) connection: (u64, usize),
     last_id: Option<Bytes>,
     /// The content of each name, and the log index at which it was valid. Names that a reset did not show have no entry.
     view: BTreeMap<Name, Revision>,
@@ -58,7 +37,7 @@ pub struct Watcher {
     is_in_reset: bool,
     expects_reset: bool,
     /// Whether it has reconnected with an id, and received nothing since.
-    is_resuming: bool,
+    pub(super) is_resuming: bool,
 }
 
 impl Watcher {
@@ -86,7 +65,7 @@ impl Watcher {
     }
 
     /// Chooses the start of the next connection: usually the last id, and sometimes as a new client.
-    fn start(&mut self, truth: &Truth, partitions: u32, is_calm: bool) -> Start {
+    pub(super) fn start(&mut self, truth: &Truth, partitions: u32, is_calm: bool) -> Start {
         let after = |id: &Bytes| Start::After(Id::parse(id).expect("the store has issued it"));
         self.is_resuming = self.last_id.is_some() && (is_calm || self.rng.chance(900));
         if let Some(id) = self.last_id.as_ref().filter(|_| self.is_resuming) {
@@ -107,7 +86,7 @@ impl Watcher {
         }
     }
 
-    fn receive(&mut self, event: &watch::Event, truth: &Truth) -> Result<(), String> {
+    pub(super) fn receive(&mut self, event: &watch::Event, truth: &Truth) -> Result<(), String> {
         self.last_id = Some(event.id.clone());
         match &event.kind {
             EventKind::Reset(_) => (self.view, self.is_in_reset, self.expects_reset) = (BTreeMap::new(), true, false),
@@ -155,7 +134,7 @@ impl Watcher {
     }
 
     /// Returns a name whose latest state this watcher does not have.
-    fn outdated<'a>(&self, truth: &'a Truth) -> Option<&'a Name> {
+    pub(super) fn outdated<'a>(&self, truth: &'a Truth) -> Option<&'a Name> {
         let mut selected = truth.latest().filter(|(name, _)| self.filter.matches(name));
         let is_current = |name, (since, content): &Revision| match self.view.get(name) {
             _ if self.is_in_reset || self.expects_reset => false,
@@ -163,86 +142,5 @@ impl Watcher {
             None => content.is_none(),
         };
         selected.find(|(name, revision)| !is_current(*name, revision)).map(|(name, _)| name)
-    }
-}
-
-impl World {
-    /// Handles an event of a watcher.
-    pub(crate) fn watcher_event(&mut self, number: usize, what: WatcherEvent) -> Result<(), Violation> {
-        let (connection, member) = self.watchers[number].connection;
-        match what {
-            WatcherEvent::Reconnect { after } if after == connection => self.reconnect(number),
-            WatcherEvent::Batch { connection: of, events } if of == connection => {
-                let (watcher, is_calm) = (&mut self.watchers[number], self.phase != Phase::Faulty);
-                // A connection can break after any event.
-                let breaks_after = (!is_calm && watcher.rng.chance(20)).then(|| watcher.rng.index(events.len() + 1));
-                let is_slow = !is_calm && watcher.rng.chance(self.scenario.watches.slow);
-                let pause_us = if is_slow { watcher.rng.within(10_000..=1_500_000) } else { 10 };
-                for event in events.iter().take(breaks_after.unwrap_or(usize::MAX)) {
-                    self.check_event(number, event).map_err(|fault| Violation { watcher: number, fault })?;
-                }
-                match breaks_after {
-                    Some(_) => self.reconnect(number),
-                    None => self.send_to_member(member, pause_us, ServingEvent::Continue { connection }),
-                }
-            }
-            WatcherEvent::Reconnect { .. } | WatcherEvent::Batch { .. } => {}
-        }
-        Ok(())
-    }
-
-    fn check_event(&mut self, number: usize, event: &watch::Event) -> Result<(), String> {
-        let (watcher, env) = (&mut self.watchers[number], &mut self.env);
-        let is_reset = matches!(event.kind, EventKind::Reset(_));
-        env.counters.add(Fault::WatchReset, u64::from(is_reset));
-        env.counters.add(Fault::WatchResumed, u64::from(std::mem::take(&mut watcher.is_resuming) && !is_reset));
-        let EventKind::Change(published) = &event.kind else {
-            env.trace.record(env.events.now(), format_args!("watcher {number} receives {:?}", event.kind));
-            return watcher.receive(event, &env.truth);
-        };
-        let Change { name, position, .. } = &published.change;
-        env.trace.record(env.events.now(), format_args!("watcher {number} receives {name:?} at {position:?}"));
-        watcher.receive(event, &env.truth)?;
-        let replicas = || self.members.iter().filter_map(|member| member.replica(published.partition.group()));
-        let term = replicas().map(Replica::term).max();
-        let serves_reads = |replica: &&Replica| replica.leads() && Some(replica.applied().term) == term;
-        let lags = |replica: &Replica| (replica.applied().index + 1..=replica.committed()).contains(&position.index);
-        match replicas().filter(serves_reads).any(lags) {
-            true => Err(format!("a read from the leader would not show the event for {name:?} at {position:?}")),
-            false => Ok(()),
-        }
-    }
-
-    fn reconnect(&mut self, number: usize) {
-        let (watcher, is_calm) = (&mut self.watchers[number], self.phase != Phase::Faulty);
-        let (old, old_member) = watcher.connection;
-        self.watch_connections += 1;
-        let (connection, member) = (self.watch_connections, members_index(watcher.rng.pick(&self.map.members).id));
-        watcher.connection = (connection, member);
-        let (filter, start) =
-            (Arc::clone(&watcher.filter), watcher.start(&self.env.truth, self.map.partitions(), is_calm));
-        let lasts_us =
-            if is_calm { CALM_CONNECTION_US } else { watcher.rng.below(self.scenario.watches.connection_us) };
-        self.env.trace.record(self.env.events.now(), format_args!("watcher {number} connects to member {member}"));
-        self.env
-            .events
-            .after(lasts_us, Event::Watcher { watcher: number, what: WatcherEvent::Reconnect { after: connection } });
-        self.send_to_member(old_member, 100, ServingEvent::Close { connection: old });
-        self.send_to_member(member, 100, ServingEvent::Open { connection, watcher: number, filter, start });
-    }
-
-    fn send_to_member(&mut self, member: usize, delay_us: u64, what: ServingEvent) {
-        self.env.events.after(delay_us, Event::Node { member, life: None, what: NodeEvent::Serving(what) });
-    }
-
-    /// Fails if a watcher does not have the latest state of all its names.
-    pub(crate) fn check_watchers_are_current(&self) -> Result<(), Violation> {
-        let mut watchers = self.watchers.iter().enumerate();
-        match watchers.find_map(|(number, watcher)| Some((number, watcher.outdated(&self.env.truth)?))) {
-            Some((watcher, name)) => {
-                Err(Violation { watcher, fault: format!("it never got the last state of {name:?}") })
-            }
-            None => Ok(()),
-        }
     }
 }

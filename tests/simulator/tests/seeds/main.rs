@@ -1,0 +1,74 @@
+//! The long runs of the simulator. They use the first seeds that the quick tests don't run.
+//!
+//! - `ANNULUS_SEEDS=200`: number of seeds for `safety_and_liveness_hold_for_every_seed` (default 20). Other tests run a share.
+//! - `ANNULUS_PROFILE=Leases`: the profile for that test (default `General`).
+
+use annulus_simulator::faults::{self, Counters};
+use annulus_simulator::suite::{QUICK_SEEDS, profile_from_env, run_seed};
+use annulus_simulator::{Profile, Report, moments, seeds};
+
+/// Default for `ANNULUS_SEEDS`.
+const SEEDS: u64 = 20;
+/// The folder for saved traces.
+const TRACES: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/simulator");
+
+fn seed_count() -> u64 {
+    seeds::from_env("ANNULUS_SEEDS").unwrap_or(SEEDS)
+}
+
+/// Runs `count` seeds. Keeps only a part of each report, because traces are large.
+fn run_seeds<T: Send>(count: u64, profile: Profile, keep: fn(Report) -> T) -> Vec<(u64, Result<T, String>)> {
+    let quick: Vec<u64> = QUICK_SEEDS.iter().filter(|(_, of)| *of == profile).map(|(seed, _)| *seed).collect();
+    seeds::each(&seeds::first(count, &quick), |seed| run_seed(seed, profile, TRACES).map(keep))
+}
+
+#[test]
+fn safety_and_liveness_hold_for_every_seed() {
+    let (count, profile) = (seed_count(), profile_from_env());
+    let (mut counters, mut answered, mut failures) = (Counters::default(), 0, Vec::new());
+    for (seed, ran) in run_seeds(count, profile, |report| (report.counters, report.answered)) {
+        match ran {
+            Ok((counted, more)) => {
+                counters.merge(&counted);
+                answered += more;
+            }
+            Err(failure) => {
+                eprintln!("{failure}");
+                failures.push(seed);
+            }
+        }
+    }
+    println!("{count} seeds, {answered} operations answered; {counters}");
+    assert!(failures.is_empty(), "seeds {failures:?} failed");
+    for fault in faults::ALL {
+        assert!(profile != Profile::General || counters.of(fault) > 0, "{fault:?} never happened");
+    }
+}
+
+#[test]
+fn targeted_profiles_pass_without_planted_bugs() {
+    let count = seed_count().div_ceil(40);
+    // The other two tests run more seeds of these profiles.
+    let others = Profile::ALL.into_iter().filter(|profile| ![Profile::General, Profile::Moments].contains(profile));
+    let failures: Vec<String> =
+        others.flat_map(|profile| run_seeds(count, profile, drop)).filter_map(|(_, ran)| ran.err()).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn moments_match_the_history() {
+    let count = seed_count().div_ceil(5);
+    let (mut counts, mut failures) = (moments::Counts::default(), Vec::new());
+    for (_, ran) in run_seeds(count, Profile::Moments, |report| report.moments) {
+        match ran {
+            Ok(more) => counts += more,
+            Err(failure) => failures.push(failure),
+        }
+    }
+    println!("{count} seeds: {counts:?}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let moments::Counts { failed_attempts, checked, with_prepared, repeated_reads, reads_of_changes } = counts;
+    assert!(checked >= 5 * count, "too few moments were created: {counts:?}");
+    let rarest = failed_attempts.min(with_prepared).min(repeated_reads).min(reads_of_changes);
+    assert!(rarest >= count, "a case is too rare: {counts:?}");
+}
