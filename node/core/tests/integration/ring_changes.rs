@@ -3,8 +3,6 @@
 //!
 //! `ANNULUS_CHANGES_CASES` sets the number of stores per property (default 100).
 
-mod groups;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -16,10 +14,11 @@ use annulus_core::map::{
 };
 use annulus_core::ring::solver;
 use annulus_core::time::Instant;
-use groups::Groups;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
+
+use crate::groups::Groups;
 
 const TICK: Duration = Duration::from_millis(100);
 /// The test fails if the ring has not settled after this number of rounds.

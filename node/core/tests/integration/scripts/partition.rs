@@ -30,9 +30,9 @@ use annulus_core::partition::moment::{Read, Request, Response};
 use annulus_core::partition::{Applied, Command, Entry, Partition, Rules, Write, lock, txn};
 use annulus_core::state::{MemoryState, State, TableId};
 
-use crate::arguments::{Arguments, Result, configure};
-use crate::trace::{lock_outcome, lock_view, outcome, page, reply, settled, txn_outcome, txn_view};
-use crate::{backups, script};
+use super::arguments::{Arguments, Result, configure};
+use super::trace::{lock_outcome, lock_view, outcome, page, reply, settled, txn_outcome, txn_view};
+use super::{backups, script};
 
 const TABLE: TableId = TableId { group: annulus_core::id::GroupId(1), generation: 1 };
 
@@ -246,7 +246,7 @@ impl script::Player for Player {
             "txns" => self.txns(arguments.word())?,
             "hidden" => match self.partition.hides(&arguments.key()?) {
                 None => vec!["no".to_owned()],
-                Some(by) => vec![format!("by {}", crate::trace::id(&by.id))],
+                Some(by) => vec![format!("by {}", super::trace::id(&by.id))],
             },
             "crowd" => self.crowd(&mut arguments)?,
             "locks" => self.locks(&mut arguments)?,
@@ -257,7 +257,7 @@ impl script::Player for Player {
             "configure" => {
                 let step = configure(&mut arguments)?;
                 assert_eq!(self.apply(Command::Configure(step)), Applied::Configure(step));
-                vec![format!("{}: {}", self.index, crate::trace::step(step))]
+                vec![format!("{}: {}", self.index, super::trace::step(step))]
             }
             "clock" => {
                 self.clock_ms = arguments.duration()?.as_millis() as u64;

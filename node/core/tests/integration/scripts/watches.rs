@@ -10,8 +10,8 @@ use annulus_core::id::{GroupId, MemberId, PartitionId};
 use annulus_core::lane::Operation;
 use bytes::Bytes;
 
-use crate::arguments::{Arguments, Result};
-use crate::trace::{show, ttl};
+use super::arguments::{Arguments, Result};
+use super::trace::{show, ttl};
 
 /// Parses the arguments of `changes` or `current`. The prefix selects keys and locks.
 pub fn request(command: &str, arguments: &mut Arguments) -> Result<(GroupId, Operation)> {

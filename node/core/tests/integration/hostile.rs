@@ -4,8 +4,6 @@
 //! and a malformed entry or snapshot stops the lane with an error. Neither counts as a failure here.
 //! `ANNULUS_HOSTILE_CASES` sets the number of runs (default 256).
 
-mod values;
-
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +23,8 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::test_runner::Config;
 use raft::eraftpb::{ConfState, Entry as LogEntry, Message, MessageType};
+
+use crate::values;
 
 #[allow(clippy::disallowed_methods, reason = "only the test reads the environment, not the core")]
 fn cases() -> Config {

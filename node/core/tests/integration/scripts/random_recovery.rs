@@ -14,9 +14,9 @@ use annulus_core::state::State;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
-use crate::arguments::Arguments;
-use crate::world::World;
-use crate::{lane, random, recovery};
+use super::arguments::Arguments;
+use super::world::World;
+use super::{lane, random, recovery};
 
 const MEMBERS: u64 = 5;
 

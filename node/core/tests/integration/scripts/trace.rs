@@ -200,9 +200,9 @@ pub fn reply(reply: &Reply) -> String {
             let end = if *more { "more" } else { "end" }.to_owned();
             locks.iter().flat_map(lock_view).chain([end]).collect::<Vec<_>>().join("; ")
         }
-        Reply::Watch(response) => crate::watches::response(response),
-        Reply::Moment(response) => crate::backups::response(response),
-        Reply::Restore(status) => crate::backups::status(status),
+        Reply::Watch(response) => super::watches::response(response),
+        Reply::Moment(response) => super::backups::response(response),
+        Reply::Restore(status) => super::backups::status(status),
         Reply::Get(None) => "absent".to_owned(),
         Reply::Get(Some(item)) => format!("{} version {}{}", show(&item.value), item.version, ttl(item.ttl_ms)),
         Reply::Scan(found) => page(found).join("; "),

@@ -1,4 +1,4 @@
-//! Data written by earlier builds is still readable. `fixtures/` has one value in each old format, written by that
+//! Data written by earlier builds is still readable. `../fixtures/` has one value in each old format, written by that
 //! build. `docs/storage.md` describes the formats. The fixtures of `annulus-storage` contain whole volumes.
 
 use annulus_core::codec::{Reader, Writer};
@@ -19,7 +19,7 @@ use raft::eraftpb::ConfState;
 
 #[test]
 fn a_version_1_map_has_no_moves() {
-    let bytes = include_bytes!("fixtures/map-1");
+    let bytes = include_bytes!("../fixtures/map-1");
     assert_eq!(bytes[0], 1, "version");
     let members = (1..=4u64).map(|number| Member {
         id: MemberId::new(number).expect("not 0"),
@@ -46,12 +46,12 @@ fn a_version_1_map_has_no_moves() {
 /// The fixtures are a map with format level 1, and the entry that raised it.
 #[test]
 fn a_map_and_an_entry_with_a_format_level_are_read() {
-    let bytes = include_bytes!("fixtures/map-3");
+    let bytes = include_bytes!("../fixtures/map-3");
     assert_eq!(bytes[..3], [3, 1, 0], "version 3, level 1");
     let map = Map::decode(Bytes::from_static(bytes)).expect("a map of version 3");
     assert_eq!((map.level, map.epoch, map.members.len()), (1, 2, 3));
     assert_eq!(map.encode(), bytes[..], "the map round-trips");
-    let bytes = include_bytes!("fixtures/map-entry-2");
+    let bytes = include_bytes!("../fixtures/map-entry-2");
     assert_eq!(bytes[..3], [2, 1, 0], "version 2, level 1");
     let Ok(Entry::Change(change)) = Entry::decode(Bytes::from_static(bytes)) else { panic!("an entry of version 2") };
     let before = Map { level: 0, epoch: 1, ..map.clone() };
@@ -60,7 +60,7 @@ fn a_map_and_an_entry_with_a_format_level_are_read() {
 
 #[test]
 fn an_unsupported_format_level_is_reported_with_the_remedy() {
-    let mut bytes = include_bytes!("fixtures/map-3").to_vec();
+    let mut bytes = include_bytes!("../fixtures/map-3").to_vec();
     bytes[1] = 9;
     let error = Map::decode(bytes.into()).unwrap_err();
     assert!(error.is_newer());
@@ -73,7 +73,7 @@ fn an_unsupported_format_level_is_reported_with_the_remedy() {
 
 #[test]
 fn a_version_1_group_record_has_epoch_0() {
-    let bytes = include_bytes!("fixtures/group-1");
+    let bytes = include_bytes!("../fixtures/group-1");
     assert_eq!(bytes[0], 1, "version");
     let record = GroupRecord::decode(Bytes::from_static(bytes)).expect("a record of version 1");
     let state = ConfState { voters: vec![1, 2, 3], learners: vec![4], ..ConfState::default() };
@@ -95,7 +95,7 @@ fn the_format_level_frame_is_stable() {
 /// Added in format level 2.
 #[test]
 fn an_entry_that_keeps_the_expiry_time_of_its_key_is_read() {
-    let bytes = Bytes::from_static(include_bytes!("fixtures/entry-update"));
+    let bytes = Bytes::from_static(include_bytes!("../fixtures/entry-update"));
     let write = Write {
         key: Key::new("key".into()).expect("a short key"),
         condition: Condition::Always,
@@ -113,7 +113,7 @@ fn an_entry_that_keeps_the_expiry_time_of_its_key_is_read() {
 /// Added in format level 3.
 #[test]
 fn an_entry_with_the_second_rules_is_read() {
-    let bytes = Bytes::from_static(include_bytes!("fixtures/entry-touch"));
+    let bytes = Bytes::from_static(include_bytes!("../fixtures/entry-touch"));
     assert_eq!(bytes[0], 2, "the version names the rules");
     let write = Write {
         key: Key::new("key".into()).expect("a short key"),
@@ -167,7 +167,7 @@ fn members_of_format_level_0_receive_an_unknown_outcome_without_its_cause() {
 /// Added in format level 4.
 #[test]
 fn a_rebased_group_in_the_wal_is_read() {
-    let bytes = Bytes::from_static(include_bytes!("fixtures/wal-rebased"));
+    let bytes = Bytes::from_static(include_bytes!("../fixtures/wal-rebased"));
     let groups = annulus_core::wal::read_groups(bytes.clone(), 2).expect("a record of version 2");
     let rebased = groups[0].rebased.as_ref().expect("it is rebased");
     assert_eq!(rebased.position, LogPosition { index: (1 << 32) + 9, term: (1 << 32) + 2 });
@@ -181,7 +181,7 @@ fn a_rebased_group_in_the_wal_is_read() {
 /// Added in format level 5.
 #[test]
 fn an_entry_with_a_policy_is_read() {
-    let bytes = Bytes::from_static(include_bytes!("fixtures/map-entry-policy"));
+    let bytes = Bytes::from_static(include_bytes!("../fixtures/map-entry-policy"));
     let record = policy::Record::new(3, Bytes::from_static(b"{}"));
     assert_eq!(Entry::decode(bytes), Ok(Entry::Policy(policy::Replace { fence: Some(7), base: 2, record })));
 }
@@ -210,7 +210,7 @@ fn the_entries_of_a_moment_are_read() {
         moment::Command::Keep { id, keep_ms: 2500 },
         moment::Command::End { id },
     ];
-    assert_entries(include_bytes!("fixtures/entries-moment"), commands.map(partition::Command::Moment));
+    assert_entries(include_bytes!("../fixtures/entries-moment"), commands.map(partition::Command::Moment));
 }
 
 /// Added in format level 7.
@@ -224,7 +224,7 @@ fn the_entries_of_a_restore_are_read() {
         restore::Command::Finish { id: 9, version_base: 1 << 32 },
         restore::Command::Cancel,
     ];
-    assert_entries(include_bytes!("fixtures/entries-restore"), commands.map(partition::Command::Restore));
+    assert_entries(include_bytes!("../fixtures/entries-restore"), commands.map(partition::Command::Restore));
 }
 
 /// Added in format level 7. The fixture is a `list<key:bytes value:bytes>` of a restored partition. Its moment is not
@@ -232,7 +232,7 @@ fn the_entries_of_a_restore_are_read() {
 #[test]
 fn the_records_of_a_moment_and_of_a_restore_are_read() {
     let (mut state, table) = (MemoryState::default(), TableId { group: GroupId(1), generation: 1 });
-    let mut reader = Reader::new(Bytes::from_static(include_bytes!("fixtures/records-moment")), "fixture");
+    let mut reader = Reader::new(Bytes::from_static(include_bytes!("../fixtures/records-moment")), "fixture");
     for (key, value) in reader.list(|reader| Ok((reader.bytes()?, reader.bytes()?))).expect("a list") {
         state.put(table, key, value);
     }

@@ -6,8 +6,8 @@ use annulus_core::id::MemberId;
 use annulus_core::map::Map;
 use annulus_core::recovery::{Phase, Plan, Request, Step, Survey, Surveys, newest_map, next_number, remains};
 
-use crate::trace;
-use crate::world::{Member, World};
+use super::trace;
+use super::world::{Member, World};
 
 /// Surveys of the members of the newest map that are up.
 pub fn surveys(world: &World) -> Surveys {

@@ -15,8 +15,8 @@ use annulus_core::state::MemoryState;
 use annulus_core::time::Instant;
 use bytes::Bytes;
 
-use crate::disk::Disk;
-use crate::trace;
+use super::disk::Disk;
+use super::trace;
 
 /// The test fails if the members are not idle after this number of rounds.
 const MAX_ROUNDS: usize = 10_000;

@@ -63,9 +63,9 @@ use annulus_core::map::{Assignment, Command, Intent, Map};
 use annulus_core::moment::Coordinator;
 use annulus_core::partition::{Consistency, lock};
 
-use crate::arguments::{Arguments, Result, duration};
-use crate::world::{Packet, World};
-use crate::{backups, map, recovery, script, trace, watches};
+use super::arguments::{Arguments, Result, duration};
+use super::world::{Packet, World};
+use super::{backups, map, recovery, script, trace, watches};
 
 #[derive(Default)]
 pub struct Player {
@@ -87,7 +87,7 @@ impl script::Player for Player {
             "network" => network(world),
             "survey" => recovery::describe(world),
             "recover" => {
-                let reaches = arguments.option("reaches").map(crate::arguments::members).transpose()?;
+                let reaches = arguments.option("reaches").map(super::arguments::members).transpose()?;
                 let (plan, surveys) = recovery::pause(world);
                 let reaches = reaches.unwrap_or_else(|| surveys.into_keys().collect());
                 reaches.into_iter().for_each(|member| recovery::finish(world, member, &plan));
@@ -330,7 +330,7 @@ pub fn intent(arguments: &mut Arguments) -> Result<Intent> {
             let weight = arguments.option("weight").and_then(|weight| weight.split_once(':'));
             let zone = arguments.option("zone").and_then(|zone| zone.split_once(':'));
             let mut desired = Vec::new();
-            for id in crate::arguments::members(arguments.need("members")?)? {
+            for id in super::arguments::members(arguments.need("members")?)? {
                 let is = |name: &str| name.parse() == Ok(id.get());
                 let mut one = map::desired(id.get(), zones);
                 if let Some((_, weight)) = weight.filter(|(name, _)| is(name)) {

@@ -16,9 +16,9 @@ use annulus_core::partition::moment::{Attempt, Command, Moment, Read, RecordsQue
 use annulus_core::partition::{Key, restore};
 use annulus_types::record::{Content, Record};
 
-use crate::arguments::{Arguments, Result, duration};
-use crate::trace::{self, show};
-use crate::world::World;
+use super::arguments::{Arguments, Result, duration};
+use super::trace::{self, show};
+use super::world::World;
 
 /// Parses the arguments of `moment`.
 pub fn moment_request(arguments: &mut Arguments) -> Result<Request> {

@@ -2,8 +2,6 @@
 //!
 //! `ANNULUS_CODEC_CASES` sets the number of cases per property (default 256).
 
-mod values;
-
 use annulus_core::codec::{Error, Reader, Writer};
 use annulus_core::frame::{FrameWriter, HEADER_BYTES, MAX_PAYLOAD_BYTES, read_header, read_payload};
 use annulus_core::group::{write_conf_state, write_position};
@@ -22,6 +20,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::Config;
 use raft::eraftpb::ConfState;
+
+use crate::values;
 
 const TABLE: TableId = TableId { group: GroupId::MAP, generation: 1 };
 

@@ -19,8 +19,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::Config;
 
-use crate::lane::three_members;
-use crate::world::World;
+use super::lane::three_members;
+use super::world::World;
 
 /// Every member holds the one partition.
 const GROUP: GroupId = GroupId(1);

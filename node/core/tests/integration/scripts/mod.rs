@@ -8,14 +8,12 @@
 //! ```
 //!
 //! The tests run every `tests/scripts/KIND/*.txt`, where the kinds are [`partition`], [`lane`] and [`map`].
-//! `ANNULUS_REWRITE=1 cargo test -p annulus-core --test scripts` records the current output. Review the diff before you
+//! `ANNULUS_REWRITE=1 cargo crate annulus-core scripts` records the current output. Review the diff before you
 //! commit it.
 
 mod arguments;
 mod backups;
 mod disk;
-#[path = "../groups/mod.rs"]
-mod groups;
 mod lane;
 mod map;
 mod partition;

@@ -1,7 +1,5 @@
 //! Proptest strategies for every type that has a byte encoding.
 
-#![allow(dead_code, reason = "each test uses some of them")]
-
 pub mod backups;
 mod watches;
 

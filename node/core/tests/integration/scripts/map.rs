@@ -33,10 +33,10 @@ use annulus_core::state::{MemoryState, State, TableId};
 use annulus_core::time::Instant;
 use raft::eraftpb::ConfState;
 
-use crate::arguments::{self, Arguments, Result};
+use super::arguments::{self, Arguments, Result};
+use super::trace::ids;
+use super::{lane, script, trace};
 use crate::groups::Groups;
-use crate::trace::ids;
-use crate::{lane, script, trace};
 
 /// The test fails if the ring has not settled after this number of steps.
 const MAX_STEPS: usize = 1000;

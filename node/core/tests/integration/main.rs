@@ -1,0 +1,13 @@
+//! The core through its public interface: golden traces, random runs, and stored formats.
+
+mod codec;
+// The operator's tests also use this model.
+#[path = "../groups/mod.rs"]
+mod groups;
+mod hostile;
+mod old_formats;
+mod ring_changes;
+mod ring_solver;
+mod scripts;
+mod transactions;
+mod values;
