@@ -20,12 +20,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::client::SEGMENT;
+use crate::client::Client;
+use crate::error::{Error, Result, invalid, unexpected_read};
 use crate::node::MemberSpec;
 use crate::recovery::{Confirmation, Preview, Recovered};
+use crate::request::SEGMENT;
+use crate::ring::Ring;
 use crate::transport::{Message, Reply, Transport};
 use crate::verdict::{RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
-use crate::{Error, Result, Ring, wire};
+use crate::wire;
 
 /// Delay after all addresses have failed.
 const ROUND_WAIT: Duration = Duration::from_millis(50);
@@ -243,8 +246,37 @@ struct PolicyVersion {
     version: u64,
 }
 
+impl Client {
+    /// Returns an admin client that uses the admin addresses in the ring.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::UnexpectedAnswer`] if the ring has no admin addresses, as in older releases.
+    pub async fn admin(&self) -> Result<Admin> {
+        let ring = self.ring().await?;
+        let addresses: Vec<&str> = ring.members.iter().filter_map(|member| member.admin_address.as_deref()).collect();
+        if addresses.is_empty() {
+            return Err(unexpected_read("the ring has no admin addresses; the members run an older version"));
+        }
+        self.admin_at(addresses)
+    }
+
+    /// Returns an admin client that uses these admin addresses (`host:port`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidOption`] if the list is empty or an address is not `host:port`.
+    pub fn admin_at<'a>(&self, addresses: impl IntoIterator<Item = &'a str>) -> Result<Admin> {
+        let addresses = addresses.into_iter().map(|text| self.transport().address(text)).collect::<Result<Vec<_>>>()?;
+        if addresses.is_empty() {
+            return Err(invalid("admin addresses", "", "specify at least one, such as 127.0.0.1:7170"));
+        }
+        Ok(Admin::new(self.transport().clone(), addresses, self.deadline()))
+    }
+}
+
 impl Admin {
-    pub(crate) fn new(transport: Transport, addresses: Vec<Authority>, deadline: Duration) -> Self {
+    fn new(transport: Transport, addresses: Vec<Authority>, deadline: Duration) -> Self {
         Self { transport, addresses: Arc::new(Mutex::new(addresses)), fence: None, deadline }
     }
 

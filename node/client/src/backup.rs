@@ -11,9 +11,10 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::admin::{Admin, read};
+use crate::error::{Error, Result};
 use crate::options::millis;
 use crate::verdict::Safety;
-use crate::{Error, Result, wire};
+use crate::wire;
 
 /// The `timeout` of requests that wait for all partitions, or for the rate limit.
 const TIMEOUT: &str = "timeout=20s";

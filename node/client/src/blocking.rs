@@ -28,7 +28,11 @@ use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::{DeleteOptions, Entry, Error, Item, PutOptions, Result, Scan, Touched, Written, lock, txn};
+use crate::bulk::Touched;
+use crate::error::{Error, Result};
+use crate::options::{DeleteOptions, Item, PutOptions, Written};
+use crate::scan::{Entry, Scan};
+use crate::{client, lock, txn};
 
 /// Timeout for releasing a dropped lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +40,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A client of one store. Clones share connections, and the thread that serves them.
 #[derive(Debug, Clone)]
 pub struct Client {
-    client: crate::Client,
+    client: client::Client,
     background: Arc<Background>,
 }
 
@@ -72,16 +76,16 @@ impl Client {
         I: IntoIterator<Item = S>,
         S: Into<String>,
     {
-        Self::of(crate::Client::builder(endpoints).build()?)
+        Self::of(client::Client::builder(endpoints).build()?)
     }
 
     /// Wraps an asynchronous client, for example one with custom timeouts.
-    pub fn of(client: crate::Client) -> Result<Self> {
+    pub fn of(client: client::Client) -> Result<Self> {
         Ok(Self { client, background: Arc::new(Background::start()?) })
     }
 
     /// Returns the asynchronous client, which has more methods. Run them with [`wait`](Self::wait).
-    pub fn asynchronous(&self) -> &crate::Client {
+    pub fn asynchronous(&self) -> &client::Client {
         &self.client
     }
 

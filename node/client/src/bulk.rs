@@ -9,14 +9,18 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use percent_encoding::percent_encode;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{PLAIN, fence_header, path_of, unexpected_write, write_refusal};
+use crate::client::Client;
 use crate::directory::Target;
-use crate::lock::{Fence, post};
+use crate::error::{Error, Result};
+use crate::fence::{Fence, fence_header};
 use crate::options::millis;
+use crate::problem::Problem;
+use crate::rejection::{unexpected_write, write_refusal};
+use crate::request::{PLAIN, path_of};
 use crate::text::BytesAsText;
-use crate::transport::Message;
+use crate::transport::{Message, post};
 use crate::verdict::Safety;
-use crate::{Client, Problem, Result, Version};
+use crate::version::Version;
 
 /// Result of [`Client::touch`] for one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,8 +63,31 @@ struct Deleted {
     more: bool,
 }
 
+impl Client {
+    /// Sets the TTL of keys without changing their values or versions. A `ttl` of `None` removes the expiry. The result
+    /// has `None` for each key that does not exist. Each key is updated independently.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Conflict`] while members of an older release run. After an error, some keys may have the new time: repeat the call.
+    pub async fn touch<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        ttl: Option<Duration>,
+    ) -> Result<Vec<Option<Touched>>> {
+        let keys: Vec<Bytes> = keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
+        touch(self, &keys, ttl).await
+    }
+
+    /// Deletes up to 1000 keys that begin with `prefix`, which must not be empty. Returns how many were deleted, and whether there are more.
+    /// With a fence, nothing is deleted unless its token holds the lock.
+    pub async fn delete_some(&self, prefix: impl AsRef<[u8]>, fence: Option<&Fence>) -> Result<(u64, bool)> {
+        delete_some(self, prefix.as_ref(), fence).await
+    }
+}
+
 /// Sets the TTL of keys, in batches.
-pub(crate) async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result<Vec<Option<Touched>>> {
+async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result<Vec<Option<Touched>>> {
     for key in keys {
         Key::new(key.clone())?;
     }
@@ -83,7 +110,7 @@ pub(crate) async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>
         }
         let mut problems = parsed.keys.iter().filter_map(|result| result.problem.as_ref());
         if let Some(problem) = problems.find(|problem| matches!(problem.kind(), "outcome-unknown" | "internal")) {
-            return Err(crate::Error::OutcomeUnknown { reason: problem.to_string() });
+            return Err(Error::OutcomeUnknown { reason: problem.to_string() });
         }
         for result in parsed.keys {
             touched.push(match (result.version, result.problem) {
@@ -92,7 +119,7 @@ pub(crate) async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>
                 }
                 (_, Some(problem)) if problem.kind() == "key-not-found" => None,
                 (_, Some(problem)) => {
-                    return Err(crate::Error::Unavailable {
+                    return Err(Error::Unavailable {
                         reason: problem.to_string(),
                         overloaded: problem.kind() == "overloaded",
                         attempts: 1,
@@ -106,7 +133,7 @@ pub(crate) async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>
 }
 
 /// Deletes up to 1000 keys under a prefix. Returns how many were deleted, and whether there are more.
-pub(crate) async fn delete_some(client: &Client, prefix: &[u8], fence: Option<&Fence>) -> Result<(u64, bool)> {
+async fn delete_some(client: &Client, prefix: &[u8], fence: Option<&Fence>) -> Result<(u64, bool)> {
     let path = path_of(format!("/v1/kv?prefix={}", percent_encode(prefix, PLAIN)))?;
     let fence = fence.map(|fence| (HeaderName::from_static("annulus-fence"), fence_header(fence)));
     let headers = HeaderMap::from_iter(fence);

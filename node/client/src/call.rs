@@ -9,11 +9,13 @@ use http::{Method, StatusCode};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::connection::Failure;
 use crate::directory::{Directory, Table, Target};
+use crate::error::Error;
+use crate::missing_leader;
 use crate::response_memory::ResponseMemory;
-use crate::transport::{CLUSTER, Failure, Message, Reply, Transport};
+use crate::transport::{CLUSTER, Message, Reply, Transport};
 use crate::verdict::{MAX_TLS_ROUNDS, RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
-use crate::{Error, missing_leader};
 
 /// Initial backoff between two rounds of attempts. Doubles after each round.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);

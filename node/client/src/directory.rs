@@ -7,17 +7,19 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use annulus_types::id::{ClusterId, MemberId};
 use http::HeaderValue;
 use http::uri::Authority;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::error::Error;
 use crate::fetch::{Failures, Fetched, NoRing, fetch};
 use crate::reach::Reach;
+use crate::ring::Ring;
 use crate::transport::Transport;
 use crate::verdict::MAX_TLS_ROUNDS;
-use crate::{ClusterId, Error, MemberId, Ring};
 
 /// Timeout for fetching the ring from one address.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(1000);

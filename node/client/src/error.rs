@@ -1,13 +1,11 @@
 //! Client errors. The most important distinction is whether a write may have been applied.
 
-use std::fmt;
-
 use annulus_types::id::ClusterId;
 use annulus_types::key::KeyError;
-use serde::Deserialize;
 
-use crate::Version;
-use crate::lock::Held;
+use crate::holder::Held;
+use crate::problem::Problem;
+use crate::version::Version;
 
 /// The result of a client call.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -160,6 +158,14 @@ const DISK_FULL: &str = "HTTP status 507";
 /// Substring of the reason if partitions have no leader.
 pub(crate) const NO_LEADER: &str = " no leader";
 
+pub(crate) fn invalid(what: &'static str, value: &str, reason: &str) -> Error {
+    Error::InvalidOption { what, value: value.to_owned(), reason: reason.to_owned() }
+}
+
+pub(crate) fn unexpected_read(reason: &str) -> Error {
+    Error::UnexpectedAnswer { reason: reason.to_owned() }
+}
+
 fn current_text(current: Option<Version>) -> String {
     current.map_or_else(|| "there is no such key".to_owned(), |version| format!("the key has version {version}"))
 }
@@ -179,81 +185,14 @@ fn attempts_text(attempts: u32) -> String {
     if attempts == 1 { "1 request".to_owned() } else { format!("{attempts} requests") }
 }
 
-/// An error response from the store (`application/problem+json`, RFC 9457).
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
-#[serde(default)]
-pub struct Problem {
-    /// A stable URI whose last segment identifies the kind of problem (see [`Problem::kind`]).
-    pub r#type: String,
-    /// A human-readable summary of the kind.
-    pub title: String,
-    /// The HTTP status.
-    pub status: u16,
-    /// A description of this occurrence, including the limit or field that caused it.
-    pub detail: String,
-    /// Additional fields, such as `partitions` or `current`.
-    #[serde(flatten)]
-    pub other: serde_json::Map<String, serde_json::Value>,
-}
-
-impl Problem {
-    /// Parses an error response. A body in another format, such as a proxy's error page, is truncated and used as the
-    /// detail.
-    pub(crate) fn read(status: u16, body: &[u8]) -> Self {
-        match serde_json::from_slice::<Self>(body) {
-            Ok(problem) => Self { status, ..problem },
-            Err(_) => {
-                let text: String = String::from_utf8_lossy(body).trim().chars().take(200).collect();
-                Self { status, detail: text, ..Self::default() }
-            }
-        }
-    }
-
-    /// Whether credentials are missing or invalid (`unauthenticated`), no rule allows the request (`forbidden`), or the port needs the other
-    /// scheme (`tls-required`, `tls-disabled`).
-    pub fn is_denied(&self) -> bool {
-        matches!(self.kind(), "unauthenticated" | "forbidden" | "tls-required" | "tls-disabled")
-    }
-
-    /// The last segment of the type: `outcome-unknown` of `https://annulus.dev/problems/outcome-unknown`.
-    pub fn kind(&self) -> &str {
-        self.r#type.rsplit(['/', ':', '#']).next().unwrap_or_default()
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words = if self.detail.is_empty() { &self.title } else { &self.detail };
-        match (words.is_empty(), self.kind()) {
-            (true, "") => write!(f, "HTTP status {}", self.status),
-            (true, kind) => write!(f, "{kind} (HTTP status {})", self.status),
-            (false, _) => write!(f, "{words} (HTTP status {})", self.status),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn kind_is_the_last_segment_of_the_type() {
-        for text in ["https://annulus.dev/problems/outcome-unknown", "outcome-unknown", "urn:annulus:outcome-unknown"] {
-            let problem = Problem { r#type: text.into(), ..Problem::default() };
-            assert_eq!(problem.kind(), "outcome-unknown");
-        }
-    }
 
     #[test]
     fn a_store_is_unreachable_only_without_a_connection() {
         let error = |reason: &str| Error::Unavailable { reason: reason.to_owned(), overloaded: false, attempts: 1 };
         assert!(error("a:1: no connection (Connection refused (os error 111))").is_unreachable());
         assert!(!error("a:1: no leader of the partition (HTTP status 503)").is_unreachable());
-    }
-
-    #[test]
-    fn non_json_error_body_is_truncated() {
-        let problem = Problem::read(502, format!("<html>{}", "x".repeat(5000)).as_bytes());
-        assert_eq!((problem.status, problem.detail.chars().count()), (502, 200));
     }
 }

@@ -4,9 +4,11 @@ use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
 
-use crate::error::WRONG_PORT;
-use crate::transport::{Failure, Message, RELAY, Transport};
-use crate::{Error, Problem, Ring};
+use crate::connection::Failure;
+use crate::error::{Error, WRONG_PORT};
+use crate::problem::Problem;
+use crate::ring::Ring;
+use crate::transport::{Message, RELAY, Transport};
 
 /// An error while fetching the ring from one address.
 #[derive(Debug, thiserror::Error)]

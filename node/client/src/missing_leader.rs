@@ -2,10 +2,12 @@
 //!
 //! It sends no requests, because the call has already timed out.
 
+use annulus_types::id::MemberId;
+
 use crate::directory::{Table, Target};
 use crate::error::NO_LEADER;
 use crate::reach::Reach;
-use crate::{Member, MemberId};
+use crate::ring::Member;
 
 /// Longest list of members in an explanation.
 const MAX_NAMED: usize = 5;

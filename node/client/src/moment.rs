@@ -8,13 +8,16 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, StatusCode};
 use serde::Deserialize;
 
-use crate::client::{path_of, read_refusal, unexpected_read};
+use crate::client::Client;
 use crate::directory::Target;
-use crate::lock::post;
-use crate::options::millis;
-use crate::transport::Message;
+use crate::error::{Result, unexpected_read};
+use crate::options::{GetOptions, Item, millis};
+use crate::rejection::read_refusal;
+use crate::request::path_of;
+use crate::scan::{Pages, Scan};
+use crate::transport::{Message, post};
 use crate::verdict::Safety;
-use crate::{Client, GetOptions, Item, Pages, Result, Scan, wire};
+use crate::wire;
 
 /// A snapshot of all keys (see [`Client::moment`]). After its end, reads fail with the problem `moment-ended`.
 #[derive(Debug, Clone)]

@@ -12,9 +12,13 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::client::Client;
+use crate::connection::Failure;
+use crate::error::{Error, Result};
 use crate::options::ttl_text;
-use crate::transport::{Failure, Message, Reply, Transport};
-use crate::{Error, Result, Ring, wire};
+use crate::ring::Ring;
+use crate::transport::{Message, Reply, Transport};
+use crate::wire;
 
 /// Timeout for queries.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -127,11 +131,14 @@ pub struct Evicted {
     pub seconds: f64,
 }
 
-impl Nodes {
-    pub(crate) fn new(transport: Transport) -> Self {
-        Self { transport }
+impl Client {
+    /// Returns a handle for querying individual nodes over this client's connections.
+    pub fn nodes(&self) -> Nodes {
+        Nodes { transport: self.transport().clone() }
     }
+}
 
+impl Nodes {
     /// Whether the node's process is alive (`/healthz` at its client address).
     pub async fn healthy(&self, client_address: &str) -> Result<bool> {
         Ok(self.get(client_address, "/healthz").await?.status == StatusCode::OK)

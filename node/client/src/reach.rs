@@ -18,7 +18,7 @@ use annulus_net::names;
 use http::uri::Authority;
 use tokio::time::{Instant, sleep};
 
-use crate::transport::CONNECT_TIMEOUT;
+use crate::connection::CONNECT_TIMEOUT;
 
 /// An address that failed is tried last for this time. The time doubles with each consecutive failure, up to 64 times
 /// this value.

@@ -4,17 +4,17 @@
 //! forwarded response, that is after it has been written. A large response can be streamed instead, which reserves
 //! [`LONG_BODY_BYTES`].
 
-#[cfg(not(feature = "sidecar"))]
-use crate::uncounted::{Quota, Reservation};
-#[cfg(feature = "sidecar")]
-use annulus_http::{Quota, Reservation};
 use bytes::Bytes;
 use http::uri::Authority;
 use http_body_util::BodyExt;
 use hyper::body::Body;
 
-use crate::Error;
+use crate::error::Error;
 use crate::long_body::{LONG_BODY_BYTES, LongBody, READ_BUFFER_BYTES};
+#[cfg(not(feature = "sidecar"))]
+use crate::uncounted::{Quota, Reservation};
+#[cfg(feature = "sidecar")]
+use annulus_http::{Quota, Reservation};
 
 /// Memory for the responses to a call.
 #[derive(Debug, Clone)]

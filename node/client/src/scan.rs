@@ -5,9 +5,20 @@ use std::time::Duration;
 use annulus_types::id::MomentId;
 use annulus_types::key::Consistency;
 use bytes::Bytes;
+use http::{HeaderMap, Method, StatusCode};
+use percent_encoding::percent_encode;
 use serde::Deserialize;
 
-use crate::{Client, Result, Version, text};
+use crate::client::Client;
+use crate::directory::Target;
+use crate::error::{Result, unexpected_read};
+use crate::options::consistency_text;
+use crate::rejection::read_refusal;
+use crate::request::{PLAIN, path_of};
+use crate::text;
+use crate::transport::Message;
+use crate::verdict::Safety;
+use crate::version::Version;
 
 /// Options for scanning keys.
 #[derive(Debug, Clone, Default)]
@@ -57,8 +68,53 @@ pub struct Pages {
     moment: Option<MomentId>,
 }
 
+impl Client {
+    /// Returns one page of keys in order. Use [`Page::cursor`] to get the next page.
+    pub async fn scan(&self, scan: &Scan) -> Result<Page> {
+        Ok(self.scan_from(scan, None, None).await?.0)
+    }
+
+    /// Returns a page that starts at or after `start`, and its id for a watch.
+    async fn scan_from(
+        &self,
+        scan: &Scan,
+        start: Option<&[u8]>,
+        moment: Option<MomentId>,
+    ) -> Result<(Page, Option<String>)> {
+        let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
+        let mut path = format!("/v1/kv?prefix={}&values={}", encode(&scan.prefix), scan.values);
+        if let Some(limit) = scan.limit {
+            path.push_str(&format!("&limit={limit}"));
+        }
+        if let (Some(start), None) = (start, &scan.cursor) {
+            path.push_str(&format!("&start={}", encode(start)));
+        }
+        if let Some(cursor) = &scan.cursor {
+            path.push_str(&format!("&cursor={}", encode(cursor.as_bytes())));
+        }
+        if let Some(id) = moment {
+            path.push_str(&format!("&moment={id}"));
+        }
+        if let Some(consistency) = scan.consistency {
+            path.push_str(&format!("&consistency={}", consistency_text(consistency)));
+        }
+        let message =
+            Message { method: Method::GET, path: path_of(path)?, headers: HeaderMap::new(), body: Bytes::new() };
+        let reply = self.run(Target::AnyMember, message, Safety::Read, scan.deadline).await?;
+        match reply.status {
+            StatusCode::OK => Page::read_with_id(&reply.body, scan.values).map_err(|reason| unexpected_read(&reason)),
+            _ => Err(read_refusal(&reply)),
+        }
+    }
+
+    /// Iterates over all keys with a prefix, page by page.
+    pub fn pages(&self, scan: Scan) -> Pages {
+        Pages::new(self.clone(), scan)
+    }
+}
+
 impl Pages {
-    pub(crate) fn new(client: Client, scan: Scan) -> Self {
+    fn new(client: Client, scan: Scan) -> Self {
         Self { client, scan: Some(scan), start: None, watch_id: None, moment: None }
     }
 
@@ -110,7 +166,7 @@ struct WireEntry {
 
 impl Page {
     /// Parses a page and its id. If `values` is set, every key must have a value.
-    pub(crate) fn read_with_id(body: &[u8], values: bool) -> std::result::Result<(Self, Option<String>), String> {
+    fn read_with_id(body: &[u8], values: bool) -> std::result::Result<(Self, Option<String>), String> {
         let wire: WirePage = serde_json::from_slice(body).map_err(|error| format!("not a page of keys: {error}"))?;
         let entry = |wire: WireEntry| {
             let key = text::read(wire.key, wire.key_base64).ok_or("a key is missing or invalid")?;

@@ -8,29 +8,26 @@ use std::time::Duration;
 use annulus_clock::BootInstant;
 use annulus_net::names::Resolver;
 use annulus_net::open_files;
+use annulus_types::id::MemberId;
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client as HyperClient;
-use hyper_util::client::legacy::connect::{Connect, HttpConnector};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::time::Instant;
 
-use crate::client::{endpoint, invalid};
-use crate::error::TLS_FAILED;
-use crate::long_body::{LongBody, READ_BUFFER_BYTES};
+use crate::connection::{Failure, pool, tcp_connector};
+use crate::error::{Error, invalid};
+use crate::long_body::LongBody;
 use crate::options::ttl_text;
+use crate::problem::Problem;
 use crate::response_memory::{MemoryLimit, ReadError, ResponseMemory};
-use crate::transfer::{Download, Interrupted, SEND_BUFFER_BYTES, Upload};
-use crate::{MemberId, Problem};
+use crate::transfer::{Download, Interrupted, Upload};
+use crate::version::Version;
 
-/// Timeout for name resolution, and separately for connecting.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum idle timeout while reading a response body.
 const MIN_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Idle timeout of pooled connections.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum size of a response. Real responses are much smaller: a page ends with the value that exceeds 1 MiB, and the
 /// reads of a transaction are also limited.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -57,6 +54,12 @@ pub(crate) struct Message {
     pub(crate) body: Bytes,
 }
 
+/// Returns a `POST` with a JSON body.
+pub(crate) fn post(path: PathAndQuery, body: Bytes) -> Message {
+    let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    Message { method: Method::POST, path, headers, body }
+}
+
 /// A response from a member.
 #[derive(Debug)]
 pub(crate) struct Reply {
@@ -72,46 +75,6 @@ pub(crate) struct Reply {
     pub(crate) sent: BootInstant,
     /// Whether an earlier attempt of the same call may have been applied.
     pub(crate) after_unknown_attempt: bool,
-}
-
-/// The reason why an attempt got no response.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failure {
-    /// There was no connection: nothing was sent.
-    #[error("no connection ({0})")]
-    Connect(String),
-    /// The handshake failed: the member has read no request.
-    #[error("{TLS_FAILED}{0}")]
-    Tls(String),
-    /// The response to the handshake was not TLS: nothing was sent.
-    #[error("{TLS_FAILED}the member does not use TLS on this port, or has too many connections")]
-    PlainResponse,
-    /// The connection broke after bytes may have been sent.
-    #[error("{0}")]
-    Broken(String),
-    /// The response, or the rest of it, did not arrive.
-    #[error("{0}")]
-    NoReply(String),
-    /// This process has too many open files: nothing was sent.
-    #[error("{0}")]
-    OpenFiles(String),
-}
-
-pub(crate) fn tcp_connector() -> HttpConnector<Resolver> {
-    let mut connector = HttpConnector::new_with_resolver(Resolver { within: CONNECT_TIMEOUT });
-    connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    connector.set_send_buffer_size(Some(SEND_BUFFER_BYTES));
-    connector
-}
-
-pub(crate) fn pool<C: Connect + Clone>(connector: C) -> HyperClient<C, Upload> {
-    HyperClient::builder(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE_TIMEOUT)
-        .http1_max_buf_size(READ_BUFFER_BYTES)
-        .build(connector)
 }
 
 impl Transport {
@@ -132,7 +95,7 @@ impl Transport {
     }
 
     /// Parses `host:port` with an optional scheme, which must match this transport.
-    pub(crate) fn address(&self, text: &str) -> crate::Result<Authority> {
+    pub(crate) fn address(&self, text: &str) -> Result<Authority, Error> {
         let reason = match self.uses_tls() {
             true if text.starts_with("http://") => {
                 "plain HTTP can't be combined with a token, a certificate, a CA or https endpoints; write https://"
@@ -251,6 +214,11 @@ impl Reply {
         self.headers.get("annulus-leader")?.to_str().ok()?.parse().ok()
     }
 
+    /// Returns the version in the `ETag`.
+    pub(crate) fn version(&self) -> Option<Version> {
+        self.headers.get(header::ETAG)?.to_str().ok()?.parse().ok()
+    }
+
     /// Returns the `Retry-After` delay. Annulus does not use the date form.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let seconds: u64 = self.headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
@@ -265,5 +233,32 @@ impl Reply {
     /// Parses the body as a problem.
     pub(crate) fn problem(&self) -> Problem {
         Problem::read(self.status.as_u16(), &self.body)
+    }
+}
+
+/// Reads `host:port`, `http://host:port` and `https://host:port`.
+fn endpoint(text: &str) -> Result<Authority, Error> {
+    let error = |reason: &str| invalid("endpoint", text, reason);
+    let rest = text.strip_prefix("http://").or(text.strip_prefix("https://")).unwrap_or(text);
+    let rest = rest.strip_suffix('/').unwrap_or(rest);
+    let authority: Authority = rest.parse().map_err(|_| error("it should be host:port, such as 127.0.0.1:7070"))?;
+    match authority.port_u16() {
+        Some(port) if port > 0 && !rest.contains('@') => Ok(authority),
+        _ => Err(error("it should be host:port, such as 127.0.0.1:7070")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_is_a_host_and_a_port() {
+        for text in ["127.0.0.1:7070", "http://node-1.annulus:7070", "https://[::1]:7070/"] {
+            assert!(endpoint(text).is_ok(), "{text}");
+        }
+        for text in ["", "127.0.0.1", "ftp://a:1", "a:0", "a:99999", "http://a:1/path", "user@a:1", "a b:1"] {
+            assert!(endpoint(text).is_err(), "{text}");
+        }
     }
 }

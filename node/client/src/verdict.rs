@@ -17,7 +17,8 @@ use std::time::Duration;
 use annulus_types::UnknownCause;
 use http::StatusCode;
 
-use crate::transport::{Failure, Reply};
+use crate::connection::Failure;
+use crate::transport::Reply;
 
 /// A call ends after this many rounds in which every handshake failed. One is not enough, because several members can be behind one address.
 pub(crate) const MAX_TLS_ROUNDS: u32 = 6;

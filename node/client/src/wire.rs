@@ -1,15 +1,14 @@
 //! Serializes ids and states as JSON strings. For `#[serde(with = …)]`.
 
-use std::fmt::Display;
-use std::str::FromStr;
-
 use annulus_types::member::MemberState;
-use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serializer};
 
 /// A value as its text.
 pub(crate) mod text {
-    use super::*;
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
 
     pub(crate) fn serialize<T: Display, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(value)
@@ -26,7 +25,11 @@ pub(crate) mod text {
 
 /// A value that may be absent, as its text or `null`.
 pub(crate) mod optional {
-    use super::*;
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
 
     pub(crate) fn serialize<T: Display, S: Serializer>(value: &Option<T>, serializer: S) -> Result<S::Ok, S::Error> {
         match value {
@@ -47,7 +50,11 @@ pub(crate) mod optional {
 
 /// Values as a list of their texts.
 pub(crate) mod list {
-    use super::*;
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
 
     pub(crate) fn serialize<T: Display, S: Serializer>(values: &[T], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(values.iter().map(ToString::to_string))
@@ -65,7 +72,11 @@ pub(crate) mod list {
 
 /// A member's state as its name.
 pub(crate) mod state {
-    use super::*;
+    use annulus_types::member::MemberState;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use crate::wire::{state_of, state_text};
 
     pub(crate) fn serialize<S: Serializer>(state: &MemberState, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(state_text(*state))

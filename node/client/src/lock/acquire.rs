@@ -23,19 +23,23 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::leave::LeaveOnDrop;
+use super::guard::{Holding, Lock};
+use super::lease::{self, Lease};
 use super::list::mode_text;
-use super::{Holding, Lease, Lock, lease, name_of, path, post, refusal, release};
+use super::requests::{name_of, path, refusal, release};
 use crate::call::{Call, CallError};
-use crate::client::{add_idempotency_key, invalid, unexpected_write};
+use crate::client::Client;
 use crate::directory::Target;
+use crate::error::{Error, Result, invalid};
 use crate::options::{millis, with_timeout};
+use crate::rejection::unexpected_write;
+use crate::request::add_idempotency_key;
 use crate::response_memory::ResponseMemory;
-use crate::transport::{Message, Reply};
+use crate::transport::{Message, Reply, post};
 use crate::verdict::Safety;
-use crate::{Client, Error, Result};
 
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 /// Maximum wait of one request, in multiples of the client's timeout. This limits how long a client stays in the queue
@@ -66,7 +70,7 @@ pub struct Request {
     mode: Mode,
     ttl: Duration,
     wait: Wait,
-    pub(super) idempotency_key: Option<String>,
+    idempotency_key: Option<String>,
     deadline: Option<Duration>,
     grace: Option<Duration>,
 }
@@ -77,8 +81,15 @@ enum Wait {
     Forever,
 }
 
+impl Client {
+    /// Starts building a lock request. The name must be 1 to 512 bytes long.
+    pub fn lock(&self, name: impl AsRef<[u8]>) -> Request {
+        Request::new(self.clone(), name.as_ref())
+    }
+}
+
 impl Request {
-    pub(crate) fn new(client: Client, name: &[u8]) -> Self {
+    fn new(client: Client, name: &[u8]) -> Self {
         let owner = format!("process-{}", std::process::id());
         let (name, description, mode) = (name.to_vec(), String::new(), Mode::Exclusive);
         let (ttl, wait) = (Duration::from_secs(10), Wait::For(Duration::ZERO));
@@ -208,6 +219,40 @@ impl Request {
                 Error::LockHeld(_) => Ok(()),
                 error => Err(error),
             },
+        }
+    }
+}
+
+/// Leaves the queue in the background when a call of [`Request::acquire`] is dropped. Does nothing if the caller set
+/// the idempotency key, because the caller may retry with it.
+///
+/// The store keeps the queue position of a disconnected client, because the client may retry. A client that no longer
+/// wants the lock repeats its request with `wait_ms: 0`, which ends the wait immediately. If the lock was already
+/// granted, the client releases it.
+#[derive(Debug)]
+struct LeaveOnDrop(Option<Request>);
+
+impl LeaveOnDrop {
+    /// Gives a request an idempotency key if it has none.
+    fn new(request: Request) -> (Self, Request) {
+        if request.idempotency_key.is_some() {
+            return (Self(None), request);
+        }
+        let request = request.idempotency_key(format!("{:032x}", rand::random::<u128>()));
+        (Self(Some(request.clone())), request)
+    }
+
+    /// Disables the guard after the call has completed.
+    fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for LeaveOnDrop {
+    fn drop(&mut self) {
+        if let (Some(request), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            // If this fails, the queue position expires in the store.
+            runtime.spawn(async move { drop(request.leave().await) });
         }
     }
 }

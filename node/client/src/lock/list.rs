@@ -1,6 +1,5 @@
 //! Lists the holders and waiters of locks. The results are informational and may be stale by the time they are read.
 
-use std::fmt;
 use std::time::Duration;
 
 use annulus_types::lock::Mode;
@@ -9,12 +8,16 @@ use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_encode;
 use serde::Deserialize;
 
-use super::{name_of, path, problem_is};
-use crate::client::{PLAIN, path_of, read_refusal, unexpected_read};
+use super::requests::{name_of, path, problem_is};
+use crate::client::Client;
 use crate::directory::Target;
+use crate::error::{Result, unexpected_read};
+use crate::holder::{Holder, WireHolder};
+use crate::rejection::read_refusal;
+use crate::request::{PLAIN, path_of};
+use crate::text;
 use crate::transport::Message;
 use crate::verdict::Safety;
-use crate::{Client, Problem, Result, text};
 
 /// A lock with its holders and waiters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,24 +50,6 @@ pub struct Place {
     pub is_disconnected: bool,
 }
 
-/// The holder that blocks a lock request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
-    pub token: u64,
-    pub owner: Bytes,
-    /// Empty if none was given.
-    pub description: Bytes,
-}
-
-/// The state of a lock that could not be acquired.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Held {
-    /// The holder, if the store reported it.
-    pub by: Option<Holder>,
-    /// The number of waiters.
-    pub waiting: u64,
-}
-
 /// Options for listing locks.
 #[derive(Debug, Clone, Default)]
 pub struct Scan {
@@ -95,8 +80,25 @@ pub struct Pages {
     watch_id: Option<String>,
 }
 
+impl Client {
+    /// Returns the holders and waiters of a lock, or `None` if there are none.
+    pub async fn lock_info(&self, name: impl AsRef<[u8]>) -> Result<Option<View>> {
+        view(self, name.as_ref()).await
+    }
+
+    /// Returns one page of held locks, sorted by name. Use [`Page::cursor`] to get the next page.
+    pub async fn locks(&self, scan: &Scan) -> Result<Page> {
+        Ok(page(self, scan).await?.0)
+    }
+
+    /// Iterates over all held locks with a prefix, page by page.
+    pub fn lock_pages(&self, scan: Scan) -> Pages {
+        Pages::new(self.clone(), scan)
+    }
+}
+
 impl Pages {
-    pub(crate) fn new(client: Client, scan: Scan) -> Self {
+    fn new(client: Client, scan: Scan) -> Self {
         Self { client, scan: Some(scan), watch_id: None }
     }
 
@@ -118,7 +120,7 @@ impl Pages {
     }
 }
 
-pub(crate) async fn view(client: &Client, name: &[u8]) -> Result<Option<View>> {
+async fn view(client: &Client, name: &[u8]) -> Result<Option<View>> {
     let name = name_of(name)?;
     let message = get(path(&name, "")?);
     let reply = client.run(Target::Leader(name.bytes()), message, Safety::Read, None).await?;
@@ -131,7 +133,7 @@ pub(crate) async fn view(client: &Client, name: &[u8]) -> Result<Option<View>> {
 }
 
 /// Returns a page, and its id for a watch.
-pub(crate) async fn page(client: &Client, scan: &Scan) -> Result<(Page, Option<String>)> {
+async fn page(client: &Client, scan: &Scan) -> Result<(Page, Option<String>)> {
     let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
     let mut path = format!("/v1/locks?prefix={}", encode(&scan.prefix));
     if let Some(limit) = scan.limit {
@@ -166,15 +168,6 @@ struct WireView {
     holders: Vec<WirePlace>,
     waiting: Vec<WirePlace>,
     waiting_count: u64,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct WireHolder {
-    token: u64,
-    owner: Option<String>,
-    owner_base64: Option<String>,
-    description: Option<String>,
-    description_base64: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -216,16 +209,6 @@ impl TryFrom<WireView> for View {
     }
 }
 
-impl TryFrom<WireHolder> for Holder {
-    type Error = String;
-
-    fn try_from(wire: WireHolder) -> std::result::Result<Self, String> {
-        let owner = text::read(wire.owner, wire.owner_base64).ok_or("an owner is missing or invalid")?;
-        let description = text::read(wire.description, wire.description_base64).unwrap_or_default();
-        Ok(Self { token: wire.token, owner: owner.into(), description: description.into() })
-    }
-}
-
 impl TryFrom<WirePlace> for Place {
     type Error = String;
 
@@ -234,42 +217,6 @@ impl TryFrom<WirePlace> for Place {
         let mode = mode_of(&wire.mode).ok_or_else(|| format!("unknown lock mode `{}`", wire.mode))?;
         let [ttl, since, left] = [wire.ttl_ms, wire.held_ms, wire.left_ms].map(Duration::from_millis);
         Ok(Self { token, owner, description, mode, ttl, since, left, is_disconnected: wire.disconnected })
-    }
-}
-
-impl Held {
-    /// Extracts the holder and the number of waiters from an error response.
-    pub(super) fn read(problem: &Problem) -> Self {
-        let holder = problem.other.get("holder").cloned();
-        let holder = holder.and_then(|holder| serde_json::from_value::<WireHolder>(holder).ok());
-        let waiting = problem.other.get("waiting").and_then(serde_json::Value::as_u64).unwrap_or_default();
-        Self { by: holder.and_then(|holder| holder.try_into().ok()), waiting }
-    }
-}
-
-impl fmt::Display for Held {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.by {
-            Some(holder) => write!(f, "held by {holder}")?,
-            None => write!(f, "held by another client")?,
-        }
-        match self.waiting {
-            0 => Ok(()),
-            1 => write!(f, "; 1 client is waiting"),
-            waiting => write!(f, "; {waiting} clients are waiting"),
-        }
-    }
-}
-
-impl fmt::Display for Holder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Replace control characters, so that a holder cannot inject newlines or escape sequences into a terminal.
-        let plain = |bytes: &[u8]| String::from_utf8_lossy(bytes).replace(char::is_control, "\u{fffd}");
-        write!(f, "`{}`", plain(&self.owner))?;
-        if !self.description.is_empty() {
-            write!(f, " ({})", plain(&self.description))?;
-        }
-        write!(f, " with token {}", self.token)
     }
 }
 
@@ -302,13 +249,5 @@ mod tests {
         assert!(waiting.is_disconnected && !holder.is_disconnected);
         assert_eq!((&waiting.owner[..], waiting.since, waiting.token), (&[0xff][..], Duration::from_millis(6), 8));
         assert!(View::read(br#"{"name":"a","holders":[],"waiting":[]}"#).is_err());
-    }
-
-    #[test]
-    fn error_names_the_holder_if_the_store_reports_it() {
-        let body = br#"{"type":"lock-held","holder":{"token":7,"owner":"pod\n1","description":"nightly"},"waiting":2}"#;
-        let held = Held::read(&Problem::read(423, body));
-        assert_eq!(held.to_string(), "held by `pod\u{fffd}1` (nightly) with token 7; 2 clients are waiting");
-        assert_eq!(Held::read(&Problem::read(423, b"")).to_string(), "held by another client");
     }
 }

@@ -1,7 +1,7 @@
 //! A proxy that serves the client API on the application's localhost, routes requests to the leaders, and renews locks.
 //!
 //! ```text
-//!  application ─HTTP, loopback─▶ server ─▶ edge ─┬─▶ relay ───▶ Client ─▶ leader
+//!  application ─HTTP, loopback─▶ server ─────────┬─▶ relay ───▶ Client ─▶ leader
 //!                                                │     ▲ Annulus-Fence of a held lock
 //!                                                └─▶ locks: keeper ◀─renewing─▶ POST /v1/renewals
 //!                                                                 └─▶ saved: a file that survives a crash
@@ -63,6 +63,7 @@ mod probes;
 mod problem;
 mod query;
 mod relay;
+mod server;
 mod txn;
 mod watch;
 
@@ -80,7 +81,7 @@ use tokio::sync;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::Client;
+use crate::client::Client;
 use edge::Edge;
 use limits::{Limits, Resources};
 use locks::Locks;
@@ -196,10 +197,10 @@ impl Sidecar {
         let (stop_sender, stop_receiver) = sync::watch::channel(false);
         let mut serving = JoinSet::new();
         for (listener, port) in self.ports {
-            serving.spawn(edge::serve(listener, port, Arc::clone(&self.edge), stop_receiver.clone()));
+            serving.spawn(server::serve(listener, port, Arc::clone(&self.edge), stop_receiver.clone()));
         }
         let mut keeping = JoinSet::new();
-        keeping.spawn(locks::renew(Arc::clone(&self.edge.locks)));
+        keeping.spawn(locks::renewing::renew(Arc::clone(&self.edge.locks)));
         keeping.spawn(locks::save(Arc::clone(&self.edge.locks)));
         let ended = tokio::select! {
             () = stop => Ended::Told,

@@ -3,8 +3,8 @@
 pub(super) use annulus_http::{Kind, Problem};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 
-use crate::Error;
 use crate::call::CallError;
+use crate::error::Error;
 
 /// The problem of a request without a response. `remedy` is what the application can do if the outcome is unknown.
 pub(super) fn with_remedy(call_error: CallError, remedy: &str) -> Problem {
@@ -17,7 +17,7 @@ pub(super) fn with_remedy(call_error: CallError, remedy: &str) -> Problem {
 }
 
 /// Reports that the store denied the sidecar's request for the ring. The application's request was not sent.
-fn denied(problem: &crate::Problem) -> Problem {
+fn denied(problem: &crate::problem::Problem) -> Problem {
     let kind = Kind::ALL.iter().copied().find(|kind| kind.slug() == problem.kind()).unwrap_or(Kind::Forbidden);
     let denied = Problem::new(kind, format!("the store rejected the sidecar: {}", problem.detail));
     match kind {

@@ -110,7 +110,7 @@ async fn forward(reader: &mut Reader, sink: &Sink, progress: Duration) -> Proble
 }
 
 /// Waits for the next block. Meanwhile keeps the application's connection alive, and logs a long silence once.
-async fn next_block(reader: &mut Reader, sink: &Sink, progress: Duration) -> crate::Result<Block> {
+async fn next_block(reader: &mut Reader, sink: &Sink, progress: Duration) -> crate::error::Result<Block> {
     let (mut next, since, mut is_logged) = (pin!(reader.next()), Instant::now(), false);
     loop {
         if let Ok(block) = timeout(progress, &mut next).await {

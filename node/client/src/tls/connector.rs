@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::rustls::{self, AlertDescription};
 use tower_service::Service;
 
-use crate::transport::Failure;
+use crate::connection::Failure;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 

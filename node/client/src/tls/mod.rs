@@ -7,68 +7,32 @@
 mod connector;
 mod token;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use annulus_tls::{Connector, Options, Pem};
+use annulus_tls::{Connector, Options};
 use http::header::AUTHORIZATION;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::client::legacy::{Client as HyperClient, Error as HyperError};
 
-use crate::client::invalid;
+use crate::connection::{pool, tcp_connector};
+use crate::error::{Result, invalid};
 use crate::transfer::Upload;
-use crate::transport::{pool, tcp_connector};
-use crate::{Builder, Result};
 pub(crate) use connector::handshake_failure;
 use connector::{ConnectedAt, HttpsConnector};
-use token::{Source, Token};
+pub(crate) use token::Source;
+use token::Token;
 
 /// A connection keeps the certificate of its handshake. It is replaced after this time, so that a renewed certificate takes effect.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(30);
 
-/// The TLS options of a [`Builder`].
+/// The TLS options of a [`Builder`](crate::Builder).
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {
-    connector: Option<Connector>,
-    files: Options,
-    token: Option<Source>,
-}
-
-/// Each of these options makes all connections use TLS, and an `http://` endpoint an error. Files are read again when they change. If a
-/// changed file can't be used, its previous content stays in use.
-impl Builder {
-    /// Trusts the CAs in this PEM file instead of the system's root certificates.
-    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.tls.files.ca = Some(Pem::File(path.into()));
-        self
-    }
-
-    /// Authenticates with the certificate and the key in these PEM files.
-    pub fn client_certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        self.tls.files.identity = Some((Pem::File(certificate.into()), Pem::File(key.into())));
-        self
-    }
-
-    /// Authenticates with this token.
-    pub fn token(mut self, token: impl Into<String>) -> Self {
-        self.tls.token = Some(Source::Text(token.into()));
-        self
-    }
-
-    /// Authenticates with the token in this file, such as a projected token of a ServiceAccount.
-    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.tls.token = Some(Source::File(path.into()));
-        self
-    }
-
-    /// Uses this connector instead of [`ca_file`](Self::ca_file) and [`client_certificate`](Self::client_certificate): for certificates in
-    /// memory, or a fixed server name.
-    pub fn tls(mut self, connector: Connector) -> Self {
-        self.tls.connector = Some(connector);
-        self
-    }
+    pub(crate) connector: Option<Connector>,
+    pub(crate) files: Options,
+    pub(crate) token: Option<Source>,
 }
 
 impl Settings {

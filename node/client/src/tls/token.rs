@@ -10,15 +10,14 @@ use std::time::Duration;
 use http::HeaderValue;
 use tokio::time::Instant;
 
-use crate::Error;
-use crate::client::invalid;
+use crate::error::{Error, invalid};
 use crate::text::without_bom;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_BYTES: usize = 16 * 1024;
 
 #[derive(Clone)]
-pub(super) enum Source {
+pub(crate) enum Source {
     Text(String),
     File(PathBuf),
 }

@@ -2,7 +2,9 @@
 
 use serde::Deserialize;
 
-use crate::{Item, Version, text};
+use crate::options::Item;
+use crate::text;
+use crate::version::Version;
 
 /// The result of a completed transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,16 +5,17 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use serde::Deserialize;
 
-use super::Outcome;
-use super::done::{WireOutcome, read_all};
+use super::done::{Outcome, WireOutcome, read_all};
 use super::sending::{ATTEMPT_DIVISOR, timed};
 use crate::call::Call;
-use crate::client::{invalid, path_of, read_refusal, unexpected_read};
+use crate::client::Client;
 use crate::directory::Target;
+use crate::error::{Result, invalid, unexpected_read};
+use crate::rejection::read_refusal;
+use crate::request::path_of;
 use crate::response_memory::ResponseMemory;
 use crate::transport::{MAX_RESPONSE_BYTES, Message};
 use crate::verdict::Safety;
-use crate::{Client, Result};
 
 /// The recorded outcome of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +83,23 @@ impl Fate {
     }
 }
 
-pub(crate) async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
+impl Client {
+    /// Looks up the outcome of a transaction.
+    ///
+    /// Returns `None` if the store has no record of it: it has not run, or it is older than ten minutes (two minutes if
+    /// its id starts with `~`). `None` and "aborted" can still change while an attempt is in flight, which lasts up to
+    /// the transaction's timeout plus two seconds.
+    pub async fn txn_fate(&self, id: &str) -> Result<Option<Fate>> {
+        fate(self, id).await
+    }
+
+    /// Lists open transactions, oldest first. `limit` is 1 to 1000, or `None` for the store's default.
+    pub async fn txns(&self, limit: Option<u32>) -> Result<Opens> {
+        open(self, limit).await
+    }
+}
+
+async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
     Name::new(Bytes::copy_from_slice(id.as_bytes()))
         .map_err(|error| invalid("transaction id", id, &error.to_string()))?;
     let path = path_of(format!("/v1/txn/{id}"))?;
@@ -107,7 +124,7 @@ pub(crate) async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
     }
 }
 
-pub(crate) async fn open(client: &Client, limit: Option<u32>) -> Result<Opens> {
+async fn open(client: &Client, limit: Option<u32>) -> Result<Opens> {
     let query = limit.map(|limit| format!("?limit={limit}")).unwrap_or_default();
     let message = get(path_of(format!("/v1/txns{query}"))?);
     let reply = client.run(Target::AnyMember, message, Safety::Read, None).await?;

@@ -2,20 +2,24 @@
 
 use std::time::Duration;
 
+use annulus_types::txn::MAX_OPERATIONS;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use tokio::time::{Instant, sleep};
 
-use super::{Body, Done, MAX_OPERATIONS, Request};
+use super::done::Done;
+use super::wire::Body;
 use crate::call::Call;
-use crate::client::{fence_header, invalid, unexpected_write, write_refusal};
+use crate::client::Client;
 use crate::directory::Target;
+use crate::error::{Error, Result, invalid, unexpected_read};
+use crate::fence::{Fence, fence_header};
 use crate::options::ttl_text;
+use crate::rejection::{unexpected_write, write_refusal};
 use crate::response_memory::ResponseMemory;
 use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply};
 use crate::verdict::Safety;
-use crate::{Client, Error, Result};
 
 /// An attempt times out after the overall timeout divided by this number. That is longer than for other calls, because
 /// a conflicting transaction keeps its priority only while the same member retries it.
@@ -39,12 +43,14 @@ pub(super) struct Submission {
 }
 
 impl Submission {
-    pub(super) fn new(request: Request) -> Result<Self> {
-        let is_snapshot = request.is_snapshot();
-        let Request { client, body, id, fence, deadline, fault } = request;
-        if let Some(fault) = fault {
-            return Err(fault);
-        }
+    pub(super) fn new(
+        client: Client,
+        body: Body,
+        id: String,
+        fence: Option<Fence>,
+        deadline: Option<Duration>,
+    ) -> Result<Self> {
+        let is_snapshot = body.is_snapshot();
         let count = body.count();
         if !(1..=MAX_OPERATIONS).contains(&count) {
             let reason = format!("it has {count} conditions and operations; it must have 1 to {MAX_OPERATIONS}");
@@ -116,7 +122,7 @@ impl Submission {
 
     fn unknown(&self, reason: &str) -> Error {
         if self.safety == Safety::Read {
-            return crate::client::unexpected_read(reason);
+            return unexpected_read(reason);
         }
         Error::OutcomeUnknown { reason: format!("transaction {}: {reason}", self.id) }
     }

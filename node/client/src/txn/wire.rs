@@ -174,6 +174,12 @@ impl Body {
         of(&self.then).or_else(|| self.conditions.first()?.key()).or_else(|| of(&self.otherwise))
     }
 
+    /// Returns whether the transaction only reads and has no explicit id.
+    pub(super) fn is_snapshot(&self) -> bool {
+        let Self { id, conditions, then, otherwise } = self;
+        id.is_none() && conditions.is_empty() && otherwise.is_empty() && then.iter().all(|step| step.get.is_some())
+    }
+
     /// Returns the total number of conditions and operations.
     pub(super) fn count(&self) -> usize {
         self.conditions.len() + self.then.len() + self.otherwise.len()

@@ -7,8 +7,11 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::reader::Block;
-use crate::client::unexpected_read;
-use crate::{Entry, Result, Version, lock, text};
+use crate::error::{Result, unexpected_read};
+use crate::holder::WireHolder;
+use crate::scan::Entry;
+use crate::version::Version;
+use crate::{lock, text};
 
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +73,7 @@ struct WireData {
 #[derive(Deserialize)]
 struct WirePlace {
     #[serde(flatten)]
-    who: lock::WireHolder,
+    who: WireHolder,
     mode: String,
 }
 

@@ -29,11 +29,13 @@ use percent_encoding::percent_encode;
 
 pub use self::event::{Event, Holder, Kind};
 use self::reader::{OpenError, PROGRESS, Reader, id_header};
-use crate::client::{PLAIN, invalid, path_of, read_refusal};
+use crate::client::Client;
+use crate::error::{Error, Result, invalid};
 use crate::options::ttl_text;
+use crate::rejection::read_refusal;
+use crate::request::{PLAIN, path_of};
 use crate::response_memory::ResponseMemory;
 use crate::transport::MAX_RESPONSE_BYTES;
-use crate::{Client, Error, Result};
 
 /// The options of a watch (see [`Client::watch`]). Without a prefix, key or lock, it covers all keys.
 #[derive(Debug, Clone)]
@@ -47,8 +49,15 @@ pub struct Request {
     after: Option<String>,
 }
 
+impl Client {
+    /// Starts building a watch, which receives every change of some keys or locks.
+    pub fn watch(&self) -> Request {
+        Request::new(self.clone())
+    }
+}
+
 impl Request {
-    pub(crate) fn new(client: Client) -> Self {
+    fn new(client: Client) -> Self {
         Self { client, selectors: String::new(), values: false, current: false, after: None }
     }
 

@@ -16,15 +16,17 @@ use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::call::{Call, Complete};
-use crate::client::{read_refusal, unexpected_read};
+use crate::client::Client;
 use crate::directory::Target;
+use crate::error::{Error, Result, unexpected_read};
 use crate::long_body::READ_BUFFER_BYTES;
 use crate::options::with_timeout;
+use crate::problem::Problem;
+use crate::rejection::read_refusal;
 use crate::response_memory::{GrowingBuffer, MemoryLimit, ResponseMemory};
 use crate::transfer::Download;
 use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply};
 use crate::verdict::Safety;
-use crate::{Client, Error, Result};
 
 pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The longest time without an event that a watch requests.
@@ -176,7 +178,7 @@ impl Reader {
             *buffer = BytesMut::from(&buffer[..]);
         }
         if block.field("event") == Some(b"error") {
-            self.disconnect(crate::Problem::read(503, block.field("data").unwrap_or_default()).detail);
+            self.disconnect(Problem::read(503, block.field("data").unwrap_or_default()).detail);
             return None;
         }
         self.last_id = block.field("id").and_then(id_header).or(self.last_id.take());

@@ -20,8 +20,10 @@ use tokio::time::Instant;
 
 use super::keeper::Grant;
 use super::{Locks, bound, renewing};
+use crate::client::Client;
 use crate::directory::Target;
-use crate::lock::{Granted, Refused, Request, ends, mode_of, mode_text, path, post};
+use crate::error::Error;
+use crate::lock::{Granted, Refused, Request, ends, mode_of, mode_text, path};
 use crate::options::millis;
 use crate::sidecar::edge::Edge;
 use crate::sidecar::limits::MAX_LOCK_BODY_BYTES;
@@ -29,9 +31,8 @@ use crate::sidecar::problem::{Kind, Problem, with_remedy};
 use crate::sidecar::query;
 use crate::sidecar::relay::{Forward, IDEMPOTENCY_KEY, message, record_contact, response, time};
 use crate::text;
-use crate::transport::Reply;
+use crate::transport::{Reply, post};
 use crate::verdict::Safety;
-use crate::{Client, Error};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -161,7 +162,7 @@ fn is_valid_idempotency_key(key: &str) -> bool {
 }
 
 /// Handles a request to acquire a lock.
-pub(in crate::sidecar) async fn acquire(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn acquire(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let slot = edge.resources.admit(Route::Lock)?;
     let (body, reservation) = edge.resources.read_body(body, MAX_LOCK_BODY_BYTES).await?;
     let locks = &*edge.locks;
@@ -291,7 +292,7 @@ async fn forward_acquire(edge: &Edge, parts: Parts, body: Bytes, renewal: Renewa
 }
 
 /// Handles the application's request to renew one lock.
-pub(in crate::sidecar) async fn renew_one(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
+pub(crate) async fn renew_one(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(Route::LockRenew)?;
     let (body, _reservation) = edge.resources.read_body(body, MAX_LOCK_BODY_BYTES).await?;
     let named = named(Route::LockRenew, &parts);
@@ -319,7 +320,7 @@ fn record_renewal(locks: &Locks, name: &Name, reply: &Reply) {
     }
 }
 
-fn record_rejection(locks: &Locks, name: &Name, problem: &crate::Problem) {
+fn record_rejection(locks: &Locks, name: &Name, problem: &crate::problem::Problem) {
     let token = problem.other.get("token").and_then(Value::as_u64);
     if let ("lock-not-held", Some(token)) = (problem.kind(), token) {
         locks.refused(name, token, &problem.detail);
@@ -327,11 +328,7 @@ fn record_rejection(locks: &Locks, name: &Name, problem: &crate::Problem) {
 }
 
 /// Handles the application's request to renew several locks.
-pub(in crate::sidecar) async fn renew_many(
-    edge: &Edge,
-    parts: Parts,
-    body: &mut Incoming,
-) -> Result<Response, Problem> {
+pub(crate) async fn renew_many(edge: &Edge, parts: Parts, body: &mut Incoming) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(Route::Renewals)?;
     let (body, _reservation) = edge.resources.read_body(body, MAX_RENEWALS_BODY_BYTES).await?;
     let time = time(edge, parts.uri.query());
@@ -355,7 +352,7 @@ pub(in crate::sidecar) async fn renew_many(
 }
 
 /// Handles a request to release a lock.
-pub(in crate::sidecar) async fn release(edge: &Edge, parts: Parts) -> Result<Response, Problem> {
+pub(crate) async fn release(edge: &Edge, parts: Parts) -> Result<Response, Problem> {
     let _slot = edge.resources.admit(Route::Lock)?;
     let named = named(Route::Lock, &parts);
     let query = parts.uri.query();

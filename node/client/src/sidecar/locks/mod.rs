@@ -11,37 +11,38 @@
 //! The keeper's mutex is never held while waiting.
 
 mod bound;
-mod handlers;
+pub(super) mod handlers;
 mod keeper;
-mod renewing;
+pub(super) mod renewing;
 mod saved;
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use annulus_clock::BootInstant;
+use annulus_types::id::ClusterId;
 use annulus_types::lock::Name;
 use http::{HeaderMap, Method};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::metrics::Metrics;
 use super::problem::{Kind, Problem};
+use crate::client::Client;
 use crate::directory::Target;
 use crate::lock::path;
 use crate::transport::Message;
 use crate::verdict::Safety;
-use crate::{Client, ClusterId};
-pub(super) use handlers::{acquire, release, renew_many, renew_one};
 pub(super) use keeper::LockSnapshot;
 use keeper::{Grant, Keeper, LockState, Loss};
-pub(super) use renewing::renew;
-pub(super) use saved::save;
 
 /// Maximum time that a response waits for the state file to be written.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay after a failed write of the state file.
+const SAVE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Delay after a failed fetch of the ring.
 const RING_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum number of simultaneous losses that are logged individually.
@@ -249,6 +250,63 @@ impl Locks {
             });
         }
         while releases.join_next().await.is_some() {}
+    }
+}
+
+/// Rewrites the file after every change, until the future is dropped.
+pub(super) async fn save(locks: Arc<Locks>) {
+    if locks.file.is_none() {
+        return;
+    }
+    loop {
+        locks.unsaved.notified().await;
+        while let Err(error) = locks.save_once().await {
+            tracing::error!(%error, "cannot write the state file; a crash would lose the newest locks");
+            sleep(SAVE_RETRY_DELAY).await;
+        }
+    }
+}
+
+impl Locks {
+    async fn save_once(&self) -> io::Result<()> {
+        let Some(path) = self.file.clone() else { return Ok(()) };
+        // If no store is known, there are no locks.
+        let known = self.client.directory().current().map(|table| table.ring.cluster);
+        let Some(cluster) = known.or(self.restored_cluster) else { return Ok(()) };
+        let (version, snapshot) = self.with(|keeper, now| {
+            let snapshot = keeper.snapshot(now);
+            (keeper.version(), snapshot)
+        });
+        let grants: Vec<_> = snapshot.into_iter().map(|snapshot| snapshot.grant).collect();
+        let written = Arc::clone(&self.written);
+        let writing =
+            spawn_blocking(move || saved::write_newest(&written, version, || saved::write(&path, cluster, &grants)));
+        writing.await.map_err(io::Error::other)??;
+        self.saved.send_if_modified(|saved| {
+            let is_newer = version > *saved;
+            *saved = version.max(*saved);
+            is_newer
+        });
+        Ok(())
+    }
+
+    /// Writes the file a final time at shutdown.
+    pub(super) async fn save_now(&self) {
+        if let Err(error) = self.save_once().await {
+            tracing::error!(%error, "cannot write the state file");
+        }
+    }
+
+    /// Waits until the file is up to date. The wait is limited, so that a hanging disk does not cost a client its lock.
+    async fn wait_saved(&self) {
+        if self.file.is_none() {
+            return;
+        }
+        let version = self.with(|keeper, _| keeper.version());
+        let mut saved = self.saved.subscribe();
+        if timeout(SAVE_TIMEOUT, saved.wait_for(|saved| *saved >= version)).await.is_err() {
+            tracing::error!("writing the state file timed out; a crash would lose the newest locks");
+        }
     }
 }
 

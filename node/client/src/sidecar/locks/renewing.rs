@@ -16,13 +16,14 @@ use super::Locks;
 use super::keeper::Due;
 use crate::call::Call;
 use crate::directory::Target;
-use crate::lock::{ends, post};
+use crate::error::Error;
+use crate::lock::ends;
 use crate::options::{millis, ttl_text};
+use crate::problem::Problem;
 use crate::response_memory::ResponseMemory;
 use crate::text::BytesAsText;
-use crate::transport::{Message, Reply};
+use crate::transport::{Message, Reply, post};
 use crate::verdict::Safety;
-use crate::{Error, Problem};
 
 /// Leaves space for every name in the request, with a problem for each.
 const MAX_RESPONSE_BYTES: usize = 2 * MAX_RENEWALS_BODY_BYTES;
@@ -66,7 +67,7 @@ pub(super) struct RenewalResult {
 }
 
 /// Renews locks until the future is dropped.
-pub(in super::super) async fn renew(locks: Arc<Locks>) {
+pub(crate) async fn renew(locks: Arc<Locks>) {
     locks.check_restored_cluster().await;
     let mut in_flight = JoinSet::new();
     loop {

@@ -11,18 +11,15 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use annulus_types::id::ClusterId;
 use annulus_types::lock::{MAX_OWNER_BYTES, MAX_TTL_MS, MIN_TTL_MS, Name};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
 
 use super::keeper::{Grant, MAX_KEPT};
-use super::{Locks, SAVE_TIMEOUT};
-use crate::ClusterId;
 use crate::lock::{mode_of, mode_text};
 use crate::options::millis;
 use crate::text::{self, BytesAsText};
@@ -31,9 +28,6 @@ use crate::text::{self, BytesAsText};
 const FORMAT: u32 = 1;
 /// Enough for the maximum number of locks, with every byte of their names escaped.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
-/// Delay after a failed write.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -122,7 +116,7 @@ fn encode(cluster: ClusterId, grants: &[Grant]) -> Vec<u8> {
 }
 
 /// Replaces the file atomically.
-fn write(path: &Path, cluster: ClusterId, grants: &[Grant]) -> io::Result<()> {
+pub(super) fn write(path: &Path, cluster: ClusterId, grants: &[Grant]) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
@@ -134,69 +128,17 @@ fn write(path: &Path, cluster: ClusterId, grants: &[Grant]) -> io::Result<()> {
 
 /// Writes a version unless a newer one was written. Writes are serialized, because a blocking write continues after its
 /// task is dropped.
-fn write_newest(written: &Mutex<u64>, version: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+pub(super) fn write_newest(
+    written: &Mutex<u64>,
+    version: u64,
+    write: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
     let mut written = written.lock().unwrap_or_else(PoisonError::into_inner);
     if version >= *written {
         write()?;
         *written = version;
     }
     Ok(())
-}
-
-/// Rewrites the file after every change, until the future is dropped.
-pub(in super::super) async fn save(locks: Arc<Locks>) {
-    if locks.file.is_none() {
-        return;
-    }
-    loop {
-        locks.unsaved.notified().await;
-        while let Err(error) = locks.save_once().await {
-            tracing::error!(%error, "cannot write the state file; a crash would lose the newest locks");
-            sleep(RETRY_DELAY).await;
-        }
-    }
-}
-
-impl Locks {
-    async fn save_once(&self) -> io::Result<()> {
-        let Some(path) = self.file.clone() else { return Ok(()) };
-        // If no store is known, there are no locks.
-        let known = self.client.directory().current().map(|table| table.ring.cluster);
-        let Some(cluster) = known.or(self.restored_cluster) else { return Ok(()) };
-        let (version, snapshot) = self.with(|keeper, now| {
-            let snapshot = keeper.snapshot(now);
-            (keeper.version(), snapshot)
-        });
-        let grants: Vec<_> = snapshot.into_iter().map(|snapshot| snapshot.grant).collect();
-        let written = Arc::clone(&self.written);
-        let writing = spawn_blocking(move || write_newest(&written, version, || write(&path, cluster, &grants)));
-        writing.await.map_err(io::Error::other)??;
-        self.saved.send_if_modified(|saved| {
-            let is_newer = version > *saved;
-            *saved = version.max(*saved);
-            is_newer
-        });
-        Ok(())
-    }
-
-    /// Writes the file a final time at shutdown.
-    pub(in super::super) async fn save_now(&self) {
-        if let Err(error) = self.save_once().await {
-            tracing::error!(%error, "cannot write the state file");
-        }
-    }
-
-    /// Waits until the file is up to date. The wait is limited, so that a hanging disk does not cost a client its lock.
-    pub(super) async fn wait_saved(&self) {
-        if self.file.is_none() {
-            return;
-        }
-        let version = self.with(|keeper, _| keeper.version());
-        let mut saved = self.saved.subscribe();
-        if timeout(SAVE_TIMEOUT, saved.wait_for(|saved| *saved >= version)).await.is_err() {
-            tracing::error!("writing the state file timed out; a crash would lose the newest locks");
-        }
-    }
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use annulus_types::lock::Name;
 use bytes::Bytes;
+use http::HeaderValue;
 use percent_encoding::{percent_decode_str, percent_encode};
 
-use super::Lock;
-use crate::client::SEGMENT;
+use crate::request::SEGMENT;
 
 /// A lock's name and a token of it, carried by a write (see [`PutOptions::fence`](crate::PutOptions::fence)).
 ///
@@ -44,12 +44,6 @@ impl Fence {
     }
 }
 
-impl From<&Lock> for Fence {
-    fn from(lock: &Lock) -> Self {
-        lock.fence()
-    }
-}
-
 impl fmt::Display for Fence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}", percent_encode(self.name(), SEGMENT), self.token)
@@ -69,6 +63,10 @@ impl FromStr for Fence {
         }
         token.parse().map(|token| Self { name, token }).map_err(|_| error())
     }
+}
+
+pub(crate) fn fence_header(fence: &Fence) -> HeaderValue {
+    HeaderValue::try_from(fence.to_string()).expect("a percent-encoded name and a number")
 }
 
 #[cfg(test)]

@@ -1,0 +1,50 @@
+//! Paths and errors of the requests for one lock.
+
+use annulus_types::lock::Name;
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use http::{HeaderMap, Method, StatusCode};
+use percent_encoding::percent_encode;
+
+use crate::client::Client;
+use crate::directory::Target;
+use crate::error::{Error, Result, invalid};
+use crate::holder::Held;
+use crate::rejection::write_refusal;
+use crate::request::{SEGMENT, path_of};
+use crate::transport::{Message, Reply};
+use crate::verdict::Safety;
+
+pub(super) fn name_of(name: &[u8]) -> Result<Name> {
+    let lossy = || String::from_utf8_lossy(name).into_owned();
+    Name::new(Bytes::copy_from_slice(name)).map_err(|error| invalid("lock", &lossy(), &error.to_string()))
+}
+
+pub(crate) fn path(name: &Name, rest: &str) -> Result<PathAndQuery> {
+    path_of(format!("/v1/locks/{}{rest}", percent_encode(name.bytes(), SEGMENT)))
+}
+
+pub(super) async fn release(client: &Client, name: &Name, token: u64) -> Result<()> {
+    let path = path(name, &format!("?token={token}"))?;
+    let message = Message { method: Method::DELETE, path, headers: HeaderMap::new(), body: Bytes::new() };
+    let reply = client.run(Target::Leader(name.bytes()), message, Safety::Idempotent, None).await?;
+    match refusal(&reply) {
+        _ if reply.status.is_success() => Ok(()),
+        // An earlier attempt released the lock, or the lease has expired since.
+        Error::LockNotHeld(_) if reply.after_unknown_attempt => Ok(()),
+        error => Err(error),
+    }
+}
+
+/// Converts an unsuccessful response into an error.
+pub(super) fn refusal(reply: &Reply) -> Error {
+    match reply.status {
+        StatusCode::LOCKED => Error::LockHeld(Box::new(Held::read(&reply.problem()))),
+        StatusCode::CONFLICT if problem_is(reply, "lock-not-held") => Error::LockNotHeld(Box::new(reply.problem())),
+        _ => write_refusal(reply),
+    }
+}
+
+pub(super) fn problem_is(reply: &Reply, kind: &str) -> bool {
+    reply.problem().kind() == kind
+}
