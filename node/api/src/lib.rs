@@ -32,6 +32,7 @@ pub mod problem;
 pub mod recovery;
 pub mod ring;
 pub mod route;
+pub mod sidecar;
 pub mod text;
 pub mod txn;
 pub mod watch;

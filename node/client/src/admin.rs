@@ -10,11 +10,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use annulus_access::VersionedPolicy;
+use annulus_api::admin::{self as api, EpochChanged, MembersChanged, PolicyChanged, ReplicationFactor};
+use annulus_api::header::OPERATOR_FENCE;
+use annulus_api::plan;
+use annulus_api::route::Route;
 use annulus_types::id::MemberId;
 use annulus_types::member::MemberState;
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use percent_encoding::percent_encode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,7 +28,7 @@ use crate::client::Client;
 use crate::error::{Error, Result, invalid, unexpected_read};
 use crate::node::MemberSpec;
 use crate::recovery::{Confirmation, Preview, Recovered};
-use crate::request::SEGMENT;
+use crate::request::{SEGMENT, json};
 use crate::ring::Ring;
 use crate::transport::{Message, Reply, Transport};
 use crate::verdict::{RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
@@ -72,6 +76,17 @@ pub struct Changed {
     pub updated: Vec<MemberId>,
 }
 
+impl Changed {
+    fn from_body(body: MembersChanged) -> Self {
+        Self {
+            epoch: body.epoch,
+            joined: body.joined.into_iter().map(|id| id.0).collect(),
+            leaving: body.leaving.into_iter().map(|id| id.0).collect(),
+            updated: body.updated.into_iter().map(|id| id.0).collect(),
+        }
+    }
+}
+
 /// The remaining work until all replicas are on their target members.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct Plan {
@@ -100,6 +115,24 @@ pub struct Plan {
     pub members: Vec<PlannedMember>,
 }
 
+impl Plan {
+    fn from_body(body: plan::Plan<'_>) -> Result<Self> {
+        Ok(Self {
+            epoch: body.epoch,
+            format_level: body.format_level,
+            replication_factor: body.replication_factor,
+            settled: body.settled,
+            moves_left: body.moves_left,
+            moves_under_way: body.moves_under_way,
+            bytes_left: body.bytes_left,
+            bytes_per_second: body.bytes_per_second,
+            seconds_left: body.seconds_left,
+            moves: body.moves.into_iter().map(PlannedMove::from_body).collect(),
+            members: body.members.into_iter().map(PlannedMember::from_body).collect::<Result<_>>()?,
+        })
+    }
+}
+
 /// A pending or running move of one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct PlannedMove {
@@ -118,6 +151,25 @@ pub struct PlannedMove {
     pub bytes: u64,
     #[serde(default)]
     pub bytes_sent: u64,
+}
+
+impl PlannedMove {
+    fn from_body(body: plan::PlanMove<'_>) -> Self {
+        Self {
+            group: body.group,
+            partition: body.partition,
+            from: body.from.map(|id| id.0),
+            to: body.to.map(|id| id.0),
+            step: Step::from_name(&body.step),
+            gate: body.gate.map(|gate| Gate {
+                name: gate.name.into(),
+                member: gate.member.map(|id| id.0),
+                message: gate.message,
+            }),
+            bytes: body.bytes,
+            bytes_sent: body.bytes_sent,
+        }
+    }
 }
 
 /// The current step of a move.
@@ -142,6 +194,18 @@ pub enum Step {
 }
 
 impl Step {
+    fn from_name(name: &str) -> Self {
+        match plan::Step::parse(name) {
+            Some(plan::Step::Waiting) => Self::Waiting,
+            Some(plan::Step::Adding) => Self::Adding,
+            Some(plan::Step::Copying) => Self::Copying,
+            Some(plan::Step::Switching) => Self::Switching,
+            Some(plan::Step::Cancelling) => Self::Cancelling,
+            Some(plan::Step::Recording) => Self::Recording,
+            None => Self::Other,
+        }
+    }
+
     /// Returns the name of the step in the HTTP API.
     pub fn name(self) -> &'static str {
         match self {
@@ -199,6 +263,24 @@ pub struct PlannedMember {
 }
 
 impl PlannedMember {
+    fn from_body(body: plan::PlanMember<'_>) -> Result<Self> {
+        let unknown = || unexpected_read(&format!("unknown member state `{}`", body.state));
+        Ok(Self {
+            id: body.id.0,
+            name: body.name.into(),
+            zone: body.zone.into(),
+            weight: body.weight,
+            state: wire::state_of(&body.state).ok_or_else(unknown)?,
+            replicas: body.replicas,
+            leads: body.leads,
+            epoch: body.epoch,
+            heard_ms: body.heard_ms,
+            client_address: body.client_address.into(),
+            peer_address: body.peer_address.into(),
+            admin_address: body.admin_address.into(),
+        })
+    }
+
     /// Returns the entry for [`Admin::put_members`] that keeps this member unchanged.
     pub fn spec(&self) -> MemberSpec {
         MemberSpec {
@@ -231,19 +313,17 @@ pub struct HistoryEvent {
     pub message: String,
 }
 
-#[derive(Deserialize)]
-struct History {
-    events: Vec<HistoryEvent>,
-}
-
-#[derive(Deserialize)]
-struct Epoch {
-    epoch: u64,
-}
-
-#[derive(Deserialize)]
-struct PolicyVersion {
-    version: u64,
+impl HistoryEvent {
+    fn from_body(body: plan::HistoryEvent<'_>) -> Self {
+        Self {
+            epoch: body.epoch,
+            first_epoch: body.first_epoch,
+            at: body.at,
+            fence: body.fence,
+            reason: body.reason.into(),
+            message: body.message,
+        }
+    }
 }
 
 impl Client {
@@ -313,9 +393,12 @@ impl Admin {
     /// [`Error::Conflict`] if the epoch of the map differs from `members.epoch` (`map-changed`), or if the change is
     /// not safe at the moment.
     pub async fn put_members(&self, members: &Members) -> Result<Changed> {
-        let body = serde_json::to_vec(members).expect("plain fields");
-        let message = self.message(Method::PUT, "/admin/v1/members".to_owned(), body)?;
-        read(&self.run(message, Safety::Guarded).await?)
+        let body = json(&api::Members {
+            epoch: members.epoch,
+            members: members.members.iter().map(MemberSpec::to_body).collect(),
+        });
+        let message = self.message(Method::PUT, Route::AdminMembers.path(), body)?;
+        read(&self.run(message, Safety::Guarded).await?).map(Changed::from_body)
     }
 
     /// Changes the number of replicas of each partition, only if the map still has this `epoch`. Returns the new epoch. Replicas are
@@ -326,35 +409,31 @@ impl Admin {
     /// [`Error::Conflict`] if too few members can hold replicas (`too-few-members`), or if some members may run a release that does not
     /// support the change (`format-level`).
     pub async fn set_replication_factor(&self, factor: u32, epoch: Option<u64>) -> Result<u64> {
-        let mut body = serde_json::json!({ "replication_factor": factor });
-        if let Some(epoch) = epoch {
-            body["epoch"] = epoch.into();
-        }
-        let message =
-            self.message(Method::PUT, "/admin/v1/replication-factor".to_owned(), body.to_string().into_bytes())?;
-        Ok(read::<Epoch>(&self.run(message, Safety::Guarded).await?)?.epoch)
+        let body = json(&ReplicationFactor { epoch, replication_factor: factor as usize });
+        let message = self.message(Method::PUT, Route::AdminReplicationFactor.path(), body)?;
+        Ok(read::<EpochChanged>(&self.run(message, Safety::Guarded).await?)?.epoch)
     }
 
     /// Moves all replicas and leaders off a member without removing it. `member` is an id or a name. Returns the epoch.
     pub async fn drain(&self, member: &str) -> Result<u64> {
-        self.change(Method::POST, member, "/drain", Safety::Guarded).await
+        self.change(Method::POST, Route::AdminDrain, member, Safety::Guarded).await
     }
 
     /// Lets a drained member hold replicas again. `member` is an id or a name. Returns the epoch.
     pub async fn undrain(&self, member: &str) -> Result<u64> {
-        self.change(Method::DELETE, member, "/drain", Safety::Guarded).await
+        self.change(Method::DELETE, Route::AdminDrain, member, Safety::Guarded).await
     }
 
     /// Immediately removes a member that has no replicas. `member` is an id or a name. Returns the epoch.
     ///
     /// The request is not repeated, because the name could belong to a different member by then.
     pub async fn remove(&self, member: &str) -> Result<u64> {
-        self.change(Method::DELETE, member, "", Safety::Once).await
+        self.change(Method::DELETE, Route::AdminMember, member, Safety::Once).await
     }
 
     /// Returns the remaining moves. Also updates this client's list of admin addresses.
     pub async fn plan(&self) -> Result<Plan> {
-        let plan: Plan = self.get_json("/admin/v1/plan".to_owned()).await?;
+        let plan = Plan::from_body(self.get_json(Route::AdminPlan.path()).await?)?;
         let now = plan.members.iter().filter_map(|member| member.admin_address.parse().ok());
         self.learn(now.collect());
         Ok(plan)
@@ -362,17 +441,18 @@ impl Admin {
 
     /// Returns the recent changes of the map, newest first.
     pub async fn history(&self) -> Result<Vec<HistoryEvent>> {
-        Ok(self.get_json::<History>("/admin/v1/history".to_owned()).await?.events)
+        let plan::History { events } = self.get_json(Route::AdminHistory.path()).await?;
+        Ok(events.into_iter().map(HistoryEvent::from_body).collect())
     }
 
     /// Returns the ring as it was at `epoch`.
     pub async fn ring_at(&self, epoch: u64) -> Result<Ring> {
-        self.get_json(format!("/admin/v1/history?epoch={epoch}")).await
+        self.get_json(&format!("{}?epoch={epoch}", Route::AdminHistory.path())).await
     }
 
     /// Lists the lost members and the copies that are left. Needs no quorum, and changes nothing.
     pub async fn preview_recovery(&self) -> Result<Preview> {
-        self.get_json("/admin/v1/recovery".to_owned()).await
+        self.get_json(Route::AdminRecovery.path()).await.map(Preview::from_body)
     }
 
     /// Gives up the lost members, and continues the store with the copies that are left. Acknowledged writes can be lost.
@@ -382,8 +462,9 @@ impl Admin {
     /// [`Error::Conflict`] if the store needs no recovery, or if other members are lost now. After [`Error::OutcomeUnknown`], members
     /// may be paused: start again with [`Admin::preview_recovery`].
     pub async fn recover(&self, confirmation: &Confirmation) -> Result<Recovered> {
-        let body = serde_json::to_vec(confirmation).expect("plain fields");
-        read(&self.run(self.message(Method::POST, "/admin/v1/recovery".to_owned(), body)?, Safety::Once).await?)
+        let body = json(&confirmation.to_body());
+        read(&self.run(self.message(Method::POST, Route::AdminRecovery.path(), body)?, Safety::Once).await?)
+            .map(Recovered::from_body)
     }
 
     /// Returns the security policy.
@@ -392,7 +473,7 @@ impl Admin {
     ///
     /// [`Error::Refused`] with status 404 if the member's release has no policy.
     pub async fn policy(&self) -> Result<VersionedPolicy> {
-        self.get_json("/admin/v1/policy".to_owned()).await
+        self.get_json(Route::AdminPolicy.path()).await
     }
 
     /// Replaces the security policy if the store still has `policy.version`. Returns the new version. Members apply it shortly after that.
@@ -402,39 +483,35 @@ impl Admin {
     /// [`Error::Conflict`] if the store has another version (`policy-changed`), or if members are not ready for the
     /// change (`update-unfinished`, `tls-step-waits`).
     pub async fn put_policy(&self, policy: &VersionedPolicy) -> Result<u64> {
-        let message = self.message(
-            Method::PUT,
-            "/admin/v1/policy".to_owned(),
-            serde_json::to_vec(policy).expect("plain fields"),
-        )?;
-        Ok(read::<PolicyVersion>(&self.run(message, Safety::Guarded).await?)?.version)
+        let message = self.message(Method::PUT, Route::AdminPolicy.path(), json(policy))?;
+        Ok(read::<PolicyChanged>(&self.run(message, Safety::Guarded).await?)?.version)
     }
 
-    async fn change(&self, method: Method, member: &str, rest: &str, safety: Safety) -> Result<u64> {
+    async fn change(&self, method: Method, route: Route, member: &str, safety: Safety) -> Result<u64> {
         let member = percent_encode(member.as_bytes(), SEGMENT);
-        let message = self.message(method, format!("/admin/v1/members/{member}{rest}"), Vec::new())?;
-        Ok(read::<Epoch>(&self.run(message, safety).await?)?.epoch)
+        let message = self.message(method, &route.path_with(member), Bytes::new())?;
+        Ok(read::<EpochChanged>(&self.run(message, safety).await?)?.epoch)
     }
 
-    async fn get_json<T: DeserializeOwned>(&self, path: String) -> Result<T> {
-        let reply = self.run(self.message(Method::GET, path, Vec::new())?, Safety::Read).await?;
+    async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        let reply = self.run(self.message(Method::GET, path, Bytes::new())?, Safety::Read).await?;
         serde_json::from_slice(&reply.body).map_err(|error| Error::UnexpectedAnswer { reason: error.to_string() })
     }
 
-    pub(crate) fn message(&self, method: Method, path: String, body: Vec<u8>) -> Result<Message> {
+    pub(crate) fn message(&self, method: Method, path: &str, body: Bytes) -> Result<Message> {
         let mut headers = HeaderMap::new();
         if !body.is_empty() {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         }
         if let Some(fence) = self.fence.filter(|_| method != Method::GET) {
-            headers.insert(HeaderName::from_static("annulus-operator-fence"), HeaderValue::from(fence));
+            headers.insert(OPERATOR_FENCE, HeaderValue::from(fence));
         }
-        let path = PathAndQuery::try_from(&path).map_err(|error| Error::InvalidOption {
+        let path = PathAndQuery::try_from(path).map_err(|error| Error::InvalidOption {
             what: "member",
-            value: path,
+            value: path.to_owned(),
             reason: error.to_string(),
         })?;
-        Ok(Message { method, path, headers, body: Bytes::from(body) })
+        Ok(Message { method, path, headers, body })
     }
 
     /// Tries the addresses in rotation until a response reports the outcome.

@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
+use annulus_api::backup::{self as api, Keep, MomentList, RestoreBegin, RestoreFinish};
+use annulus_api::header::NEXT;
+use annulus_api::route::Route;
 use annulus_types::id::{ClusterId, MomentId};
 use annulus_types::record::{self, Record};
+use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::time::Instant;
 
 use crate::admin::{Admin, read};
 use crate::error::{Error, Result};
 use crate::options::millis;
+use crate::request::json;
 use crate::verdict::Safety;
 use crate::wire;
 
@@ -31,6 +35,23 @@ pub struct Moment {
     #[serde(default)]
     pub time_ms: u64,
     pub partitions: Vec<Partition>,
+}
+
+impl Moment {
+    fn from_body(body: api::Moment) -> Result<Self> {
+        let (Some(cluster), Some(partitions)) = (body.cluster, body.partitions) else {
+            let reason = "cannot parse the response: it lacks `cluster` or `partitions`".to_owned();
+            return Err(Error::OutcomeUnknown { reason });
+        };
+        let partition =
+            |api::MomentPartition { clock_ms, version, bytes, leader }| Partition { clock_ms, version, bytes, leader };
+        Ok(Self {
+            id: body.id.0,
+            cluster: cluster.0,
+            time_ms: body.time_ms.unwrap_or_default(),
+            partitions: partitions.into_iter().map(partition).collect(),
+        })
+    }
 }
 
 /// One partition of a [`Moment`].
@@ -77,6 +98,26 @@ pub struct Restore {
     pub leaders: Vec<String>,
 }
 
+impl Restore {
+    fn from_body(body: api::Restore) -> Self {
+        let stage = match body.stage {
+            api::Stage::None => Stage::None,
+            api::Stage::Loading => Stage::Loading,
+            api::Stage::Cancelling => Stage::Cancelling,
+            api::Stage::Finished => Stage::Finished,
+        };
+        Self {
+            cluster: body.cluster.0,
+            stage,
+            id: body.id,
+            time_ms: body.time_ms,
+            step: body.step,
+            bytes: body.bytes,
+            leaders: body.leaders,
+        }
+    }
+}
+
 /// The stage of a [`Restore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -88,37 +129,30 @@ pub enum Stage {
     Finished,
 }
 
-#[derive(Deserialize)]
-struct Moments {
-    moments: Vec<ListedMoment>,
-}
-
-#[derive(Deserialize)]
-struct ListedMoment {
-    #[serde(with = "wire::text")]
-    id: MomentId,
-}
-
 impl Admin {
     /// Creates a moment that the store keeps for `keep`.
     pub async fn create_moment(&self, keep: Duration) -> Result<Moment> {
-        self.repeat(Method::POST, "/admin/v1/moments", Some(json!({ "keep_ms": millis(keep) }))).await
+        self.repeat(Method::POST, Route::AdminMoments.path(), json(&Keep { keep_ms: Some(millis(keep)) }))
+            .await
+            .and_then(Moment::from_body)
     }
 
     /// Returns the ids of all moments that can be read.
     pub async fn moments(&self) -> Result<Vec<MomentId>> {
-        let Moments { moments } = self.repeat(Method::GET, "/admin/v1/moments", None).await?;
-        Ok(moments.into_iter().map(|moment| moment.id).collect())
+        let MomentList { moments } = self.repeat(Method::GET, Route::AdminMoments.path(), Bytes::new()).await?;
+        Ok(moments.into_iter().map(|moment| moment.id.0).collect())
     }
 
     /// Sets the remaining time of a moment.
     pub async fn keep_moment(&self, id: MomentId, keep: Duration) -> Result<Moment> {
-        self.repeat(Method::PUT, &format!("/admin/v1/moments/{id}"), Some(json!({ "keep_ms": millis(keep) }))).await
+        self.repeat(Method::PUT, &Route::AdminMoment.path_with(id), json(&Keep { keep_ms: Some(millis(keep)) }))
+            .await
+            .and_then(Moment::from_body)
     }
 
     /// Ends a moment, if it has not ended yet.
     pub async fn end_moment(&self, id: MomentId) -> Result<()> {
-        self.run(self.message(Method::DELETE, format!("/admin/v1/moments/{id}"), Vec::new())?, Safety::Read)
+        self.run(self.message(Method::DELETE, &Route::AdminMoment.path_with(id), Bytes::new())?, Safety::Read)
             .await
             .map(drop)
     }
@@ -127,9 +161,10 @@ impl Admin {
     pub async fn records(&self, request: RecordsRequest) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
         let RecordsRequest { moment, since, partition, from } = &request;
         let since = since.map(|since| format!("&since={since}")).unwrap_or_default();
-        let path = format!("/admin/v1/moments/{moment}/records?partition={partition}&from={from}{since}&{TIMEOUT}");
-        let reply = self.run(self.message(Method::GET, path, Vec::new())?, Safety::Read).await?;
-        let next = reply.headers.get("annulus-next").map(HeaderValue::to_str).transpose().map_err(unexpected)?;
+        let path = Route::AdminRecords.path_with(moment);
+        let path = format!("{path}?partition={partition}&from={from}{since}&{TIMEOUT}");
+        let reply = self.run(self.message(Method::GET, &path, Bytes::new())?, Safety::Read).await?;
+        let next = reply.headers.get(NEXT).map(HeaderValue::to_str).transpose().map_err(unexpected)?;
         let next = next.map(|from| RecordsRequest { from: from.to_owned(), ..request });
         Ok((record::decode(reply.body).map_err(unexpected)?, next))
     }
@@ -141,8 +176,8 @@ impl Admin {
         request: &impl Serialize,
         timeout: Duration,
     ) -> Result<T> {
-        let body = serde_json::to_vec(request).expect("plain fields");
-        let message = self.message(Method::POST, "/admin/v1/backup-parts".to_owned(), body)?;
+        let body = json(request);
+        let message = self.message(Method::POST, Route::AdminBackupParts.path(), body)?;
         let sent = self.transport.send(&self.transport.address(address)?, &message, Instant::now() + timeout).await;
         let reply =
             sent.map_err(|failure| Error::Unavailable { reason: failure.to_string(), overloaded: false, attempts: 1 })?;
@@ -151,7 +186,7 @@ impl Admin {
 
     /// Returns the state of the latest restore.
     pub async fn restore(&self) -> Result<Restore> {
-        self.repeat(Method::GET, "/admin/v1/restore", None).await
+        self.repeat(Method::GET, Route::AdminRestore.path(), Bytes::new()).await.map(Restore::from_body)
     }
 
     /// Starts a restore, or returns its state if it was started earlier. The store rejects clients until it is finished.
@@ -160,13 +195,15 @@ impl Admin {
     ///
     /// [`Error::Conflict`] if the store has keys (`store-not-empty`), or another unfinished restore (`restore-conflict`).
     pub async fn begin_restore(&self, id: u64, time_ms: u64) -> Result<Restore> {
-        self.repeat(Method::POST, "/admin/v1/restore", Some(json!({ "id": id, "time_ms": time_ms }))).await
+        self.repeat(Method::POST, Route::AdminRestore.path(), json(&RestoreBegin { id, time_ms }))
+            .await
+            .map(Restore::from_body)
     }
 
     /// Writes records of a restore. All records of earlier steps must be written, and a step has each key at most once.
     pub async fn restore_keys(&self, id: u64, step: u64, records: &[Record]) -> Result<()> {
-        let path = format!("/admin/v1/restore/keys?id={id}&step={step}&{TIMEOUT}");
-        let mut message = self.message(Method::POST, path, Vec::new())?;
+        let path = format!("{}?id={id}&step={step}&{TIMEOUT}", Route::AdminRestoreKeys.path());
+        let mut message = self.message(Method::POST, &path, Bytes::new())?;
         message.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         message.body = record::encode(records);
         self.run(message, Safety::Read).await.map(drop)
@@ -174,27 +211,49 @@ impl Admin {
 
     /// Finishes a restore. New versions and tokens are far above `highest_version`.
     pub async fn finish_restore(&self, id: u64, highest_version: u64) -> Result<Restore> {
-        let body = json!({ "id": id, "highest_version": highest_version });
-        self.repeat(Method::POST, "/admin/v1/restore/finish", Some(body)).await
+        let body = json(&RestoreFinish { id, highest_version });
+        self.repeat(Method::POST, Route::AdminRestoreFinish.path(), body).await.map(Restore::from_body)
     }
 
     /// Removes some keys of an unfinished restore. Repeat the call while the stage is [`Stage::Cancelling`].
     pub async fn cancel_restore(&self) -> Result<Restore> {
-        self.repeat(Method::DELETE, "/admin/v1/restore", None).await
+        self.repeat(Method::DELETE, Route::AdminRestore.path(), Bytes::new()).await.map(Restore::from_body)
     }
 
     /// Sends a request that is as safe to repeat as a read.
-    async fn repeat<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<serde_json::Value>,
-    ) -> Result<T> {
-        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
-        read(&self.run(self.message(method, format!("{path}?{TIMEOUT}"), body)?, Safety::Read).await?)
+    async fn repeat<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> Result<T> {
+        read(&self.run(self.message(method, &format!("{path}?{TIMEOUT}"), body)?, Safety::Read).await?)
     }
 }
 
 fn unexpected(error: impl ToString) -> Error {
     Error::UnexpectedAnswer { reason: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::from_value;
+
+    use super::*;
+
+    const CLUSTER: &str = "00010203-0405-0607-0809-0a0b0c0d0e0f";
+
+    #[test]
+    fn a_moment_needs_the_fields_of_the_admin_port() {
+        let mut body = serde_json::json!({"id": "000000000000000a", "time_ms": 1});
+        assert!(Moment::from_body(from_value(body.clone()).unwrap()).is_err());
+        body["cluster"] = CLUSTER.into();
+        body["partitions"] = serde_json::json!([{"clock_ms": 2, "version": 3, "bytes": 4, "leader": "h:1"}]);
+        assert_eq!(Moment::from_body(from_value(body.clone()).unwrap()).unwrap(), from_value(body).unwrap());
+    }
+
+    #[test]
+    fn a_restore_has_the_same_json_as_the_api() {
+        for stage in api::Stage::ALL {
+            let body = serde_json::json!({
+                "cluster": CLUSTER, "stage": stage, "id": 1, "time_ms": 2, "step": 3, "bytes": 4, "leaders": ["h:1"],
+            });
+            assert_eq!(Restore::from_body(from_value(body.clone()).unwrap()), from_value(body).unwrap());
+        }
+    }
 }

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use annulus_api::header::FENCE;
+use annulus_api::key::{self, KeyTtl, KeysDeleted, Touch};
+use annulus_api::problem::Kind;
+use annulus_api::route::Route;
+use annulus_api::text;
 use annulus_types::key::{Key, MAX_TOUCHED};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_encode;
-use serde::{Deserialize, Serialize};
 
 use crate::client::Client;
 use crate::directory::Target;
@@ -17,7 +21,6 @@ use crate::options::millis;
 use crate::problem::Problem;
 use crate::rejection::{unexpected_write, write_refusal};
 use crate::request::{PLAIN, path_of};
-use crate::text::BytesAsText;
 use crate::transport::{Message, post};
 use crate::verdict::Safety;
 use crate::version::Version;
@@ -29,38 +32,6 @@ pub struct Touched {
     pub version: Version,
     /// Remaining time of the key; `None`: it does not expire.
     pub ttl: Option<Duration>,
-}
-
-#[derive(Serialize)]
-struct TouchRequest {
-    keys: Vec<KeyTtl>,
-}
-
-#[derive(Serialize)]
-struct KeyTtl {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    ttl_ms: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct TouchResponse {
-    keys: Vec<KeyResult>,
-}
-
-#[derive(Deserialize)]
-struct KeyResult {
-    version: Option<u64>,
-    ttl_ms: Option<u64>,
-    problem: Option<Problem>,
-}
-
-#[derive(Deserialize)]
-struct Deleted {
-    deleted: u64,
-    more: bool,
 }
 
 impl Client {
@@ -94,34 +65,34 @@ async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result
     let mut touched = Vec::with_capacity(keys.len());
     for keys in keys.chunks(MAX_TOUCHED) {
         let entries = keys.iter().map(|key| {
-            let BytesAsText { base64, text } = BytesAsText::new(key);
-            let (key, key_base64) = if base64 { (None, Some(text)) } else { (Some(text), None) };
-            KeyTtl { key, key_base64, ttl_ms: ttl.map(millis) }
+            let (key, key_base64) = text::encode(key);
+            KeyTtl { key, key_base64, ttl_ms: Some(ttl.map(|ttl| millis(ttl).into())) }
         });
-        let body = serde_json::to_vec(&TouchRequest { keys: entries.collect() }).expect("strings and numbers");
-        let message = post(PathAndQuery::from_static("/v1/touch"), Bytes::from(body));
+        let body = serde_json::to_vec(&Touch { keys: entries.collect::<Vec<_>>() }).expect("strings and numbers");
+        let message = post(PathAndQuery::from_static(Route::Touch.path()), Bytes::from(body));
         let reply = client.run(Target::AnyMember, message, Safety::Idempotent, None).await?;
         if reply.status != StatusCode::OK {
             return Err(write_refusal(&reply));
         }
-        let parsed: TouchResponse = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
+        let parsed: key::Touched<'_, Problem> =
+            serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
         if parsed.keys.len() != keys.len() {
             return Err(unexpected_write(&reply));
         }
         let mut problems = parsed.keys.iter().filter_map(|result| result.problem.as_ref());
-        if let Some(problem) = problems.find(|problem| matches!(problem.kind(), "outcome-unknown" | "internal")) {
+        if let Some(problem) = problems.find(|problem| problem.is(Kind::OutcomeUnknown) || problem.is(Kind::Internal)) {
             return Err(Error::OutcomeUnknown { reason: problem.to_string() });
         }
         for result in parsed.keys {
             touched.push(match (result.version, result.problem) {
                 (Some(version), None) => {
-                    Some(Touched { version: Version(version), ttl: result.ttl_ms.map(Duration::from_millis) })
+                    Some(Touched { version: Version(version), ttl: result.ttl_ms.flatten().map(Duration::from_millis) })
                 }
-                (_, Some(problem)) if problem.kind() == "key-not-found" => None,
+                (_, Some(problem)) if problem.is(Kind::KeyNotFound) => None,
                 (_, Some(problem)) => {
                     return Err(Error::Unavailable {
                         reason: problem.to_string(),
-                        overloaded: problem.kind() == "overloaded",
+                        overloaded: problem.is(Kind::Overloaded),
                         attempts: 1,
                     });
                 }
@@ -134,14 +105,14 @@ async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result
 
 /// Deletes up to 1000 keys under a prefix. Returns how many were deleted, and whether there are more.
 async fn delete_some(client: &Client, prefix: &[u8], fence: Option<&Fence>) -> Result<(u64, bool)> {
-    let path = path_of(format!("/v1/kv?prefix={}", percent_encode(prefix, PLAIN)))?;
-    let fence = fence.map(|fence| (HeaderName::from_static("annulus-fence"), fence_header(fence)));
+    let path = path_of(format!("{}?prefix={}", Route::List.path(), percent_encode(prefix, PLAIN)))?;
+    let fence = fence.map(|fence| (FENCE, fence_header(fence)));
     let headers = HeaderMap::from_iter(fence);
     let message = Message { method: Method::DELETE, path, headers, body: Bytes::new() };
     let reply = client.run(Target::AnyMember, message, Safety::Idempotent, None).await?;
     if reply.status != StatusCode::OK {
         return Err(write_refusal(&reply));
     }
-    let Deleted { deleted, more } = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
+    let KeysDeleted { deleted, more } = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
     Ok((deleted, more))
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use annulus_api::header::{CLUSTER, IDEMPOTENCY_AGE, IDEMPOTENCY_KEY};
 use annulus_types::UnknownCause;
-use http::header::{HeaderName, HeaderValue};
+use http::header::HeaderValue;
 use http::uri::Authority;
 use http::{Method, StatusCode};
 use rand::RngExt;
@@ -14,7 +15,7 @@ use crate::directory::{Directory, Table, Target};
 use crate::error::Error;
 use crate::missing_leader;
 use crate::response_memory::ResponseMemory;
-use crate::transport::{CLUSTER, Message, Reply, Transport};
+use crate::transport::{Message, Reply, Transport};
 use crate::verdict::{MAX_TLS_ROUNDS, RetryCause, Safety, UnknownAttempt, Verdict, classify, settles};
 
 /// Initial backoff between two rounds of attempts. Doubles after each round.
@@ -29,9 +30,6 @@ const ATTEMPT_DIVISOR: u32 = 4;
 /// No new round starts with less time left than the call's timeout divided by this number. The response would probably
 /// arrive too late, and a definite rejection of a write would turn into an unknown outcome.
 const MIN_ROUND_DIVISOR: u32 = 20;
-
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
-pub(crate) const IDEMPOTENCY_AGE: &str = "idempotency-age";
 
 /// Updates a message for one attempt, given the timeout of that attempt.
 pub(crate) type Complete<'a> = dyn Fn(&mut Message, Duration) + Sync + 'a;
@@ -116,7 +114,7 @@ fn add_age(message: &mut Message, age: Duration) {
     };
     let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX).saturating_add(earlier_ms).max(1);
     let value = HeaderValue::try_from(format!("{age_ms}ms")).expect("digits and letters are visible ASCII");
-    message.headers.insert(HeaderName::from_static(IDEMPOTENCY_AGE), value);
+    message.headers.insert(IDEMPOTENCY_AGE, value);
 }
 
 impl Call<'_> {

@@ -1,5 +1,8 @@
 //! Fetches the ring from one address, and classifies the failures.
 
+use annulus_api::header::RELAY;
+use annulus_api::problem::Kind;
+use annulus_api::route::Route;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, Method, StatusCode};
 use tokio::time::Instant;
@@ -8,7 +11,7 @@ use crate::connection::Failure;
 use crate::error::{Error, WRONG_PORT};
 use crate::problem::Problem;
 use crate::ring::Ring;
-use crate::transport::{Message, RELAY, Transport};
+use crate::transport::{Message, Transport};
 
 /// An error while fetching the ring from one address.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +38,7 @@ pub(crate) struct Fetched {
 pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: Instant) -> Result<Fetched, NoRing> {
     let message = Message {
         method: Method::GET,
-        path: PathAndQuery::from_static("/v1/ring"),
+        path: PathAndQuery::from_static(Route::Ring.path()),
         headers: HeaderMap::new(),
         body: bytes::Bytes::new(),
     };
@@ -65,7 +68,7 @@ pub(crate) async fn fetch(transport: &Transport, address: &Authority, deadline: 
         status if problem.r#type.is_empty() => {
             wrong_port(&format!("another server responds there (HTTP status {})", status.as_u16()))
         }
-        _ if problem.kind() == "unknown-path" => wrong_port("it is another port of Annulus, probably the admin port"),
+        _ if problem.is(Kind::UnknownPath) => wrong_port("it is another port of Annulus, probably the admin port"),
         _ if problem.is_denied() => NoRing::Denied(problem),
         _ => NoRing::Unavailable(problem),
     })

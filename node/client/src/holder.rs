@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use annulus_api::lock::LockClient;
+use annulus_api::text;
 use bytes::Bytes;
-use serde::Deserialize;
 
 use crate::problem::Problem;
-use crate::text;
 
 /// The holder that blocks a lock request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,22 +26,11 @@ pub struct Held {
     pub waiting: u64,
 }
 
-#[derive(Deserialize)]
-pub(crate) struct WireHolder {
-    token: u64,
-    owner: Option<String>,
-    owner_base64: Option<String>,
-    description: Option<String>,
-    description_base64: Option<String>,
-}
-
-impl TryFrom<WireHolder> for Holder {
-    type Error = String;
-
-    fn try_from(wire: WireHolder) -> Result<Self, String> {
-        let owner = text::read(wire.owner, wire.owner_base64).ok_or("an owner is missing or invalid")?;
-        let description = text::read(wire.description, wire.description_base64).unwrap_or_default();
-        Ok(Self { token: wire.token, owner: owner.into(), description: description.into() })
+impl Holder {
+    pub(crate) fn from_body(body: LockClient<'_>) -> Result<Self, String> {
+        let owner = text::decode(body.owner, body.owner_base64).ok_or("an owner is missing or invalid")?;
+        let description = text::decode(body.description, body.description_base64).unwrap_or_default();
+        Ok(Self { token: body.token, owner: owner.into(), description: description.into() })
     }
 }
 
@@ -49,9 +38,9 @@ impl Held {
     /// Extracts the holder and the number of waiters from an error response.
     pub(crate) fn read(problem: &Problem) -> Self {
         let holder = problem.other.get("holder").cloned();
-        let holder = holder.and_then(|holder| serde_json::from_value::<WireHolder>(holder).ok());
+        let holder = holder.and_then(|holder| serde_json::from_value(holder).ok());
         let waiting = problem.other.get("waiting").and_then(serde_json::Value::as_u64).unwrap_or_default();
-        Self { by: holder.and_then(|holder| holder.try_into().ok()), waiting }
+        Self { by: holder.and_then(|holder| Holder::from_body(holder).ok()), waiting }
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use annulus_api::header::{FENCE, IDEMPOTENCY_AGE, TTL};
+use annulus_api::route::Route;
 use annulus_types::id::MomentId;
 use annulus_types::key::{Consistency, Key, MAX_VALUE_BYTES};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use percent_encoding::percent_encode;
 
-use crate::call::IDEMPOTENCY_AGE;
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Result, invalid, unexpected_read};
@@ -149,7 +150,7 @@ fn write_headers(condition: Condition, fence: Option<&Fence>) -> Result<HeaderMa
         }
     }
     if let Some(fence) = fence {
-        headers.insert(HeaderName::from_static("annulus-fence"), fence_header(fence));
+        headers.insert(FENCE, fence_header(fence));
     }
     Ok(headers)
 }
@@ -166,7 +167,7 @@ fn add_idempotency_headers(headers: &mut HeaderMap, key: Option<&str>, age: Opti
         }
         Some(age_ms) => {
             let age = HeaderValue::try_from(format!("{age_ms}ms")).expect("digits and letters are visible ASCII");
-            headers.insert(HeaderName::from_static(IDEMPOTENCY_AGE), age);
+            headers.insert(IDEMPOTENCY_AGE, age);
         }
     }
     Ok(())
@@ -177,12 +178,12 @@ fn key_of(bytes: &[u8]) -> Result<Key> {
 }
 
 fn key_path(key: &Key, query: &str) -> Result<PathAndQuery> {
-    path_of(format!("/v1/kv/{}{query}", percent_encode(key.bytes(), PLAIN)))
+    path_of(Route::Key.path_with(percent_encode(key.bytes(), PLAIN)) + query)
 }
 
 /// The remaining time of the key, which members send in milliseconds.
 fn remaining(reply: &Reply) -> Option<Duration> {
-    let ttl = reply.headers.get("annulus-ttl")?.to_str().ok()?;
+    let ttl = reply.headers.get(TTL)?.to_str().ok()?;
     ttl.strip_suffix("ms")?.parse().ok().map(Duration::from_millis)
 }
 

@@ -5,6 +5,9 @@
 use std::time::Duration;
 
 use annulus_access::MemberSecurity;
+use annulus_api::admin::{self, NamedMember};
+use annulus_api::ring;
+use annulus_api::route::Route;
 use annulus_types::id::{ClusterId, MemberId};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -16,6 +19,7 @@ use crate::client::Client;
 use crate::connection::Failure;
 use crate::error::{Error, Result};
 use crate::options::ttl_text;
+use crate::request::json;
 use crate::ring::Ring;
 use crate::transport::{Message, Reply, Transport};
 use crate::wire;
@@ -122,6 +126,13 @@ pub struct MemberSpec {
     pub admin_address: String,
 }
 
+impl MemberSpec {
+    pub(crate) fn to_body(&self) -> NamedMember<String> {
+        let Self { id, name, zone, weight, client_address, peer_address, admin_address } = self.clone();
+        NamedMember { id, name, zone, weight, client_address, peer_address, admin_address }
+    }
+}
+
 /// The result of a leader eviction.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct Evicted {
@@ -141,17 +152,17 @@ impl Client {
 impl Nodes {
     /// Whether the node's process is alive (`/healthz` at its client address).
     pub async fn healthy(&self, client_address: &str) -> Result<bool> {
-        Ok(self.get(client_address, "/healthz").await?.status == StatusCode::OK)
+        Ok(self.get(client_address, Route::Health.path()).await?.status == StatusCode::OK)
     }
 
     /// Whether the node has caught up and is in the ring (`/readyz` at its client address).
     pub async fn ready(&self, client_address: &str) -> Result<bool> {
-        Ok(self.get(client_address, "/readyz").await?.status == StatusCode::OK)
+        Ok(self.get(client_address, Route::Ready.path()).await?.status == StatusCode::OK)
     }
 
     /// Fetches the ring from the node at this client address.
     pub async fn ring(&self, client_address: &str) -> Result<Ring> {
-        let reply = self.get(client_address, "/v1/ring").await?;
+        let reply = self.get(client_address, Route::Ring.path()).await?;
         if reply.status != StatusCode::OK {
             return Err(refusal(&reply));
         }
@@ -161,29 +172,32 @@ impl Nodes {
 
     /// Returns the disk space of the node at this client address, if the node reports it.
     pub async fn disk(&self, client_address: &str) -> Result<Option<Disk>> {
-        #[derive(Deserialize)]
-        struct WithDisk {
-            disk: Option<Disk>,
-        }
-        let reply = self.get(client_address, "/v1/ring").await?;
-        Ok(serde_json::from_slice::<WithDisk>(&reply.body).ok().and_then(|ring| ring.disk))
+        let reply = self.get(client_address, Route::Ring.path()).await?;
+        let disk = serde_json::from_slice::<ring::Ring<'_>>(&reply.body).ok().and_then(|ring| ring.disk);
+        Ok(disk.map(|disk| Disk { free_bytes: disk.free_bytes, total_bytes: disk.total_bytes }))
     }
 
     /// Fetches the status of the node at this admin address.
     pub async fn status(&self, admin_address: &str) -> Result<Status> {
-        let reply = self.get(admin_address, "/admin/v1/status").await?;
+        let reply = self.get(admin_address, Route::AdminStatus.path()).await?;
         if reply.status != StatusCode::OK {
             return Err(refusal(&reply));
         }
+        // Read directly, because `other` must also keep the fields of newer releases.
         serde_json::from_slice(&reply.body)
             .map_err(|error| Error::UnexpectedAnswer { reason: format!("{admin_address}: not a status: {error}") })
     }
 
     /// Creates a store from members that do not belong to one yet. Send this to one of the members.
     pub async fn bootstrap(&self, admin_address: &str, bootstrap: &Bootstrap) -> Result<()> {
-        let body = Bytes::from(serde_json::to_vec(bootstrap).expect("plain fields"));
+        let body = json(&admin::Bootstrap {
+            cluster: &bootstrap.cluster,
+            partitions: bootstrap.partitions,
+            replication_factor: bootstrap.replication_factor as usize,
+            members: bootstrap.members.iter().map(MemberSpec::to_body).collect(),
+        });
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        let path = PathAndQuery::from_static("/admin/v1/bootstrap");
+        let path = PathAndQuery::from_static(Route::AdminBootstrap.path());
         let message = Message { method: Method::POST, path, headers, body };
         let reply = self.send(admin_address, message, CHANGE_DEADLINE).await?;
         if reply.status.is_success() { Ok(()) } else { Err(refusal(&reply)) }
@@ -199,6 +213,7 @@ impl Nodes {
         let query = period.map(|period| format!("?for={}", ttl_text(period))).unwrap_or_default();
         let reply = self.change_eviction(admin_address, Method::POST, &query).await?;
         serde_json::from_slice(&reply.body)
+            .map(|admin::Evicted { leaders_left, seconds }| Evicted { leaders_left, seconds })
             .map_err(|error| Error::OutcomeUnknown { reason: format!("{admin_address}: {error}") })
     }
 
@@ -213,7 +228,7 @@ impl Nodes {
 
     async fn change_eviction(&self, admin_address: &str, method: Method, query: &str) -> Result<Reply> {
         let to = self.transport.address(admin_address)?;
-        let path = format!("/admin/v1/leaders/evict{query}");
+        let path = format!("{}{query}", Route::AdminEvict.path());
         let path = PathAndQuery::try_from(path).expect("a path with at most a duration");
         let message = Message { method, path, headers: HeaderMap::new(), body: Bytes::new() };
         match self.transport.send(&to, &message, Instant::now() + CHANGE_DEADLINE).await {
@@ -249,5 +264,43 @@ fn refusal(reply: &Reply) -> Error {
         StatusCode::CONFLICT => Error::Conflict(Box::new(problem)),
         status if status.is_client_error() => Error::Refused(Box::new(problem)),
         _ => Error::Unavailable { reason: problem.to_string(), overloaded: false, attempts: 1 },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_field_of_a_status_is_a_field_of_the_api() {
+        let (text, number) = (|| Some("h:1".to_owned()), Some(7));
+        let body: admin::Status = admin::Status {
+            id: "000000000000000a".to_owned(),
+            weight: Some(100),
+            client_address: text(),
+            peer_address: text(),
+            admin_address: text(),
+            moves_in: number,
+            disk_bytes_free: number,
+            disk_bytes_total: number,
+            data_bytes: number,
+            ..admin::Status::default()
+        };
+        let body = serde_json::to_value(body).unwrap();
+        let status = Status::deserialize(&body).unwrap();
+        assert_eq!(serde_json::to_value(&status).unwrap(), body);
+        let others: std::collections::BTreeSet<_> = status.other.keys().map(String::as_str).collect();
+        for field in [
+            "weight",
+            "client_address",
+            "peer_address",
+            "admin_address",
+            "moves_in",
+            "disk_bytes_free",
+            "disk_bytes_total",
+            "data_bytes",
+        ] {
+            assert!(!others.contains(field), "{field}");
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use annulus_api::problem::Kind;
 use serde::Deserialize;
 
 /// An error response from the store (`application/problem+json`, RFC 9457).
@@ -37,7 +38,13 @@ impl Problem {
     /// Whether credentials are missing or invalid (`unauthenticated`), no rule allows the request (`forbidden`), or the port needs the other
     /// scheme (`tls-required`, `tls-disabled`).
     pub fn is_denied(&self) -> bool {
-        matches!(self.kind(), "unauthenticated" | "forbidden" | "tls-required" | "tls-disabled")
+        [Kind::Unauthenticated, Kind::Forbidden, Kind::TlsRequired, Kind::TlsDisabled]
+            .into_iter()
+            .any(|kind| self.is(kind))
+    }
+
+    pub(crate) fn is(&self, kind: Kind) -> bool {
+        self.kind() == kind.slug()
     }
 
     /// The last segment of the type: `outcome-unknown` of `https://annulus.dev/problems/outcome-unknown`.

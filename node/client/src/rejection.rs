@@ -1,5 +1,6 @@
 //! Converts unsuccessful responses into errors.
 
+use annulus_api::problem::Kind;
 use http::StatusCode;
 
 use crate::error::{Error, unexpected_read};
@@ -11,10 +12,8 @@ pub(crate) fn write_refusal(reply: &Reply) -> Error {
     match reply.status {
         StatusCode::PRECONDITION_FAILED => Error::ConditionFailed { current: reply.version() },
         StatusCode::CONFLICT => match Box::new(reply.problem()) {
-            problem if problem.kind() == "stale-token" => Error::StaleToken(problem),
-            problem if problem.kind() == "idempotency-forgotten" => {
-                Error::OutcomeUnknown { reason: problem.to_string() }
-            }
+            problem if problem.is(Kind::StaleToken) => Error::StaleToken(problem),
+            problem if problem.is(Kind::IdempotencyForgotten) => Error::OutcomeUnknown { reason: problem.to_string() },
             problem => Error::Conflict(problem),
         },
         StatusCode::INSUFFICIENT_STORAGE => {

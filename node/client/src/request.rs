@@ -1,9 +1,12 @@
-//! Encodes the paths and headers that several kinds of requests share.
+//! Encodes the paths, headers and bodies that several kinds of requests share.
 
+use annulus_api::header::IDEMPOTENCY_KEY;
 use annulus_types::key::MAX_IDEMPOTENCY_KEY_BYTES;
+use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
+use serde::Serialize;
 
 use crate::error::{Result, invalid};
 
@@ -25,6 +28,11 @@ pub(crate) fn add_idempotency_key(headers: &mut HeaderMap, name: &str) -> Result
     let value = value.filter(|_| visible && !name.is_empty() && name.len() <= MAX_IDEMPOTENCY_KEY_BYTES);
     let reason = || format!("it must be 1 to {MAX_IDEMPOTENCY_KEY_BYTES} visible ASCII characters");
     let value = value.ok_or_else(|| invalid("idempotency key", name, &reason()))?;
-    headers.insert(HeaderName::from_static("idempotency-key"), value);
+    headers.insert(IDEMPOTENCY_KEY, value);
     Ok(())
+}
+
+/// Encodes a body of the API.
+pub(crate) fn json(body: &impl Serialize) -> Bytes {
+    serde_json::to_vec(body).expect("strings and numbers").into()
 }

@@ -1,16 +1,16 @@
 //! The validated response of `/v1/ring`. A [`Ring`] has one assignment per partition, in order, and its assignments
 //! refer only to listed members.
 
+use annulus_api::{Id, ring as api};
 use annulus_types::id::{ClusterId, MemberId, PartitionId};
 use annulus_types::member::{MAX_PARTITIONS, MemberState, replica_advice};
 use annulus_types::ring::partition_of;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::wire::{self, state_of, state_text};
 
 /// The members of a store and the assignment of partitions to them.
-#[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
-#[serde(try_from = "WireRing", into = "WireRing")]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Ring {
     pub cluster: ClusterId,
     /// Increases with every change of members or assignments.
@@ -183,126 +183,98 @@ impl Ring {
     }
 }
 
-/// The JSON representation of a ring.
-#[derive(Debug, Clone, Deserialize, Serialize)]
-struct WireRing {
-    cluster: String,
-    epoch: u64,
-    partitions: u32,
-    replication_factor: u32,
-    members: Vec<WireMember>,
-    assignments: Vec<WireAssignment>,
-    #[serde(default)]
-    moves: Vec<Move>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    max_value_bytes: Option<usize>,
-}
-
-#[derive(Debug, Clone, Deserialize, Serialize)]
-struct WireMember {
-    id: String,
-    name: String,
-    #[serde(default)]
-    zone: String,
-    state: String,
-    client_address: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    weight: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    peer_address: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    admin_address: Option<String>,
-}
-
-#[derive(Debug, Clone, Deserialize, Serialize)]
-struct WireAssignment {
-    partition: u32,
-    replicas: Vec<String>,
-    #[serde(default)]
-    leader: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    leaderless: Option<bool>,
-}
-
-impl TryFrom<WireRing> for Ring {
-    type Error = RingError;
-
-    fn try_from(wire: WireRing) -> Result<Self, RingError> {
-        if !wire.partitions.is_power_of_two() || wire.partitions > MAX_PARTITIONS {
-            return Err(RingError::Partitions(wire.partitions));
-        }
-        let in_order = wire.assignments.iter().map(|assignment| assignment.partition).eq(0..wire.partitions);
-        if !in_order {
-            return Err(RingError::Assignments(wire.partitions));
-        }
-        let members = wire.members.into_iter().map(read_member).collect::<Result<Vec<_>, _>>()?;
-        let leaderless = wire.assignments.iter().map(|assignment| assignment.leaderless).collect();
-        let assignments = wire.assignments.into_iter().map(|assignment| read_assignment(assignment, &members));
-        Ok(Self {
-            cluster: wire.cluster.parse()?,
-            epoch: wire.epoch,
-            replication_factor: wire.replication_factor,
-            assignments: assignments.collect::<Result<_, _>>()?,
-            leaderless,
-            members,
-            moves: wire.moves,
-            max_value_bytes: wire.max_value_bytes,
-        })
+impl<'de> Deserialize<'de> for Ring {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        read_ring(api::Ring::deserialize(deserializer)?).map_err(serde::de::Error::custom)
     }
 }
 
-fn read_member(wire: WireMember) -> Result<Member, RingError> {
-    let state = state_of(&wire.state).ok_or(RingError::State(wire.state))?;
-    Ok(Member {
-        id: wire.id.parse()?,
-        name: wire.name,
-        zone: wire.zone,
-        state,
-        client_address: wire.client_address,
-        weight: wire.weight,
-        peer_address: wire.peer_address,
-        admin_address: wire.admin_address,
+fn read_ring(body: api::Ring<'_>) -> Result<Ring, RingError> {
+    if !body.partitions.is_power_of_two() || body.partitions > MAX_PARTITIONS {
+        return Err(RingError::Partitions(body.partitions));
+    }
+    let in_order = body.assignments.iter().map(|assignment| assignment.partition).eq(0..body.partitions);
+    if !in_order {
+        return Err(RingError::Assignments(body.partitions));
+    }
+    let members = body.members.into_iter().map(read_member).collect::<Result<Vec<_>, _>>()?;
+    let leaderless = body.assignments.iter().map(|assignment| assignment.leaderless).collect();
+    let assignments = body.assignments.into_iter().map(|assignment| read_assignment(assignment, &members));
+    Ok(Ring {
+        cluster: body.cluster.0,
+        epoch: body.epoch,
+        replication_factor: body.replication_factor,
+        assignments: assignments.collect::<Result<_, _>>()?,
+        leaderless,
+        members,
+        moves: body.moves.into_iter().map(read_move).collect(),
+        max_value_bytes: body.max_value_bytes,
     })
 }
 
-fn read_assignment(wire: WireAssignment, members: &[Member]) -> Result<Assignment, RingError> {
-    let known = |text: &str| {
-        let id: MemberId = text.parse()?;
-        let listed = members.iter().any(|member| member.id == id);
-        if listed { Ok(id) } else { Err(RingError::UnknownMember { partition: wire.partition, member: id }) }
-    };
-    let replicas = wire.replicas.iter().map(|text| known(text)).collect::<Result<_, _>>()?;
-    Ok(Assignment { replicas, leader: wire.leader.as_deref().map(known).transpose()? })
+fn read_member(body: api::RingMember<'_>) -> Result<Member, RingError> {
+    Ok(Member {
+        id: body.id.0,
+        name: body.name.into(),
+        zone: body.zone.into(),
+        state: state_of(&body.state).ok_or_else(|| RingError::State(body.state.into()))?,
+        client_address: body.client_address.into(),
+        weight: body.weight,
+        peer_address: body.peer_address.map(Into::into),
+        admin_address: body.admin_address.map(Into::into),
+    })
 }
 
-impl From<Ring> for WireRing {
-    fn from(ring: Ring) -> Self {
-        let member = |member: &Member| WireMember {
-            id: member.id.to_string(),
-            name: member.name.clone(),
-            zone: member.zone.clone(),
-            state: state_text(member.state).to_owned(),
-            client_address: member.client_address.clone(),
+fn read_assignment(body: api::Assignment<'_>, members: &[Member]) -> Result<Assignment, RingError> {
+    let (replicas, leader) = (body.replicas.into_owned(), body.leader.map(|id| id.0));
+    match replicas.iter().chain(&leader).find(|id| members.iter().all(|member| member.id != **id)) {
+        Some(&member) => Err(RingError::UnknownMember { partition: body.partition, member }),
+        None => Ok(Assignment { replicas, leader }),
+    }
+}
+
+fn read_move(body: api::Move) -> Move {
+    let (from, to) = (body.from.map(|id| id.0), body.to.map(|id| id.0));
+    Move { group: body.group, partition: body.partition, from, to, cancelled: body.cancelled }
+}
+
+impl Serialize for Ring {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let members = self.members.iter().map(|member| api::RingMember {
+            id: Id(member.id),
+            name: member.name.as_str().into(),
+            zone: member.zone.as_str().into(),
+            state: state_text(member.state).into(),
+            client_address: member.client_address.as_str().into(),
             weight: member.weight,
-            peer_address: member.peer_address.clone(),
-            admin_address: member.admin_address.clone(),
-        };
-        let assignment = |((partition, assignment), leaderless): ((u32, &Assignment), &Option<bool>)| WireAssignment {
+            peer_address: member.peer_address.as_deref().map(Into::into),
+            admin_address: member.admin_address.as_deref().map(Into::into),
+        });
+        let assignments = (0..).zip(&self.assignments).map(|(partition, assignment)| api::Assignment {
             partition,
-            replicas: assignment.replicas.iter().map(ToString::to_string).collect(),
-            leader: assignment.leader.map(|leader| leader.to_string()),
-            leaderless: leaderless.filter(|_| assignment.leader.is_none()),
+            replicas: assignment.replicas.as_slice().into(),
+            leader: assignment.leader.map(Id),
+            leaderless: self.leaderless[partition as usize].filter(|_| assignment.leader.is_none()),
+        });
+        let moves = self.moves.iter().map(|&Move { group, partition, from, to, cancelled }| api::Move {
+            group,
+            partition,
+            from: from.map(Id),
+            to: to.map(Id),
+            cancelled,
+        });
+        let body = api::Ring {
+            cluster: Id(self.cluster),
+            epoch: self.epoch,
+            partitions: self.partitions(),
+            replication_factor: self.replication_factor,
+            members: members.collect(),
+            assignments: assignments.collect(),
+            moves: moves.collect(),
+            max_value_bytes: self.max_value_bytes,
+            disk: None,
         };
-        Self {
-            cluster: ring.cluster.to_string(),
-            epoch: ring.epoch,
-            partitions: ring.partitions(),
-            replication_factor: ring.replication_factor,
-            members: ring.members.iter().map(member).collect(),
-            assignments: (0..).zip(&ring.assignments).zip(&ring.leaderless).map(assignment).collect(),
-            moves: ring.moves,
-            max_value_bytes: ring.max_value_bytes,
-        }
+        body.serialize(serializer)
     }
 }
 

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use annulus_api::key::Item;
+use annulus_api::route::Route;
+use annulus_api::text;
 use annulus_types::id::MomentId;
 use annulus_types::key::Consistency;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_encode;
-use serde::Deserialize;
 
 use crate::client::Client;
 use crate::directory::Target;
@@ -15,7 +17,6 @@ use crate::error::{Result, unexpected_read};
 use crate::options::consistency_text;
 use crate::rejection::read_refusal;
 use crate::request::{PLAIN, path_of};
-use crate::text;
 use crate::transport::Message;
 use crate::verdict::Safety;
 use crate::version::Version;
@@ -82,7 +83,7 @@ impl Client {
         moment: Option<MomentId>,
     ) -> Result<(Page, Option<String>)> {
         let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
-        let mut path = format!("/v1/kv?prefix={}&values={}", encode(&scan.prefix), scan.values);
+        let mut path = format!("{}?prefix={}&values={}", Route::List.path(), encode(&scan.prefix), scan.values);
         if let Some(limit) = scan.limit {
             path.push_str(&format!("&limit={limit}"));
         }
@@ -146,40 +147,23 @@ impl Pages {
     }
 }
 
-#[derive(Deserialize)]
-struct WirePage {
-    items: Vec<WireEntry>,
-    #[serde(default)]
-    cursor: Option<String>,
-    id: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct WireEntry {
-    key: Option<String>,
-    key_base64: Option<String>,
-    version: u64,
-    value: Option<String>,
-    value_base64: Option<String>,
-    ttl_ms: Option<u64>,
-}
-
 impl Page {
     /// Parses a page and its id. If `values` is set, every key must have a value.
     fn read_with_id(body: &[u8], values: bool) -> std::result::Result<(Self, Option<String>), String> {
-        let wire: WirePage = serde_json::from_slice(body).map_err(|error| format!("not a page of keys: {error}"))?;
-        let entry = |wire: WireEntry| {
-            let key = text::read(wire.key, wire.key_base64).ok_or("a key is missing or invalid")?;
-            let value = text::read(wire.value, wire.value_base64);
+        let page: annulus_api::Page<Item<'_>> =
+            serde_json::from_slice(body).map_err(|error| format!("not a page of keys: {error}"))?;
+        let entry = |item: Item<'_>| {
+            let key = text::decode(item.key, item.key_base64).ok_or("a key is missing or invalid")?;
+            let value = text::decode(item.value, item.value_base64);
             if values && value.is_none() {
                 return Err("a value is missing or invalid");
             }
             let value = value.filter(|_| values).map(Bytes::from);
-            let ttl = wire.ttl_ms.map(Duration::from_millis);
-            Ok(Entry { key: Bytes::from(key), version: Version(wire.version), value, ttl })
+            let ttl = item.ttl_ms.map(Duration::from_millis);
+            Ok(Entry { key: Bytes::from(key), version: Version(item.version), value, ttl })
         };
-        let entries = wire.items.into_iter().map(entry).collect::<std::result::Result<_, _>>()?;
-        Ok((Self { entries, cursor: wire.cursor }, wire.id))
+        let entries = page.items.into_iter().map(entry).collect::<std::result::Result<_, _>>()?;
+        Ok((Self { entries, cursor: page.cursor }, page.id))
     }
 }
 

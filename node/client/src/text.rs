@@ -1,7 +1,6 @@
 //! Encodes bytes in JSON. Valid UTF-8 uses `key` or `value`, and other data uses `key_base64` or `value_base64`.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use annulus_api::text;
 
 /// The JSON representation of a byte string: plain text or base64.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,29 +13,24 @@ pub struct BytesAsText {
 impl BytesAsText {
     /// Encodes bytes as text if they are valid UTF-8, otherwise as base64.
     pub fn new(bytes: &[u8]) -> Self {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Self { base64: false, text: text.to_owned() },
-            Err(_) => Self { base64: true, text: STANDARD.encode(bytes) },
+        match text::encode(bytes) {
+            (_, Some(text)) => Self { base64: true, text },
+            (text, None) => Self { base64: false, text: text.unwrap_or_default().into_owned() },
         }
     }
 
     /// Decodes the bytes. Returns `None` for invalid base64.
     pub fn bytes(&self) -> Option<Vec<u8>> {
-        if self.base64 { STANDARD.decode(&self.text).ok() } else { Some(self.text.as_bytes().to_vec()) }
+        if self.base64 {
+            text::decode(None::<String>, Some(self.text.clone()))
+        } else {
+            Some(self.text.as_bytes().to_vec())
+        }
     }
 
     /// Returns the field name, with the suffix `_base64` if needed.
     pub fn field(&self, name: &str) -> String {
         if self.base64 { format!("{name}_base64") } else { name.to_owned() }
-    }
-}
-
-/// Decodes a field from either form. Returns `None` if both or neither are present, or if the base64 is invalid.
-pub(crate) fn read(text: Option<String>, base64: Option<String>) -> Option<Vec<u8>> {
-    match (text, base64) {
-        (Some(text), None) => Some(text.into_bytes()),
-        (None, Some(base64)) => STANDARD.decode(base64).ok(),
-        _ => None,
     }
 }
 
@@ -55,7 +49,7 @@ mod tests {
         assert_eq!((text.field("key").as_str(), text.text.as_str()), ("key", "grüße"));
         let bytes = BytesAsText::new(&[0xff, 0x00]);
         assert_eq!((bytes.field("key").as_str(), bytes.text.as_str()), ("key_base64", "/wA="));
-        assert_eq!(read(None, Some("/wA=".into())), Some(vec![0xff, 0]));
-        assert_eq!(read(Some("a".into()), Some("YQ==".into())), None);
+        assert_eq!(bytes.bytes(), Some(vec![0xff, 0]));
+        assert_eq!(text::decode(Some("a"), Some("YQ==".into())), None);
     }
 }

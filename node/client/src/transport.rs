@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
+use annulus_api::header::{CLUSTER, EPOCH, LEADER};
 use annulus_clock::BootInstant;
 use annulus_net::names::Resolver;
 use annulus_net::open_files;
 use annulus_types::id::MemberId;
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client as HyperClient;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -31,11 +32,6 @@ const MIN_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response. Real responses are much smaller: a page ends with the value that exceeds 1 MiB, and the
 /// reads of a transaction are also limited.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
-
-/// Identifies the target store. A different store at the same address rejects the request.
-pub(crate) const CLUSTER: HeaderName = HeaderName::from_static("annulus-cluster");
-/// A sidecar that uses TLS adds this header to the ring. Its clients must send all requests through it, because they lack its credentials.
-pub(crate) const RELAY: HeaderName = HeaderName::from_static("annulus-relay");
 
 /// Sends requests: either all with TLS, or all without it.
 #[derive(Debug, Clone)]
@@ -206,12 +202,12 @@ fn root_cause(error: &dyn std::error::Error) -> String {
 impl Reply {
     /// Returns the epoch of the responding node's map.
     pub(crate) fn epoch(&self) -> Option<u64> {
-        self.headers.get("annulus-epoch")?.to_str().ok()?.parse().ok()
+        self.headers.get(EPOCH)?.to_str().ok()?.parse().ok()
     }
 
     /// Returns the leader of the partition, if it is not the responding node.
     pub(crate) fn leader(&self) -> Option<MemberId> {
-        self.headers.get("annulus-leader")?.to_str().ok()?.parse().ok()
+        self.headers.get(LEADER)?.to_str().ok()?.parse().ok()
     }
 
     /// Returns the version in the `ETag`.

@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use annulus_api::problem::Kind;
 use annulus_types::UnknownCause;
 use http::StatusCode;
 
@@ -114,7 +115,7 @@ pub(crate) fn classify(safety: Safety, result: Result<Reply, Failure>) -> Verdic
     match reply.status {
         StatusCode::TOO_MANY_REQUESTS => later(RetryCause::Overloaded, reply),
         StatusCode::SERVICE_UNAVAILABLE => later(RetryCause::Unavailable, reply),
-        StatusCode::CONFLICT if reply.problem().kind() == "txn-conflict" => later(RetryCause::Conflict, reply),
+        StatusCode::CONFLICT if reply.problem().is(Kind::TxnConflict) => later(RetryCause::Conflict, reply),
         StatusCode::INSUFFICIENT_STORAGE => Verdict::Answered(reply),
         StatusCode::MISDIRECTED_REQUEST => Verdict::Elsewhere(reply.problem().to_string()),
         status if status.is_server_error() => {

@@ -1,5 +1,11 @@
 //! Serializes ids and states as JSON strings. For `#[serde(with = …)]`.
+//!
+//! # Why public structs have their own JSON
+//!
+//! The bodies of `annulus-api` gain fields, and the public structs of this crate must not. So the client reads and writes those bodies,
+//! and converts them with private functions. The `Serialize` and `Deserialize` of a public struct are for applications.
 
+use annulus_api::ring;
 use annulus_types::member::MemberState;
 
 /// A value as its text.
@@ -90,16 +96,10 @@ pub(crate) mod state {
 
 /// The name of a member's state: `joining`, `active`, `leaving` or `draining`.
 pub fn state_text(state: MemberState) -> &'static str {
-    match state {
-        MemberState::Joining => "joining",
-        MemberState::Active => "active",
-        MemberState::Leaving => "leaving",
-        MemberState::Draining => "draining",
-    }
+    ring::MemberState::from(state).name()
 }
 
 /// Parses the name of a state.
 pub(crate) fn state_of(text: &str) -> Option<MemberState> {
-    let all = [MemberState::Joining, MemberState::Active, MemberState::Leaving, MemberState::Draining];
-    all.into_iter().find(|state| state_text(*state) == text)
+    ring::MemberState::parse(text).map(Into::into)
 }

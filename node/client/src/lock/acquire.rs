@@ -16,13 +16,14 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use annulus_api::lock::{LockGranted, LockWish};
+use annulus_api::route::Route;
+use annulus_api::sidecar::Renewal;
 use annulus_clock::{BootInstant, sleep_until};
 use annulus_types::UnknownCause;
 use annulus_types::lock::{MAX_DESCRIPTION_BYTES, MAX_OWNER_BYTES, MAX_TTL_MS, MAX_WAIT_MS, MIN_TTL_MS, Mode, Name};
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,7 +37,7 @@ use crate::directory::Target;
 use crate::error::{Error, Result, invalid};
 use crate::options::{millis, with_timeout};
 use crate::rejection::unexpected_write;
-use crate::request::add_idempotency_key;
+use crate::request::{add_idempotency_key, json};
 use crate::response_memory::ResponseMemory;
 use crate::transport::{Message, Reply, post};
 use crate::verdict::Safety;
@@ -294,12 +295,6 @@ impl From<CallError> for Refused {
     }
 }
 
-#[derive(Deserialize)]
-struct WireGranted {
-    token: u64,
-    valid_ms: u64,
-}
-
 /// The result of one attempt.
 enum Attempt {
     Granted(Granted),
@@ -328,7 +323,7 @@ impl Acquisition {
             let reason = format!("it must be at most {MAX_DESCRIPTION_BYTES} bytes");
             return Err(invalid("description", &description, &reason));
         }
-        let mut message = post(path(&name, "")?, Bytes::new());
+        let mut message = post(path(Route::Lock, &name, "")?, Bytes::new());
         let key = idempotency_key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
         add_idempotency_key(&mut message.headers, &key)?;
         let until = match wait {
@@ -427,16 +422,17 @@ impl Acquisition {
         }
         let complete = |message: &mut Message, left: Duration| {
             let wait = self.wait(BootInstant::now());
-            let mut body = json!({
-                "owner": self.owner, "description": self.description, "mode": mode_text(self.mode),
-                "ttl_ms": millis(self.ttl), "wait_ms": millis(wait),
-            });
-            // By default, a sidecar would keep the lock after this process has died.
-            if self.client.directory().uses_sidecar() {
-                body["renewal"] = json!("client");
-            }
+            let body = LockWish {
+                owner: self.owner.as_str().into(),
+                ttl_ms: millis(self.ttl).into(),
+                wait_ms: Some(millis(wait).into()),
+                mode: Some(mode_text(self.mode).into()),
+                description: Some(self.description.as_str().into()),
+                // By default, a sidecar would keep the lock after this process has died.
+                renewal: self.client.directory().uses_sidecar().then(|| Renewal::Client.into()),
+            };
             message.path = with_timeout(&message.path, left.saturating_sub(wait));
-            message.body = Bytes::from(body.to_string());
+            message.body = json(&body);
         };
         let now = BootInstant::now();
         let wait = self.wait(now);
@@ -462,7 +458,7 @@ impl Acquisition {
 
     fn classify(&self, reply: Reply) -> Attempt {
         if reply.status == StatusCode::OK {
-            let Ok(granted) = serde_json::from_slice::<WireGranted>(&reply.body) else {
+            let Ok(granted) = serde_json::from_slice::<LockGranted<'_>>(&reply.body) else {
                 let error = unexpected_write(&reply);
                 return Attempt::Retry(CallError { error, cause: Some(UnknownCause::Unreported) });
             };

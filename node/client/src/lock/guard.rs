@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_api::lock::{LockRenewal, LockRenewed};
+use annulus_api::route::Route;
 use annulus_clock::{BootInstant, resumed, sleep_until};
 use annulus_types::lock::{Mode, Name};
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -21,6 +21,7 @@ use crate::error::{Error, Result};
 use crate::fence::Fence;
 use crate::options::millis;
 use crate::rejection::unexpected_write;
+use crate::request::json;
 use crate::transport::post;
 use crate::verdict::Safety;
 
@@ -169,16 +170,11 @@ async fn renew(holding: Arc<Holding>) {
     }
 }
 
-#[derive(Deserialize)]
-struct Renewed {
-    valid_ms: u64,
-}
-
 impl Holding {
     /// Renews the lock once, with a timeout of `within`. Returns the new expiry time.
     async fn renewed(&self, within: Duration) -> Result<BootInstant> {
-        let body = json!({"token": self.token, "ttl_ms": millis(self.ttl)});
-        let message = post(path(&self.name, "/renew")?, Bytes::from(body.to_string()));
+        let body = LockRenewal { token: self.token, ttl_ms: millis(self.ttl).into() };
+        let message = post(path(Route::LockRenew, &self.name, "")?, json(&body));
         // Renewals are idempotent. Use only part of the lease, so that the error is recorded and another call can
         // follow.
         let within = within.min(self.ttl / 3).min(self.client.deadline());
@@ -187,7 +183,7 @@ impl Holding {
         if reply.status != StatusCode::OK {
             return Err(refusal(&reply));
         }
-        let renewed: Renewed = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
+        let renewed: LockRenewed = serde_json::from_slice(&reply.body).map_err(|_| unexpected_write(&reply))?;
         Ok(ends(reply.sent, Duration::from_millis(renewed.valid_ms)))
     }
 

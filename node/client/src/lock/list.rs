@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
+use annulus_api::lock::{Lock, LockMode, LockPlace};
+use annulus_api::problem::Kind;
+use annulus_api::route::Route;
+use annulus_api::text;
 use annulus_types::lock::Mode;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::percent_encode;
-use serde::Deserialize;
 
-use super::requests::{name_of, path, problem_is};
+use super::requests::{name_of, path};
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Result, unexpected_read};
-use crate::holder::{Holder, WireHolder};
+use crate::holder::Holder;
 use crate::rejection::read_refusal;
 use crate::request::{PLAIN, path_of};
-use crate::text;
 use crate::transport::Message;
 use crate::verdict::Safety;
 
@@ -122,11 +124,11 @@ impl Pages {
 
 async fn view(client: &Client, name: &[u8]) -> Result<Option<View>> {
     let name = name_of(name)?;
-    let message = get(path(&name, "")?);
+    let message = get(path(Route::Lock, &name, "")?);
     let reply = client.run(Target::Leader(name.bytes()), message, Safety::Read, None).await?;
     match reply.status {
         StatusCode::OK => View::read(&reply.body).map(Some).map_err(|reason| unexpected_read(&reason)),
-        StatusCode::NOT_FOUND if problem_is(&reply, "lock-not-found") => Ok(None),
+        StatusCode::NOT_FOUND if reply.problem().is(Kind::LockNotFound) => Ok(None),
         StatusCode::NOT_FOUND => Err(unexpected_read("status 404 with an unexpected problem type")),
         _ => Err(read_refusal(&reply)),
     }
@@ -135,7 +137,7 @@ async fn view(client: &Client, name: &[u8]) -> Result<Option<View>> {
 /// Returns a page, and its id for a watch.
 async fn page(client: &Client, scan: &Scan) -> Result<(Page, Option<String>)> {
     let encode = |bytes: &[u8]| percent_encode(bytes, PLAIN).to_string();
-    let mut path = format!("/v1/locks?prefix={}", encode(&scan.prefix));
+    let mut path = format!("{}?prefix={}", Route::Locks.path(), encode(&scan.prefix));
     if let Some(limit) = scan.limit {
         path.push_str(&format!("&limit={limit}"));
     }
@@ -153,84 +155,51 @@ fn get(path: http::uri::PathAndQuery) -> Message {
     Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() }
 }
 
-#[derive(Deserialize)]
-struct WirePage {
-    items: Vec<WireView>,
-    #[serde(default)]
-    cursor: Option<String>,
-    id: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct WireView {
-    name: Option<String>,
-    name_base64: Option<String>,
-    holders: Vec<WirePlace>,
-    waiting: Vec<WirePlace>,
-    waiting_count: u64,
-}
-
-#[derive(Deserialize)]
-struct WirePlace {
-    #[serde(flatten)]
-    who: WireHolder,
-    mode: String,
-    ttl_ms: u64,
-    #[serde(alias = "waited_ms")]
-    held_ms: u64,
-    left_ms: u64,
-    #[serde(default)]
-    disconnected: bool,
-}
-
 impl Page {
     fn read_with_id(body: &[u8]) -> std::result::Result<(Self, Option<String>), String> {
-        let wire: WirePage = serde_json::from_slice(body).map_err(|error| format!("not a page of locks: {error}"))?;
-        let locks = wire.items.into_iter().map(View::try_from).collect::<std::result::Result<_, _>>()?;
-        Ok((Self { locks, cursor: wire.cursor }, wire.id))
+        let page: annulus_api::Page<Lock<'_>> =
+            serde_json::from_slice(body).map_err(|error| format!("not a page of locks: {error}"))?;
+        let locks = page.items.into_iter().map(View::from_body).collect::<std::result::Result<_, _>>()?;
+        Ok((Self { locks, cursor: page.cursor }, page.id))
     }
 }
 
 impl View {
     fn read(body: &[u8]) -> std::result::Result<Self, String> {
-        let wire: WireView = serde_json::from_slice(body).map_err(|error| format!("not a lock: {error}"))?;
-        Self::try_from(wire)
+        Self::from_body(serde_json::from_slice(body).map_err(|error| format!("not a lock: {error}"))?)
+    }
+
+    fn from_body(body: Lock<'_>) -> std::result::Result<Self, String> {
+        let name = text::decode(body.name, body.name_base64).ok_or("a lock name is missing or invalid")?;
+        let holders = body.holders.into_iter().map(|held| Place::from_body(held.place, held.held_ms, held.left_ms));
+        let waiting =
+            body.waiting.into_iter().map(|waiter| Place::from_body(waiter.place, waiter.waited_ms, waiter.left_ms));
+        Ok(Self {
+            name: name.into(),
+            holders: holders.collect::<std::result::Result<_, _>>()?,
+            waiting: waiting.collect::<std::result::Result<_, _>>()?,
+            waiting_count: body.waiting_count,
+        })
     }
 }
 
-impl TryFrom<WireView> for View {
-    type Error = String;
-
-    fn try_from(wire: WireView) -> std::result::Result<Self, String> {
-        let places = |wire: Vec<WirePlace>| wire.into_iter().map(Place::try_from).collect();
-        let name = text::read(wire.name, wire.name_base64).ok_or("a lock name is missing or invalid")?;
-        let (holders, waiting): (std::result::Result<_, String>, _) = (places(wire.holders), places(wire.waiting));
-        Ok(Self { name: name.into(), holders: holders?, waiting: waiting?, waiting_count: wire.waiting_count })
-    }
-}
-
-impl TryFrom<WirePlace> for Place {
-    type Error = String;
-
-    fn try_from(wire: WirePlace) -> std::result::Result<Self, String> {
-        let Holder { token, owner, description } = wire.who.try_into()?;
-        let mode = mode_of(&wire.mode).ok_or_else(|| format!("unknown lock mode `{}`", wire.mode))?;
-        let [ttl, since, left] = [wire.ttl_ms, wire.held_ms, wire.left_ms].map(Duration::from_millis);
-        Ok(Self { token, owner, description, mode, ttl, since, left, is_disconnected: wire.disconnected })
+impl Place {
+    fn from_body(body: LockPlace<'_>, since_ms: u64, left_ms: u64) -> std::result::Result<Self, String> {
+        let Holder { token, owner, description } = Holder::from_body(body.client)?;
+        let mode = mode_of(&body.mode).ok_or_else(|| format!("unknown lock mode `{}`", body.mode))?;
+        let [ttl, since, left] = [body.ttl_ms, since_ms, left_ms].map(Duration::from_millis);
+        Ok(Self { token, owner, description, mode, ttl, since, left, is_disconnected: body.disconnected })
     }
 }
 
 /// The name of a mode: `exclusive` or `shared`.
 pub fn mode_text(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Exclusive => "exclusive",
-        Mode::Shared => "shared",
-    }
+    LockMode::from(mode).name()
 }
 
 /// Parses the name of a mode.
 pub(crate) fn mode_of(text: &str) -> Option<Mode> {
-    [Mode::Exclusive, Mode::Shared].into_iter().find(|mode| mode_text(*mode) == text)
+    LockMode::parse(text).map(Into::into)
 }
 
 #[cfg(test)]

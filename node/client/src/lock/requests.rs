@@ -1,5 +1,7 @@
 //! Paths and errors of the requests for one lock.
 
+use annulus_api::problem::Kind;
+use annulus_api::route::Route;
 use annulus_types::lock::Name;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -20,12 +22,13 @@ pub(super) fn name_of(name: &[u8]) -> Result<Name> {
     Name::new(Bytes::copy_from_slice(name)).map_err(|error| invalid("lock", &lossy(), &error.to_string()))
 }
 
-pub(crate) fn path(name: &Name, rest: &str) -> Result<PathAndQuery> {
-    path_of(format!("/v1/locks/{}{rest}", percent_encode(name.bytes(), SEGMENT)))
+/// Returns the path of a route for one lock. `query` is empty, or starts with `?`.
+pub(crate) fn path(route: Route, name: &Name, query: &str) -> Result<PathAndQuery> {
+    path_of(route.path_with(percent_encode(name.bytes(), SEGMENT)) + query)
 }
 
 pub(super) async fn release(client: &Client, name: &Name, token: u64) -> Result<()> {
-    let path = path(name, &format!("?token={token}"))?;
+    let path = path(Route::Lock, name, &format!("?token={token}"))?;
     let message = Message { method: Method::DELETE, path, headers: HeaderMap::new(), body: Bytes::new() };
     let reply = client.run(Target::Leader(name.bytes()), message, Safety::Idempotent, None).await?;
     match refusal(&reply) {
@@ -40,11 +43,7 @@ pub(super) async fn release(client: &Client, name: &Name, token: u64) -> Result<
 pub(super) fn refusal(reply: &Reply) -> Error {
     match reply.status {
         StatusCode::LOCKED => Error::LockHeld(Box::new(Held::read(&reply.problem()))),
-        StatusCode::CONFLICT if problem_is(reply, "lock-not-held") => Error::LockNotHeld(Box::new(reply.problem())),
+        StatusCode::CONFLICT if reply.problem().is(Kind::LockNotHeld) => Error::LockNotHeld(Box::new(reply.problem())),
         _ => write_refusal(reply),
     }
-}
-
-pub(super) fn problem_is(reply: &Reply, kind: &str) -> bool {
-    reply.problem().kind() == kind
 }

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use http::HeaderName;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -11,9 +10,6 @@ use super::limits::Resources;
 use super::locks::Locks;
 use super::metrics::{Counts, Metrics};
 use crate::client::Client;
-
-/// Names the lock that protects a write. The sidecar adds the token.
-pub(super) const LOCK_HEADER: HeaderName = HeaderName::from_static("annulus-lock");
 
 /// State shared by all connections.
 #[derive(Debug)]

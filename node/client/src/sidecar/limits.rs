@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use annulus_http::route::{Port, Relay, Route};
-use annulus_http::{Kind, Memory, Problem, Quota, Reservation, Timeouts, upload};
+use annulus_api::problem::Kind;
+use annulus_api::route::{Port, Relay, Route};
+use annulus_http::{Memory, Problem, Quota, Reservation, Timeouts, upload};
 use annulus_types::key::MAX_VALUE_BYTES;
 use bytes::Bytes;
 use hyper::body::Incoming;

@@ -5,9 +5,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use annulus_api::route::Route;
 use annulus_http::ReportedProblems;
 use annulus_http::metrics::{STATUS_CLASSES, latency_histogram, status_class};
-use annulus_http::route::Route;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

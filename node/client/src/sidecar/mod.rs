@@ -73,8 +73,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use annulus_api::route::Port;
 use annulus_http::Listener;
-use annulus_http::route::Port;
 use annulus_net::open_files;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync;

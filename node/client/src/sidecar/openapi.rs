@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use annulus_http::problem::TYPE_PREFIX;
+use annulus_api::route::{Port, Route};
+use annulus_api::sidecar::Renewal;
 use annulus_http::response::Response;
-use annulus_http::route::{Port, Route};
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use serde_json::{Value, json};
@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::edge::Edge;
 use super::problem::{Kind, Problem};
 use super::relay::{Forward, message, response, time};
-
 use crate::directory::Target;
 use crate::options::ttl_text;
 use crate::verdict::Safety;
@@ -72,7 +71,7 @@ fn extend(description: &mut Value, timeout_by_default: Duration) {
         description.pointer_mut("/components/schemas/Problem/properties/type/enum").and_then(Value::as_array_mut);
     if let Some(types) = types {
         let own = Kind::ALL.iter().filter(|kind| kind.is_only_from_sidecars());
-        types.extend(own.map(|kind| Value::from(format!("{TYPE_PREFIX}{}", kind.slug()))));
+        types.extend(own.map(|kind| Value::from(kind.uri())));
     }
     if let Some(Value::Object(timeout)) = description.pointer_mut("/components/parameters/Timeout/schema") {
         timeout.insert("default".to_owned(), json!(ttl_text(timeout_by_default)));
@@ -85,8 +84,8 @@ fn extend(description: &mut Value, timeout_by_default: Duration) {
         required.retain(|field| field != "owner");
     }
     if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
-        let renewals = ["pod", "connection", "client"];
-        properties.insert("renewal".to_owned(), json!({"type": "string", "enum": renewals, "description": RENEWAL}));
+        properties
+            .insert("renewal".to_owned(), json!({"type": "string", "enum": Renewal::ALL, "description": RENEWAL}));
     }
     if let Some(owner) = schema.pointer_mut("/properties/owner").and_then(Value::as_object_mut) {
         let about = owner.get("description").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -113,7 +112,7 @@ mod tests {
 
     #[test]
     fn description_gains_lock_options_and_loses_admin_routes() {
-        let mut description = serde_json::from_str(include_str!("../../../api/src/openapi/openapi.json")).unwrap();
+        let mut description = serde_json::from_str(annulus_api::openapi::DESCRIPTION).unwrap();
         extend(&mut description, Duration::from_secs(10));
         let paths = description["paths"].as_object().unwrap();
         assert!(

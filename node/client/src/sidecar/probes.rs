@@ -3,23 +3,26 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use annulus_api::Id;
+use annulus_api::route::Route;
+use annulus_api::sidecar::{Kept, KeptLock, KeptState};
+use annulus_api::text;
 use annulus_http::metrics::CONTENT_TYPE;
 use annulus_http::response::{Response, content};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, StatusCode};
-use serde::Serialize;
 use tokio::time::timeout;
 
 use super::edge::Edge;
 use super::limits::MAX_KEY_BODY_BYTES;
+use super::locks::LockSnapshot;
 use super::problem::{Kind, Problem};
 use crate::call::Call;
 use crate::directory::Target;
 use crate::lock::mode_text;
 use crate::options::millis;
 use crate::response_memory::ResponseMemory;
-use crate::text::BytesAsText;
 use crate::transport::Message;
 use crate::verdict::Safety;
 
@@ -27,9 +30,7 @@ use crate::verdict::Safety;
 const FRESH: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The key that a probe reads. It does not need to exist.
-const PROBE_KEY: &[u8] = b"annulus/sidecar/probe";
-const PROBE_PATH: &str = "/v1/kv/annulus/sidecar/probe";
-
+const PROBE_KEY: &str = "annulus/sidecar/probe";
 /// Handles the liveness probe, which always succeeds.
 pub(super) fn health() -> Response {
     content("text/plain; charset=utf-8", Bytes::from_static(b"ok\n"))
@@ -65,14 +66,14 @@ async fn probe(edge: &Edge) -> Result<(), String> {
 /// Every subject with a rule may read the ring, but few may read the key of the probe.
 async fn check_ring(edge: &Edge) -> Result<(), String> {
     let ring = edge.client.fresh_ring().await.map_err(|error| error.to_string())?;
-    let partition = ring.partition_of(PROBE_KEY);
+    let partition = ring.partition_of(PROBE_KEY.as_bytes());
     if ring.is_leaderless(partition) { Err(format!("partition {} has no leader", partition.0)) } else { Ok(()) }
 }
 
 async fn read_key(edge: &Edge) -> Result<(), String> {
-    let path = PathAndQuery::from_static(PROBE_PATH);
+    let path = PathAndQuery::try_from(Route::Key.path_with(PROBE_KEY)).expect("the key needs no encoding");
     let call = Call {
-        target: Target::Leader(PROBE_KEY),
+        target: Target::Leader(PROBE_KEY.as_bytes()),
         message: Message { method: Method::GET, path, headers: HeaderMap::new(), body: Bytes::new() },
         complete: None,
         safety: Safety::Read,
@@ -95,51 +96,27 @@ pub(super) fn metrics(edge: &Edge) -> Result<Response, Problem> {
         .map_err(|_| Problem::new(Kind::Internal, "the metrics could not be written"))
 }
 
-#[derive(Serialize)]
-struct Kept {
-    version: &'static str,
-    owner: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cluster: Option<String>,
-    locks: Vec<KeptLock>,
-}
-
-#[derive(Serialize)]
-struct KeptLock {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name_base64: Option<String>,
-    token: u64,
-    mode: &'static str,
-    owner: String,
-    ttl_ms: u64,
-    left_ms: u64,
-    /// `held`, or `unsure` for a restored lock that the store has not confirmed yet.
-    state: &'static str,
-}
-
 /// Lists the sidecar's locks, sorted by name.
 pub(super) fn kept(edge: &Edge, source: Option<SocketAddr>) -> Result<Response, Problem> {
     check_caller(edge.client.has_credentials(), source)?;
-    let locks = edge.locks.snapshot().into_iter().map(|snapshot| {
-        let name = BytesAsText::new(snapshot.grant.name.bytes());
-        let (text, base64) = if name.base64 { (None, Some(name.text)) } else { (Some(name.text), None) };
+    let snapshot = edge.locks.snapshot();
+    let locks = snapshot.iter().map(|LockSnapshot { grant, left, is_unsure }| {
+        let (name, name_base64) = text::encode(grant.name.bytes());
         KeptLock {
-            name: text,
-            name_base64: base64,
-            token: snapshot.grant.token,
-            mode: mode_text(snapshot.grant.mode),
-            owner: snapshot.grant.owner,
-            ttl_ms: millis(snapshot.grant.ttl),
-            left_ms: millis(snapshot.left),
-            state: if snapshot.is_unsure { "unsure" } else { "held" },
+            name,
+            name_base64,
+            token: grant.token,
+            mode: mode_text(grant.mode).into(),
+            owner: grant.owner.as_str().into(),
+            ttl_ms: millis(grant.ttl),
+            left_ms: millis(*left),
+            state: if *is_unsure { KeptState::Unsure } else { KeptState::Held }.into(),
         }
     });
     let kept = Kept {
-        version: env!("CARGO_PKG_VERSION"),
-        owner: edge.locks.owner().to_owned(),
-        cluster: edge.client.directory().current().map(|table| table.ring.cluster.to_string()),
+        version: env!("CARGO_PKG_VERSION").into(),
+        owner: edge.locks.owner().into(),
+        cluster: edge.client.directory().current().map(|table| Id(table.ring.cluster)),
         locks: locks.collect(),
     };
     let body = serde_json::to_vec(&kept).map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;

@@ -1,6 +1,7 @@
 //! Problems that a sidecar reports itself. Those of the store are forwarded unchanged.
 
-pub(super) use annulus_http::{Kind, Problem};
+pub(super) use annulus_api::problem::Kind;
+pub(super) use annulus_http::Problem;
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 
 use crate::call::CallError;
@@ -18,7 +19,7 @@ pub(super) fn with_remedy(call_error: CallError, remedy: &str) -> Problem {
 
 /// Reports that the store denied the sidecar's request for the ring. The application's request was not sent.
 fn denied(problem: &crate::problem::Problem) -> Problem {
-    let kind = Kind::ALL.iter().copied().find(|kind| kind.slug() == problem.kind()).unwrap_or(Kind::Forbidden);
+    let kind = Kind::ALL.iter().copied().find(|kind| problem.is(*kind)).unwrap_or(Kind::Forbidden);
     let denied = Problem::new(kind, format!("the store rejected the sidecar: {}", problem.detail));
     match kind {
         Kind::Unauthenticated => denied.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"annulus\"")),
@@ -68,7 +69,7 @@ impl From<Error> for Problem {
 
 #[cfg(test)]
 mod tests {
-    use annulus_http::problem::TYPE_PREFIX;
+    use annulus_api::problem::TYPE_PREFIX;
     use http::header::{CONTENT_TYPE, RETRY_AFTER};
     use serde_json::Value;
 

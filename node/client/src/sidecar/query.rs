@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use annulus_http::route::{Relay, Route};
+use annulus_api::route::{Relay, Route};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 
@@ -74,7 +74,7 @@ pub(super) fn is_timed(query: Option<&str>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use annulus_http::route::Port;
+    use annulus_api::route::Port;
     use proptest::prelude::*;
 
     use super::*;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use annulus_api::header::{FENCE, IDEMPOTENCY_KEY, LOCK, PREFIX, RELAY};
+use annulus_api::route::Route;
 use annulus_http::response::Response;
-use annulus_http::route::Route;
 use annulus_http::{Body, upload};
 use annulus_types::UnknownCause;
 use annulus_types::key::MAX_TOUCH_BODY_BYTES;
@@ -18,7 +19,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
-use super::edge::{Edge, LOCK_HEADER};
+use super::edge::Edge;
 use super::limits::MAX_KEY_BODY_BYTES;
 use super::problem::{Kind, Problem, with_remedy};
 use super::query;
@@ -29,12 +30,10 @@ use crate::error::Error;
 use crate::fence::{Fence, fence_header};
 use crate::options::{ttl_text, with_timeout};
 use crate::response_memory::{MemoryLimit, ResponseMemory};
-use crate::transport::{Message, RELAY, Reply};
+use crate::transport::{Message, Reply};
 use crate::txn::store_timeout;
 use crate::verdict::Safety;
 
-const FENCE_HEADER: HeaderName = HeaderName::from_static("annulus-fence");
-pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 /// Hop-by-hop headers, which are not forwarded. Framing headers are regenerated.
@@ -93,7 +92,9 @@ impl Forward<'_> {
         };
         let complete: Option<&Complete<'_>> = match original.path() {
             _ if self.is_timed => Some(&complete),
-            path if path.starts_with("/v1/") && path != "/v1/ring" && query::is_timed(original.query()) => Some(&limit),
+            path if path.starts_with("/v1/") && path != Route::Ring.path() && query::is_timed(original.query()) => {
+                Some(&limit)
+            }
             _ => None,
         };
         let is_get = matches!(self.message.method, Method::GET | Method::HEAD);
@@ -310,7 +311,7 @@ fn strip(headers: &mut HeaderMap) {
         let named = named.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
         for name in named.collect::<Vec<HeaderName>>() {
             // `Connection` must not be able to remove the conditions of a write.
-            if !name.as_str().starts_with("if-") && !name.as_str().starts_with("annulus-") && name != IDEMPOTENCY_KEY {
+            if !name.as_str().starts_with("if-") && !name.as_str().starts_with(PREFIX) && name != IDEMPOTENCY_KEY {
                 headers.remove(name);
             }
         }
@@ -355,14 +356,14 @@ fn random_key_header() -> HeaderValue {
 
 /// Replaces `Annulus-Lock` with the lock's `Annulus-Fence`.
 async fn fence(edge: &Edge, headers: &mut HeaderMap, time: Duration) -> Result<Option<(Name, u64)>, Problem> {
-    if !headers.contains_key(LOCK_HEADER) {
+    if !headers.contains_key(LOCK) {
         return Ok(None);
     }
-    let refuse = |detail: String| Problem::new(Kind::InvalidHeader, detail).with("header", LOCK_HEADER.as_str());
-    if headers.contains_key(FENCE_HEADER) {
+    let refuse = |detail: String| Problem::new(Kind::InvalidHeader, detail).with("header", LOCK.as_str());
+    if headers.contains_key(FENCE) {
         return Err(refuse("`Annulus-Lock` and `Annulus-Fence` cannot be used together; send only one".to_owned()));
     }
-    let mut values = headers.get_all(LOCK_HEADER).iter();
+    let mut values = headers.get_all(LOCK).iter();
     let value = values.next().map(HeaderValue::to_str);
     let Some(Ok(text)) = value else {
         return Err(refuse("`Annulus-Lock` must be a lock's name, percent-encoded".to_owned()));
@@ -374,10 +375,10 @@ async fn fence(edge: &Edge, headers: &mut HeaderMap, time: Duration) -> Result<O
         return Err(refuse(format!("`Annulus-Lock` must be a lock's name, percent-encoded; `{text}` is not")));
     }
     let name = Name::new(query::decoded(text))
-        .map_err(|error| Problem::new(Kind::InvalidLockName, error.to_string()).with("header", LOCK_HEADER.as_str()))?;
+        .map_err(|error| Problem::new(Kind::InvalidLockName, error.to_string()).with("header", LOCK.as_str()))?;
     let token = edge.locks.token(&name, time).await?;
-    headers.remove(LOCK_HEADER);
-    headers.insert(FENCE_HEADER, fence_header(&Fence::new(name.clone(), token)));
+    headers.remove(LOCK);
+    headers.insert(FENCE, fence_header(&Fence::new(name.clone(), token)));
     Ok(Some((name, token)))
 }
 
@@ -387,7 +388,7 @@ fn fenced(edge: &Edge, fence: Option<(Name, u64)>, reply: Reply) -> Result<Respo
         // With a shared lock, the newest token fences off the other holders, although they still hold the lock.
         Some((name, token))
             if reply.status == StatusCode::CONFLICT
-                && reply.problem().kind() == "stale-token"
+                && reply.problem().is(Kind::StaleToken)
                 && !edge.locks.is_shared(&name, token) =>
         {
             edge.locks.refused(&name, token, &reply.problem().detail);

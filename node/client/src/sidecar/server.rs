@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_api::header::{CLUSTER, LOCK};
+use annulus_api::route::{Port, Relay, Route};
 use annulus_http::response::Response;
-use annulus_http::route::{Port, Relay, Route};
 use annulus_http::server::{Accepted, OnRejected, Server};
 use annulus_http::{Connection, Exchange, Listener, upload};
 use http::header::{EXPECT, HOST};
@@ -16,14 +17,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::edge::{Edge, LOCK_HEADER};
+use super::edge::Edge;
 use super::limits::SERVER;
 use super::locks::handlers;
 use super::metrics::Metrics;
 use super::problem::{Kind, Problem};
 use super::{openapi, probes, relay};
 use crate::error::Error;
-use crate::transport::CLUSTER;
 
 /// Pause between two attempts to find a store.
 const FIND_INTERVAL: Duration = Duration::from_millis(200);
@@ -114,9 +114,9 @@ impl Edge {
             let detail = format!("this path does not accept `{}`; it accepts {methods}", parts.method);
             return Err(Problem::new(Kind::MethodNotAllowed, detail).allow(&methods));
         };
-        if parts.headers.contains_key(LOCK_HEADER) && !operation.is_fenced {
+        if parts.headers.contains_key(LOCK) && !operation.is_fenced {
             let detail = "`Annulus-Lock` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`";
-            return Err(Problem::new(Kind::InvalidHeader, detail).with("header", LOCK_HEADER.as_str()));
+            return Err(Problem::new(Kind::InvalidHeader, detail).with("header", LOCK.as_str()));
         }
         if is_relayed(port, route) {
             self.find_store(relay::time(self, parts.uri.query())).await?;

@@ -1,12 +1,15 @@
 //! Extracts the id, the first key and the read-only flag from the body of `POST /v1/txn`. The store parses the rest.
+//!
+//! It does not read the complete body of `annulus-api`. That would copy all values, and reject the fields of a newer store.
 
-use annulus_http::BoundedList;
+use annulus_api::BoundedList;
+use annulus_api::text;
 use annulus_types::txn::MAX_OPERATIONS;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
-use crate::text;
+use crate::text::without_bom;
 
 #[derive(Deserialize)]
 struct Wire {
@@ -50,7 +53,7 @@ impl Txn {
     /// Parses a transaction. Adds an id from `new_id` if it has none and is not read-only. Returns `None` for an
     /// invalid body, which the store will reject with the reason.
     pub(super) fn read(body: Bytes, new_id: impl FnOnce() -> String) -> Option<Self> {
-        let body = body.slice_ref(text::without_bom(&body));
+        let body = body.slice_ref(without_bom(&body));
         let wire: Wire = serde_json::from_slice(&body).ok()?;
         // The store validates fields that have no value.
         let steps = || wire.then.items.iter().chain(&wire.otherwise.items);
@@ -102,7 +105,7 @@ fn with_id(body: &[u8], id: &str) -> Option<Bytes> {
 
 impl KeyField {
     fn bytes(&self) -> Option<Bytes> {
-        text::read(self.key.clone(), self.key_base64.clone()).map(Bytes::from)
+        text::decode(self.key.clone(), self.key_base64.clone()).map(Bytes::from)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use annulus_api::header::LAST_EVENT_ID;
 use annulus_http::response::{Response, content};
 use annulus_http::{Reservation, Sink};
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use super::problem::{Kind, Problem};
 use super::{query, relay};
 use crate::long_body::READ_BUFFER_BYTES;
 use crate::options::ttl_text;
-use crate::watch::reader::{Block, LAST_EVENT_ID, OpenError, PROGRESS, Reader};
+use crate::watch::reader::{Block, OpenError, PROGRESS, Reader};
 
 /// The start of a stream: the delay in milliseconds after which an `EventSource` reconnects.
 const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");

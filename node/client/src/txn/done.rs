@@ -1,9 +1,9 @@
 //! Results of completed transactions.
 
-use serde::Deserialize;
+use annulus_api::text;
+use annulus_api::txn::{TxnDone, TxnResult};
 
 use crate::options::Item;
-use crate::text;
 use crate::version::Version;
 
 /// The result of a completed transaction.
@@ -38,45 +38,29 @@ impl Outcome {
     }
 }
 
-#[derive(Deserialize)]
-struct WireDone {
-    id: String,
-    committed: bool,
-    results: Option<Vec<WireOutcome>>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct WireOutcome {
-    deleted: Option<bool>,
-    version: Option<u64>,
-    value: Option<String>,
-    value_base64: Option<String>,
-}
-
 impl Done {
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
-        let wire: WireDone =
+        let done: TxnDone<'_> =
             serde_json::from_slice(body).map_err(|error| format!("invalid transaction result: {error}"))?;
-        Ok(Self { id: wire.id, committed: wire.committed, results: wire.results.map(read_all).transpose()? })
+        Ok(Self { id: done.id.into(), committed: done.committed, results: done.results.map(read_all).transpose()? })
     }
 }
 
-pub(super) fn read_all(wire: Vec<WireOutcome>) -> Result<Vec<Outcome>, String> {
-    wire.into_iter().map(Outcome::try_from).collect()
+pub(super) fn read_all(results: Vec<TxnResult<'_>>) -> Result<Vec<Outcome>, String> {
+    results.into_iter().map(Outcome::from_body).collect()
 }
 
-impl TryFrom<WireOutcome> for Outcome {
-    type Error = String;
-
-    fn try_from(wire: WireOutcome) -> Result<Self, String> {
-        let WireOutcome { deleted, version, value, value_base64 } = wire;
+impl Outcome {
+    fn from_body(body: TxnResult<'_>) -> Result<Self, String> {
+        let TxnResult { deleted, version, value, value_base64, .. } = body;
+        let (version, value) = (version.flatten(), value.flatten());
         let has_value = value.is_some() || value_base64.is_some();
         match (deleted, version.map(Version)) {
             (Some(deleted), None) if !has_value => Ok(Self::Deleted(deleted)),
             (None, None) if !has_value => Ok(Self::Got(None)),
             (None, Some(version)) if !has_value => Ok(Self::Put(version)),
             (None, Some(version)) => {
-                let value = text::read(value, value_base64).ok_or("a value is invalid")?;
+                let value = text::decode(value, value_base64).ok_or("a value is invalid")?;
                 Ok(Self::Got(Some(Item { value: value.into(), version, ttl: None })))
             }
             _ => Err("a result does not match a put, a delete or a get".to_owned()),

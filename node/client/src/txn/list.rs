@@ -1,11 +1,14 @@
 //! Looks up the outcome of a transaction, and lists open transactions.
 
+use annulus_api::problem::Kind;
+use annulus_api::route::Route;
+use annulus_api::txn::{OpenTxn, TxnFate, TxnList, TxnState};
 use annulus_types::txn::Name;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use serde::Deserialize;
 
-use super::done::{Outcome, WireOutcome, read_all};
+use super::done::{Outcome, read_all};
 use super::sending::{ATTEMPT_DIVISOR, timed};
 use crate::call::Call;
 use crate::client::Client;
@@ -53,6 +56,13 @@ pub struct Open {
     pub participants: Vec<u32>,
 }
 
+impl Open {
+    fn from_body(body: OpenTxn<'_>) -> Self {
+        let OpenTxn { id, attempt, partition, anchor, state, age_ms, keys, participants } = body;
+        Self { id: id.into(), attempt, partition, anchor, state: state.into(), age_ms, keys, participants }
+    }
+}
+
 /// A list of open transactions, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Opens {
@@ -63,22 +73,17 @@ pub struct Opens {
     pub more: bool,
 }
 
-#[derive(Deserialize)]
-struct WireFate {
-    state: String,
-    committed: Option<bool>,
-    results: Option<Vec<WireOutcome>>,
-}
-
 impl Fate {
     fn read(body: &[u8]) -> std::result::Result<Self, String> {
-        let wire: WireFate =
+        let fate: TxnFate<'_> =
             serde_json::from_slice(body).map_err(|error| format!("invalid transaction status: {error}"))?;
-        match (wire.state.as_str(), wire.committed) {
-            ("committed", Some(then)) => Ok(Self::Committed { then, results: wire.results.map(read_all).transpose()? }),
-            ("aborted", _) => Ok(Self::Aborted),
-            ("pending", _) => Ok(Self::Pending),
-            (state, _) => Err(format!("unknown transaction state `{state}`")),
+        match (TxnState::parse(&fate.state), fate.committed) {
+            (Some(TxnState::Committed), Some(then)) => {
+                Ok(Self::Committed { then, results: fate.results.flatten().map(read_all).transpose()? })
+            }
+            (Some(TxnState::Aborted), _) => Ok(Self::Aborted),
+            (Some(TxnState::Pending), _) => Ok(Self::Pending),
+            _ => Err(format!("unknown transaction state `{}`", fate.state)),
         }
     }
 }
@@ -102,7 +107,7 @@ impl Client {
 async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
     Name::new(Bytes::copy_from_slice(id.as_bytes()))
         .map_err(|error| invalid("transaction id", id, &error.to_string()))?;
-    let path = path_of(format!("/v1/txn/{id}"))?;
+    let path = path_of(Route::Txn.path_with(id))?;
     let time = client.deadline();
     let call = Call {
         target: Target::AnyMember,
@@ -118,7 +123,7 @@ async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
     let reply = client.call(call).await?;
     match reply.status {
         StatusCode::OK => Fate::read(&reply.body).map(Some).map_err(|reason| unexpected_read(&reason)),
-        StatusCode::NOT_FOUND if reply.problem().kind() == "txn-not-found" => Ok(None),
+        StatusCode::NOT_FOUND if reply.problem().is(Kind::TxnNotFound) => Ok(None),
         StatusCode::NOT_FOUND => Err(unexpected_read("status 404 with an unexpected problem type")),
         _ => Err(read_refusal(&reply)),
     }
@@ -126,10 +131,11 @@ async fn fate(client: &Client, id: &str) -> Result<Option<Fate>> {
 
 async fn open(client: &Client, limit: Option<u32>) -> Result<Opens> {
     let query = limit.map(|limit| format!("?limit={limit}")).unwrap_or_default();
-    let message = get(path_of(format!("/v1/txns{query}"))?);
+    let message = get(path_of(format!("{}{query}", Route::Txns.path()))?);
     let reply = client.run(Target::AnyMember, message, Safety::Read, None).await?;
     match reply.status {
         StatusCode::OK => serde_json::from_slice(&reply.body)
+            .map(|TxnList { items, more }| Opens { items: items.into_iter().map(Open::from_body).collect(), more })
             .map_err(|error| unexpected_read(&format!("not a list of transactions: {error}"))),
         _ => Err(read_refusal(&reply)),
     }

@@ -26,15 +26,15 @@
 //! # }
 //! ```
 
+mod body;
 mod done;
 mod list;
 mod request;
 mod sending;
-mod wire;
 
 pub use annulus_types::txn::MAX_OPERATIONS;
+pub use body::{Operation, Verb};
 pub use done::{Done, Outcome};
 pub use list::{Fate, Open, Opens};
 pub use request::{Branch, Request};
 pub(crate) use sending::timeout as store_timeout;
-pub use wire::{Operation, Verb};

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+use annulus_api::txn::{KEEP_TTL, Txn, TxnCondition, TxnIncrement, TxnOperation, TxnPut};
 use annulus_types::key::Key;
 use annulus_types::txn::{MAX_NAME_BYTES, Name};
 use bytes::Bytes;
 
+use super::body::{self, Operation};
 use super::done::{Done, Outcome};
 use super::sending::Submission;
-use super::wire::{self, Body, Increment, Operation, Put, Step, WireCondition, WireKey};
 use crate::client::Client;
 use crate::error::{Error, Result, invalid, unexpected_read};
 use crate::fence::Fence;
 use crate::options::{Item, millis};
-use crate::text;
+use crate::text::without_bom;
 use crate::version::Version;
 
 /// A transaction, to be sent with [`Request::send`].
@@ -23,7 +24,7 @@ use crate::version::Version;
 #[derive(Debug, Clone)]
 pub struct Request {
     client: Client,
-    body: Body,
+    body: Txn,
     /// The caller's id, or a random one.
     id: String,
     fence: Option<Fence>,
@@ -35,7 +36,7 @@ pub struct Request {
 /// The operations that run if a condition fails (see [`Request::or_else`]).
 #[derive(Debug, Clone, Default)]
 pub struct Branch {
-    steps: Vec<Step>,
+    steps: Vec<TxnOperation>,
     fault: Option<Error>,
 }
 
@@ -66,36 +67,48 @@ impl Client {
 impl Branch {
     /// Sets the value of a key.
     pub fn put(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        self.push(key.as_ref(), |key| Step { put: Some(Put::new(key, value.as_ref(), None)), ..Step::default() })
+        self.push(key.as_ref(), |key| TxnOperation {
+            put: Some(body::put(key, value.as_ref())),
+            ..TxnOperation::default()
+        })
     }
 
     /// Sets the value of a key, which expires after `ttl` (1 ms to 10 years).
     pub fn put_ttl(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, ttl: Duration) -> Self {
         let ttl_ms = Some(millis(ttl));
-        self.push(key.as_ref(), |key| Step { put: Some(Put::new(key, value.as_ref(), ttl_ms)), ..Step::default() })
+        self.push(key.as_ref(), |key| TxnOperation {
+            put: Some(TxnPut { ttl_ms, ..body::put(key, value.as_ref()) }),
+            ..TxnOperation::default()
+        })
     }
 
     /// Sets the value of a key and keeps its expiry time, if any.
     pub fn put_keep_ttl(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        self.push(key.as_ref(), |key| Step { put: Some(Put::keeping_ttl(key, value.as_ref())), ..Step::default() })
+        self.push(key.as_ref(), |key| TxnOperation {
+            put: Some(TxnPut { ttl: Some(KEEP_TTL.to_owned()), ..body::put(key, value.as_ref()) }),
+            ..TxnOperation::default()
+        })
     }
 
     /// Adds to the number under a key, which is decimal text. An absent key counts as 0. The result is an [`Outcome::Got`] with the new value.
     pub fn increment(self, key: impl AsRef<[u8]>, by: i64) -> Self {
-        self.push(key.as_ref(), |key| Step { increment: Some(Increment::new(key, by)), ..Step::default() })
+        self.push(key.as_ref(), |key| {
+            let (key, key_base64) = body::pair(key);
+            TxnOperation { increment: Some(TxnIncrement { key, key_base64, by: Some(by) }), ..TxnOperation::default() }
+        })
     }
 
     /// Deletes a key.
     pub fn delete(self, key: impl AsRef<[u8]>) -> Self {
-        self.push(key.as_ref(), |key| Step { delete: Some(WireKey::new(key)), ..Step::default() })
+        self.push(key.as_ref(), |key| TxnOperation { delete: Some(body::key(key)), ..TxnOperation::default() })
     }
 
     /// Reads a key.
     pub fn get(self, key: impl AsRef<[u8]>) -> Self {
-        self.push(key.as_ref(), |key| Step { get: Some(WireKey::new(key)), ..Step::default() })
+        self.push(key.as_ref(), |key| TxnOperation { get: Some(body::key(key)), ..TxnOperation::default() })
     }
 
-    fn push(mut self, key: &[u8], step: impl FnOnce(&[u8]) -> Step) -> Self {
+    fn push(mut self, key: &[u8], step: impl FnOnce(&[u8]) -> TxnOperation) -> Self {
         keep_first_error(&mut self.fault, check(key));
         self.steps.push(step(key));
         self
@@ -106,12 +119,12 @@ impl Request {
     fn new(client: Client) -> Self {
         // The prefix distinguishes it from ids that the store generates.
         let id = format!("txn-{:032x}", rand::random::<u128>());
-        Self { client, body: Body::default(), id, fence: None, deadline: None, fault: None }
+        Self { client, body: Txn::default(), id, fence: None, deadline: None, fault: None }
     }
 
     /// Parses the JSON format of the HTTP API: `{"if":[…],"then":[…],"else":[…]}`.
     fn from_json(client: Client, json: &[u8]) -> Result<Self> {
-        let body: Body = serde_json::from_slice(text::without_bom(json))
+        let body: Txn = serde_json::from_slice(without_bom(json))
             .map_err(|error| invalid("transaction", "JSON", &error.to_string()))?;
         let request = Self::new(client);
         match body.id.clone() {
@@ -133,19 +146,19 @@ impl Request {
     /// Requires that the key has this value.
     pub fn if_value(self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         self.add_condition(key.as_ref(), |condition| {
-            (condition.value, condition.value_base64) = wire::pair(value.as_ref())
+            (condition.value, condition.value_base64) = body::pair(value.as_ref())
         })
     }
 
     /// Requires that the lock is held with this token when the transaction takes effect.
     pub fn if_held(mut self, lock: impl Into<Fence>) -> Self {
         let fence = lock.into();
-        let (lock, lock_base64) = wire::pair(fence.name());
-        self.body.conditions.push(WireCondition {
+        let (lock, lock_base64) = body::pair(fence.name());
+        self.body.conditions.push(TxnCondition {
             lock,
             lock_base64,
             token: Some(fence.token()),
-            ..WireCondition::default()
+            ..TxnCondition::default()
         });
         self
     }
@@ -223,7 +236,7 @@ impl Request {
     /// Returns the operations of the `then` branch (`true`) or the `else` branch (`false`).
     pub fn operations(&self, then: bool) -> Vec<Operation> {
         let steps = if then { &self.body.then } else { &self.body.otherwise };
-        steps.iter().filter_map(Step::operation).collect()
+        steps.iter().filter_map(body::operation).collect()
     }
 
     /// Runs the transaction. Retries until the timeout after a lost response, a conflict or a temporary failure.
@@ -249,10 +262,10 @@ impl Request {
         self
     }
 
-    fn add_condition(mut self, key: &[u8], configure: impl FnOnce(&mut WireCondition)) -> Self {
+    fn add_condition(mut self, key: &[u8], configure: impl FnOnce(&mut TxnCondition)) -> Self {
         keep_first_error(&mut self.fault, check(key));
-        let (key, key_base64) = wire::pair(key);
-        let mut condition = WireCondition { key, key_base64, ..WireCondition::default() };
+        let (key, key_base64) = body::pair(key);
+        let mut condition = TxnCondition { key, key_base64, ..TxnCondition::default() };
         configure(&mut condition);
         self.body.conditions.push(condition);
         self

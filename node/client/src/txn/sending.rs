@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use annulus_api::header::FENCE;
+use annulus_api::route::Route;
+use annulus_api::txn::Txn;
 use annulus_types::txn::MAX_OPERATIONS;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use tokio::time::{Instant, sleep};
 
+use super::body::{first_key, is_snapshot};
 use super::done::Done;
-use super::wire::Body;
 use crate::call::Call;
 use crate::client::Client;
 use crate::directory::Target;
@@ -17,6 +20,7 @@ use crate::error::{Error, Result, invalid, unexpected_read};
 use crate::fence::{Fence, fence_header};
 use crate::options::ttl_text;
 use crate::rejection::{unexpected_write, write_refusal};
+use crate::request::json;
 use crate::response_memory::ResponseMemory;
 use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply};
 use crate::verdict::Safety;
@@ -45,25 +49,26 @@ pub(super) struct Submission {
 impl Submission {
     pub(super) fn new(
         client: Client,
-        body: Body,
+        body: Txn,
         id: String,
         fence: Option<Fence>,
         deadline: Option<Duration>,
     ) -> Result<Self> {
-        let is_snapshot = body.is_snapshot();
-        let count = body.count();
+        let is_snapshot = is_snapshot(&body);
+        let count = body.conditions.len() + body.then.len() + body.otherwise.len();
         if !(1..=MAX_OPERATIONS).contains(&count) {
             let reason = format!("it has {count} conditions and operations; it must have 1 to {MAX_OPERATIONS}");
             return Err(invalid("transaction", &id, &reason));
         }
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         if let Some(fence) = &fence {
-            headers.insert(HeaderName::from_static("annulus-fence"), fence_header(fence));
+            headers.insert(FENCE, fence_header(fence));
         }
-        let key = body.first_key();
-        let body = Body { id: (!is_snapshot).then(|| id.clone()), ..body };
-        let body = Bytes::from(serde_json::to_vec(&body).expect("strings and numbers"));
-        let message = Message { method: Method::POST, path: PathAndQuery::from_static("/v1/txn"), headers, body };
+        let key = first_key(&body);
+        let body = Txn { id: (!is_snapshot).then(|| id.clone()), ..body };
+        let body = json(&body);
+        let message =
+            Message { method: Method::POST, path: PathAndQuery::from_static(Route::NewTxn.path()), headers, body };
         let safety = if is_snapshot { Safety::Read } else { Safety::Transaction };
         let time = deadline.unwrap_or(client.deadline());
         Ok(Self { id, key, message, safety, time, until: Instant::now() + time, client })
@@ -90,7 +95,7 @@ impl Submission {
     }
 
     async fn attempt(&self) -> Result<Reply> {
-        let complete = |message: &mut Message, left| message.path = timed("/v1/txn", left);
+        let complete = |message: &mut Message, left| message.path = timed(Route::NewTxn.path(), left);
         let max_attempts = self.client.max_attempts();
         let share = if max_attempts > 1 { ATTEMPT_DIVISOR } else { 1 };
         let call = Call {

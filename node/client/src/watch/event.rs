@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use annulus_api::key::Item;
+use annulus_api::text;
+use annulus_api::watch::{DeleteEvent, EventName, LockEvent, ProgressEvent, ResetEvent};
 use annulus_types::lock::Mode;
 use bytes::Bytes;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::reader::Block;
 use crate::error::{Result, unexpected_read};
-use crate::holder::WireHolder;
+use crate::lock;
 use crate::scan::Entry;
 use crate::version::Version;
-use crate::{lock, text};
 
 /// An event of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,59 +56,51 @@ pub struct Holder {
     pub mode: Mode,
 }
 
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct WireData {
-    #[serde(alias = "name")]
-    key: Option<String>,
-    #[serde(alias = "name_base64")]
-    key_base64: Option<String>,
-    version: Option<u64>,
-    value: Option<String>,
-    value_base64: Option<String>,
-    ttl_ms: Option<u64>,
-    expired: bool,
-    holders: Vec<WirePlace>,
-    reason: String,
-}
-
-#[derive(Deserialize)]
-struct WirePlace {
-    #[serde(flatten)]
-    who: WireHolder,
-    mode: String,
-}
-
 impl Event {
     /// Parses a block. Returns `None` for a comment, and for an event that this release does not know.
     pub(super) fn read(block: &Block) -> Result<Option<Self>> {
         let (Some(name), Some(id)) = (block.field("event"), block.field("id")) else { return Ok(None) };
-        if ![&b"put"[..], b"delete", b"lock", b"progress", b"reset"].contains(&name) {
-            return Ok(None);
-        }
-        let data = serde_json::from_slice(block.field("data").unwrap_or_default()).ok();
-        let kind = data.and_then(|data| kind(name, data)).ok_or_else(|| {
-            unexpected_read(&format!("the data of a `{}` event is invalid", String::from_utf8_lossy(name)))
-        })?;
+        let Some(name) = str::from_utf8(name).ok().and_then(EventName::parse) else { return Ok(None) };
+        let data = block.field("data").unwrap_or_default();
+        let kind = match name {
+            EventName::Put => parse(data).and_then(put),
+            EventName::Delete => parse(data).and_then(delete),
+            EventName::Lock => parse(data).and_then(holders),
+            EventName::Progress => parse(data).map(|ProgressEvent {}| Kind::Progress),
+            EventName::Reset => parse(data).map(|ResetEvent { reason }| Kind::Reset { reason: reason.into() }),
+            // The reader reconnects instead.
+            EventName::Error => return Ok(None),
+        };
+        let kind = kind.ok_or_else(|| unexpected_read(&format!("the data of a `{}` event is invalid", name.name())))?;
         Ok(Some(Self { id: String::from_utf8_lossy(id).into_owned(), kind }))
     }
 }
 
-fn kind(name: &[u8], data: WireData) -> Option<Kind> {
-    let (key, version) = (text::read(data.key, data.key_base64).map(Bytes::from), data.version.map(Version));
-    Some(match name {
-        b"put" => {
-            let value = text::read(data.value, data.value_base64).map(Bytes::from);
-            Kind::Put(Entry { key: key?, version: version?, value, ttl: data.ttl_ms.map(Duration::from_millis) })
-        }
-        b"delete" => Kind::Delete { key: key?, version: version?, is_expired: data.expired },
-        b"lock" => Kind::Lock { name: key?, holders: data.holders.into_iter().map(holder).collect::<Option<_>>()? },
-        b"reset" => Kind::Reset { reason: data.reason },
-        _ => Kind::Progress,
-    })
+fn parse<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
+    serde_json::from_slice(data).ok()
 }
 
-fn holder(wire: WirePlace) -> Option<Holder> {
-    let lock::Holder { token, owner, description } = wire.who.try_into().ok()?;
-    Some(Holder { token, owner, description, mode: lock::mode_of(&wire.mode).unwrap_or(Mode::Exclusive) })
+fn put(item: Item<'_>) -> Option<Kind> {
+    Some(Kind::Put(Entry {
+        key: text::decode(item.key, item.key_base64)?.into(),
+        version: Version(item.version),
+        value: text::decode(item.value, item.value_base64).map(Bytes::from),
+        ttl: item.ttl_ms.map(Duration::from_millis),
+    }))
+}
+
+fn delete(event: DeleteEvent<'_>) -> Option<Kind> {
+    let key = text::decode(event.key, event.key_base64)?.into();
+    Some(Kind::Delete { key, version: Version(event.version), is_expired: event.expired })
+}
+
+fn holders(event: LockEvent<'_>) -> Option<Kind> {
+    let holders = event.holders.into_iter().map(|holder| {
+        let lock::Holder { token, owner, description } = lock::Holder::from_body(holder.client).ok()?;
+        Some(Holder { token, owner, description, mode: lock::mode_of(&holder.mode).unwrap_or(Mode::Exclusive) })
+    });
+    Some(Kind::Lock {
+        name: text::decode(event.name, event.name_base64)?.into(),
+        holders: holders.collect::<Option<_>>()?,
+    })
 }

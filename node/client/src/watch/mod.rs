@@ -23,6 +23,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use annulus_api::route::Route;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use http::HeaderMap;
 use percent_encoding::percent_encode;
@@ -109,7 +110,11 @@ impl Request {
     /// missing rights, or while members of an older release run.
     pub async fn start(self) -> Result<Watch> {
         let Self { client, selectors, values, current, after } = self;
-        let path = format!("/v1/watch?values={values}&current={current}&progress={}{selectors}", ttl_text(PROGRESS));
+        let path = format!(
+            "{}?values={values}&current={current}&progress={}{selectors}",
+            Route::Watch.path(),
+            ttl_text(PROGRESS)
+        );
         let id =
             after.map(|id| id_header(id.as_bytes()).ok_or_else(|| invalid("id", &id, "it is not the id of an event")));
         let (time, memory) = (client.deadline(), ResponseMemory::uncounted(MAX_RESPONSE_BYTES));

@@ -7,9 +7,11 @@
 
 use std::time::Duration;
 
+use annulus_api::header::LAST_EVENT_ID;
+use annulus_api::watch::EventName;
 use bytes::{Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use rand::RngExt;
@@ -28,7 +30,6 @@ use crate::transfer::Download;
 use crate::transport::{MAX_RESPONSE_BYTES, Message, Reply};
 use crate::verdict::Safety;
 
-pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The longest time without an event that a watch requests.
 pub(crate) const PROGRESS: Duration = Duration::from_secs(2);
 /// A member that sends nothing for this time has failed.
@@ -177,7 +178,7 @@ impl Reader {
             // Otherwise the rest would keep the large buffer.
             *buffer = BytesMut::from(&buffer[..]);
         }
-        if block.field("event") == Some(b"error") {
+        if block.field("event") == Some(EventName::Error.name().as_bytes()) {
             self.disconnect(Problem::read(503, block.field("data").unwrap_or_default()).detail);
             return None;
         }

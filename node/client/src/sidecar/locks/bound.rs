@@ -8,15 +8,15 @@
 //!
 //! These locks are not saved in the state file, because connections do not survive a restart.
 
+use annulus_api::sidecar::LockLost;
 use annulus_http::response::{Response, content};
 use annulus_http::{Body, Reservation};
 use bytes::Bytes;
-use futures_util::stream;
-use futures_util::{FutureExt, StreamExt};
-use serde_json::json;
+use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::watch;
 
 use crate::lock::Lock;
+use crate::request::json;
 
 /// Builds a response that starts with the grant and stays open while the lock is held. `slot` accounts for the
 /// connection.
@@ -36,7 +36,7 @@ pub(super) fn response(
         };
         // If this fails, the lock is free when its lease ends.
         let _ = lock.release().await;
-        Ok(Bytes::from(format!("{}\n", json!({ "lost": reason }))))
+        Ok(Bytes::from([&json(&LockLost { lost: reason })[..], b"\n"].concat()))
     };
     content("application/x-ndjson", Body::stream(stream::iter([Ok(first)]).chain(end.into_stream())))
 }

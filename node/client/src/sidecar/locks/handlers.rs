@@ -3,9 +3,13 @@
 
 use std::time::Duration;
 
+use annulus_api::header::{IDEMPOTENCY_KEY, PREFIX};
+use annulus_api::lock::{LockGranted, LockRenewal, LockRenewed};
+use annulus_api::route::Route;
+use annulus_api::sidecar::{PodLockWish, Renewal};
+use annulus_api::text;
 use annulus_clock::BootInstant;
 use annulus_http::response::Response;
-use annulus_http::route::Route;
 use annulus_types::lock::{
     MAX_DESCRIPTION_BYTES, MAX_OWNER_BYTES, MAX_RENEWALS_BODY_BYTES, MAX_TTL_MS, MAX_WAIT_MS, MIN_TTL_MS, Mode, Name,
 };
@@ -14,8 +18,7 @@ use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::keeper::Grant;
@@ -25,39 +28,15 @@ use crate::directory::Target;
 use crate::error::Error;
 use crate::lock::{Granted, Refused, Request, ends, mode_of, mode_text, path};
 use crate::options::millis;
+use crate::request::json;
 use crate::sidecar::edge::Edge;
 use crate::sidecar::limits::MAX_LOCK_BODY_BYTES;
 use crate::sidecar::problem::{Kind, Problem, with_remedy};
 use crate::sidecar::query;
-use crate::sidecar::relay::{Forward, IDEMPOTENCY_KEY, message, record_contact, response, time};
-use crate::text;
+use crate::sidecar::relay::{Forward, message, record_contact, response, time};
+use crate::text::without_bom;
 use crate::transport::{Reply, post};
 use crate::verdict::Safety;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Wire {
-    #[serde(rename = "renewal")]
-    _renewal: Option<IgnoredAny>,
-    owner: Option<String>,
-    ttl_ms: u64,
-    wait_ms: Option<u64>,
-    mode: Option<String>,
-    description: Option<String>,
-}
-
-/// The renewal mode, which determines how long an unreleased lock lasts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Renewal {
-    /// The sidecar renews it until the pod ends.
-    #[default]
-    Pod,
-    /// The sidecar renews it until the client closes the connection.
-    Connection,
-    /// The client renews it itself.
-    Client,
-}
 
 /// Reads the field `renewal`, which the store does not know.
 fn renewal(body: &[u8]) -> Result<Renewal, Problem> {
@@ -65,8 +44,8 @@ fn renewal(body: &[u8]) -> Result<Renewal, Problem> {
     struct Field {
         renewal: Option<Value>,
     }
-    let field = serde_json::from_slice::<Field>(text::without_bom(body)).ok().and_then(|field| field.renewal);
-    field.map_or(Ok(Renewal::default()), serde_json::from_value).map_err(|_| {
+    let field = serde_json::from_slice::<Field>(without_bom(body)).ok().and_then(|field| field.renewal);
+    field.map_or(Ok(Renewal::Pod), serde_json::from_value).map_err(|_| {
         let detail = "`renewal` must be pod, connection or client; nothing was changed";
         Problem::new(Kind::InvalidJson, detail).with("field", "renewal")
     })
@@ -82,22 +61,6 @@ struct LockParams {
     mode: Mode,
     description: String,
     idempotency_key: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct WireGranted {
-    token: u64,
-    owner: String,
-    mode: String,
-    ttl_ms: u64,
-    valid_ms: u64,
-}
-
-#[derive(Deserialize)]
-struct Renewed {
-    token: u64,
-    ttl_ms: u64,
-    valid_ms: u64,
 }
 
 /// Reserves capacity in the keeper while a lock is being acquired.
@@ -123,7 +86,7 @@ impl Drop for PendingLock<'_> {
 impl LockParams {
     /// Returns `None` for an invalid request. The store will reject it with the reason.
     fn read(parts: &Parts, body: &[u8], owner: &str) -> Option<Self> {
-        let Wire { owner: requested_owner, ttl_ms, wait_ms, mode, description, .. } =
+        let PodLockWish { owner: requested_owner, ttl_ms, wait_ms, mode, description, .. } =
             serde_json::from_slice(body).ok()?;
         let names_no_owner = requested_owner.is_none();
         let owner = requested_owner.unwrap_or_else(|| owner.to_owned());
@@ -139,7 +102,7 @@ impl LockParams {
         let has_condition = parts.headers.keys().any(|name| name.as_str().starts_with("if-"));
         let is_plain = query::without(parts.uri.query(), "timeout").is_empty()
             && query::is_timed(parts.uri.query())
-            && !parts.headers.keys().any(|name| name.as_str().starts_with("annulus-"))
+            && !parts.headers.keys().any(|name| name.as_str().starts_with(PREFIX))
             && !has_condition;
         let fits = (MIN_TTL_MS..=MAX_TTL_MS).contains(&ttl_ms)
             && wait_ms <= MAX_WAIT_MS
@@ -247,17 +210,15 @@ async fn held_already(
 ) -> Result<Option<Response>, Problem> {
     let held = |keeper: &mut super::Keeper, now| keeper.held_by(now, name, &params.owner, params.mode);
     let Some(token) = edge.locks.with(held).filter(|_| params.is_for_pod) else { return Ok(None) };
-    let body = json!({"token": token, "ttl_ms": millis(params.ttl)});
-    let message = post(path(name, "/renew")?, Bytes::from(body.to_string()));
+    let body = LockRenewal { token, ttl_ms: millis(params.ttl).into() };
+    let message = post(path(Route::LockRenew, name, "")?, json(&body));
     let (target, safety) = (Target::Leader(name.bytes()), Safety::Idempotent);
     let mut reply = Forward { target, message, safety, time, is_timed: false }.send(edge).await?;
     record_contact(edge, &reply);
     record_renewal(&edge.locks, name, &reply);
-    let Ok(Renewed { token, ttl_ms, valid_ms }) = serde_json::from_slice(&reply.body) else { return Ok(None) };
-    let granted = json!({
-        "token": token, "owner": params.owner, "mode": mode_text(params.mode), "ttl_ms": ttl_ms, "valid_ms": valid_ms,
-    });
-    reply.body = Bytes::from(granted.to_string());
+    let Ok(LockRenewed { token, ttl_ms, valid_ms }) = serde_json::from_slice(&reply.body) else { return Ok(None) };
+    let (owner, mode) = (params.owner.as_str().into(), mode_text(params.mode).into());
+    reply.body = json(&LockGranted { token, owner, mode, ttl_ms, valid_ms });
     reply.headers.remove(http::header::CONTENT_LENGTH);
     Ok(Some(response(reply)))
 }
@@ -268,7 +229,7 @@ fn with_owner(body: Bytes, owner: &str) -> Bytes {
     if fields.remove("renewal").is_none() && fields.contains_key("owner") {
         return body;
     }
-    fields.entry("owner").or_insert_with(|| json!(owner));
+    fields.entry("owner").or_insert_with(|| owner.into());
     Bytes::from(Value::Object(fields).to_string())
 }
 
@@ -281,11 +242,11 @@ async fn forward_acquire(edge: &Edge, parts: Parts, body: Bytes, renewal: Renewa
     let target = named.as_ref().map_or(Target::AnyMember, |name| Target::Leader(name.bytes()));
     let reply = Forward { target, message, safety: Safety::Once, time, is_timed: false }.send(edge).await?;
     if let (StatusCode::OK, Some(name), Renewal::Pod) = (reply.status, named, renewal)
-        && let Ok(granted) = serde_json::from_slice::<WireGranted>(&reply.body)
+        && let Ok(granted) = serde_json::from_slice::<LockGranted<'_>>(&reply.body)
     {
-        let WireGranted { token, owner, mode, ttl_ms, valid_ms } = granted;
+        let LockGranted { token, owner, mode, ttl_ms, valid_ms } = granted;
         let mode = mode_of(&mode).unwrap_or(Mode::Exclusive);
-        let grant = Grant { name, token, mode, owner, ttl: Duration::from_millis(ttl_ms) };
+        let grant = Grant { name, token, mode, owner: owner.into(), ttl: Duration::from_millis(ttl_ms) };
         edge.locks.granted(grant, ends(reply.sent, Duration::from_millis(valid_ms))).await;
     }
     Ok(response(reply))
@@ -310,7 +271,7 @@ pub(crate) async fn renew_one(edge: &Edge, parts: Parts, body: &mut Incoming) ->
 /// Reports the result of a renewal to the keeper.
 fn record_renewal(locks: &Locks, name: &Name, reply: &Reply) {
     if reply.status == StatusCode::OK {
-        let Ok(Renewed { token, ttl_ms, valid_ms }) = serde_json::from_slice(&reply.body) else { return };
+        let Ok(LockRenewed { token, ttl_ms, valid_ms }) = serde_json::from_slice(&reply.body) else { return };
         let ends = ends(reply.sent, Duration::from_millis(valid_ms));
         let ttl = Duration::from_millis(ttl_ms);
         locks.with(|keeper, now| keeper.renewed(now, name, token, Some(ttl), ends));
@@ -322,7 +283,7 @@ fn record_renewal(locks: &Locks, name: &Name, reply: &Reply) {
 
 fn record_rejection(locks: &Locks, name: &Name, problem: &crate::problem::Problem) {
     let token = problem.other.get("token").and_then(Value::as_u64);
-    if let ("lock-not-held", Some(token)) = (problem.kind(), token) {
+    if let Some(token) = token.filter(|_| problem.is(Kind::LockNotHeld)) {
         locks.refused(name, token, &problem.detail);
     }
 }
@@ -336,7 +297,7 @@ pub(crate) async fn renew_many(edge: &Edge, parts: Parts, body: &mut Incoming) -
     let (target, safety) = (Target::AnyMember, Safety::Idempotent);
     let reply = Forward { target, message, safety, time, is_timed: false }.send(edge).await?;
     for one in renewing::read_all(&reply.body).into_iter().flatten() {
-        let name = text::read(one.name, one.name_base64).and_then(|name| Name::new(Bytes::from(name)).ok());
+        let name = text::decode(one.name, one.name_base64).and_then(|name| Name::new(Bytes::from(name)).ok());
         match (name, one.ttl_ms, one.valid_ms, one.problem) {
             (Some(name), Some(ttl_ms), Some(valid_ms), _) => {
                 let ends = ends(reply.sent, Duration::from_millis(valid_ms));
@@ -384,7 +345,7 @@ pub(crate) async fn release(edge: &Edge, parts: Parts) -> Result<Response, Probl
         }
     };
     record_contact(edge, &reply);
-    let is_not_held = reply.status == StatusCode::CONFLICT && reply.problem().kind() == "lock-not-held";
+    let is_not_held = reply.status == StatusCode::CONFLICT && reply.problem().is(Kind::LockNotHeld);
     if reply.status.is_success() || is_not_held && reply.after_unknown_attempt && was_kept {
         locks.with(|keeper, _| keeper.released(&name, token));
         locks.wait_saved().await;

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use annulus_api::route::Route;
 use annulus_clock::BootInstant;
 use annulus_types::id::ClusterId;
 use annulus_types::lock::Name;
@@ -237,7 +238,7 @@ impl Locks {
             releases.spawn(async move {
                 locks.with(|keeper, _| keeper.set_releasing(&name, token, true));
                 let (method, headers) = (Method::DELETE, HeaderMap::new());
-                let Ok(path) = path(&name, &format!("?token={token}")) else { return };
+                let Ok(path) = path(Route::Lock, &name, &format!("?token={token}")) else { return };
                 let message = Message { method, path, headers, body: bytes::Bytes::new() };
                 match locks.client.run(Target::Leader(name.bytes()), message, Safety::Idempotent, None).await {
                     // A lock that is no longer held counts as released.

@@ -4,12 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_api::lock::{LockRenewals, LocksRenewed, NamedRenewal, RenewalResult};
+use annulus_api::problem::Kind;
+use annulus_api::route::Route;
+use annulus_api::text;
 use annulus_clock::{BootInstant, resumed, sleep_until};
 use annulus_types::lock::{MAX_RENEWALS, MAX_RENEWALS_BODY_BYTES};
 use bytes::Bytes;
 use http::StatusCode;
 use http::uri::{Authority, PathAndQuery};
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::Locks;
@@ -20,8 +23,8 @@ use crate::error::Error;
 use crate::lock::ends;
 use crate::options::{millis, ttl_text};
 use crate::problem::Problem;
+use crate::request::json;
 use crate::response_memory::ResponseMemory;
-use crate::text::BytesAsText;
 use crate::transport::{Message, Reply, post};
 use crate::verdict::Safety;
 
@@ -33,38 +36,6 @@ const IDLE_SLEEP: Duration = Duration::from_secs(60);
 const TIMEOUT_DIVISOR: u32 = 3;
 /// Minimum timeout of a renewal.
 const MIN_TIMEOUT: Duration = Duration::from_millis(20);
-
-#[derive(Serialize)]
-struct RenewalRequest<'a> {
-    locks: Vec<Lock<'a>>,
-}
-
-#[derive(Serialize)]
-struct Lock<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name_base64: Option<String>,
-    token: u64,
-    ttl_ms: u64,
-}
-
-#[derive(Deserialize)]
-struct Renewed {
-    locks: Vec<RenewalResult>,
-}
-
-/// The store's result for one lock.
-#[derive(Deserialize)]
-pub(super) struct RenewalResult {
-    pub(super) name: Option<String>,
-    pub(super) name_base64: Option<String>,
-    pub(super) token: u64,
-    pub(super) ttl_ms: Option<u64>,
-    pub(super) valid_ms: Option<u64>,
-    pub(super) problem: Option<Problem>,
-    leader: Option<String>,
-}
 
 /// Renews locks until the future is dropped.
 pub(crate) async fn renew(locks: Arc<Locks>) {
@@ -111,27 +82,26 @@ fn time(due: &[Due]) -> Duration {
 
 fn body(due: &[Due]) -> Bytes {
     let locks = due.iter().map(|due| {
-        let name = std::str::from_utf8(due.name.bytes()).ok();
-        let name_base64 = name.is_none().then(|| BytesAsText::new(due.name.bytes()).text);
-        Lock { name, name_base64, token: due.token, ttl_ms: millis(due.ttl) }
+        let (name, name_base64) = text::encode(due.name.bytes());
+        NamedRenewal { name, name_base64, token: due.token, ttl_ms: millis(due.ttl).into() }
     });
-    Bytes::from(serde_json::to_vec(&RenewalRequest { locks: locks.collect() }).expect("strings and numbers"))
+    json(&LockRenewals { locks: locks.collect::<Vec<_>>() })
 }
 
 /// Parses a response that must contain exactly `count` results.
-pub(super) fn read(body: &[u8], count: usize) -> Option<Vec<RenewalResult>> {
+pub(super) fn read(body: &[u8], count: usize) -> Option<Vec<RenewalResult<'static, Problem>>> {
     read_all(body).filter(|locks| locks.len() == count)
 }
 
 /// Parses a response with any number of results.
-pub(super) fn read_all(body: &[u8]) -> Option<Vec<RenewalResult>> {
-    serde_json::from_slice::<Renewed>(body).ok().map(|renewed| renewed.locks)
+pub(super) fn read_all(body: &[u8]) -> Option<Vec<RenewalResult<'static, Problem>>> {
+    serde_json::from_slice::<LocksRenewed<'_, Problem>>(body).ok().map(|renewed| renewed.locks)
 }
 
 impl Locks {
     /// Renews a batch of locks and reports the results to the keeper.
     async fn renew_batch(&self, due: Vec<Due>) {
-        let message = post(PathAndQuery::from_static("/v1/renewals"), body(&due));
+        let message = post(PathAndQuery::from_static(Route::Renewals.path()), body(&due));
         let reply = tokio::select! {
             reply = self.send_renewals(Target::Leader(due[0].name.bytes()), message, time(&due)) => reply,
             // The connection of that request is probably lost, and its timeout is late.
@@ -171,7 +141,7 @@ impl Locks {
     }
 
     /// Reports the result for one lock to the keeper.
-    fn record_result(&self, due: &Due, one: RenewalResult, sent: BootInstant) {
+    fn record_result(&self, due: &Due, one: RenewalResult<'static, Problem>, sent: BootInstant) {
         if let Some(leader) = one.leader.and_then(|leader| leader.parse().ok())
             && let Some(table) = self.client.directory().current()
         {
@@ -182,7 +152,7 @@ impl Locks {
                 let ends = ends(sent, Duration::from_millis(valid_ms));
                 self.with(|keeper, now| keeper.renewed(now, &due.name, due.token, None, ends));
             }
-            (_, Some(problem)) if problem.kind() == "lock-not-held" => {
+            (_, Some(problem)) if problem.is(Kind::LockNotHeld) => {
                 self.with(|keeper, now| keeper.refused(now, &due.name, due.token, &problem.detail));
             }
             (_, Some(problem)) => self.failed(due, problem.to_string()),

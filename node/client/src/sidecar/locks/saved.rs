@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use annulus_api::text;
 use annulus_types::id::ClusterId;
 use annulus_types::lock::{MAX_OWNER_BYTES, MAX_TTL_MS, MIN_TTL_MS, Name};
 use bytes::Bytes;
@@ -22,7 +23,6 @@ use serde::{Deserialize, Serialize};
 use super::keeper::{Grant, MAX_KEPT};
 use crate::lock::{mode_of, mode_text};
 use crate::options::millis;
-use crate::text::{self, BytesAsText};
 
 /// The format of the file.
 const FORMAT: u32 = 1;
@@ -94,7 +94,7 @@ fn parse(bytes: &[u8]) -> io::Result<SavedLocks> {
 
 fn grant(saved: Saved) -> Option<Grant> {
     let Saved { name, name_base64, token, mode, owner, ttl_ms } = saved;
-    let name = Name::new(Bytes::from(text::read(name, name_base64)?)).ok()?;
+    let name = Name::new(Bytes::from(text::decode(name, name_base64)?)).ok()?;
     let is_valid = (1..=MAX_OWNER_BYTES).contains(&owner.len()) && (MIN_TTL_MS..=MAX_TTL_MS).contains(&ttl_ms);
     let ttl = Duration::from_millis(ttl_ms);
     is_valid.then_some(Grant { name, token, mode: mode_of(&mode)?, owner, ttl })
@@ -106,10 +106,9 @@ fn invalid(reason: &str) -> io::Error {
 
 fn encode(cluster: ClusterId, grants: &[Grant]) -> Vec<u8> {
     let locks = grants.iter().map(|grant| {
-        let text = BytesAsText::new(grant.name.bytes());
-        let (name, name_base64) = if text.base64 { (None, Some(text.text)) } else { (Some(text.text), None) };
+        let (name, name_base64) = text::encode(grant.name.bytes());
         let (mode, ttl_ms) = (mode_text(grant.mode).to_owned(), millis(grant.ttl));
-        Saved { name, name_base64, token: grant.token, mode, owner: grant.owner.clone(), ttl_ms }
+        Saved { name: name.map(Into::into), name_base64, token: grant.token, mode, owner: grant.owner.clone(), ttl_ms }
     });
     let file = File { format: FORMAT, cluster: cluster.to_string(), locks: locks.collect() };
     serde_json::to_vec(&file).expect("strings and numbers")
