@@ -1,0 +1,4 @@
+//! Tests of the server over loopback connections.
+
+mod http2;
+mod malformed;
