@@ -357,7 +357,7 @@ impl Partial {
             max_age: self.overlay.max_age.unwrap_or(Span(5000)),
         };
         let clients = self.clients.unwrap_or_default();
-        self.tls.check(clients)?;
+        check_tls(&self.tls, clients)?;
         Ok(Config {
             name: name.ok_or_else(|| missing("name", "the member's name, unique in its store"))?,
             zone: self.zone.unwrap_or_default(),
@@ -386,6 +386,12 @@ impl Partial {
             audit_log: self.audit_log,
         })
     }
+}
+
+fn check_tls(tls: &Tls, clients: Clients) -> Result<(), Error> {
+    let policy = tls.initial_policy(clients);
+    policy.validate().map_err(Error::Security)?;
+    tls.missing_file(&policy).map_or(Ok(()), |(key, hint)| Err(missing(key, hint)))
 }
 
 fn missing(key: &'static str, hint: &'static str) -> Error {

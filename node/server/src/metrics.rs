@@ -15,11 +15,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
+use annulus_api::route::Route;
 use annulus_http::ReportedProblems;
 /// Media type of [`Metrics::encode`].
 pub use annulus_http::metrics::CONTENT_TYPE;
 use annulus_http::metrics::{STATUS_CLASSES, latency_histogram, status_class};
-use annulus_http::route::Route;
 
 /// The metrics of this process.
 #[derive(Debug)]

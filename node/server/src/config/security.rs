@@ -6,8 +6,6 @@ use annulus_access::{ClientTls, Clients, MemberTlsStep, Policy};
 use annulus_tls::{DEFAULT_MEMBER_NAME, MemberFiles, Pem};
 use serde::{Deserialize, Serialize};
 
-use super::{Error, missing};
-
 /// Settings for TLS. A member has all three files or none.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
@@ -27,17 +25,15 @@ pub struct Tls {
 }
 
 impl Tls {
-    pub(super) fn check(&self, clients: Clients) -> Result<(), Error> {
-        let policy = self.initial_policy(clients);
-        policy.validate().map_err(Error::Security)?;
+    /// Returns the key and the purpose of the first file that TLS needs, and that is not set.
+    pub(super) fn missing_file(&self, policy: &Policy) -> Option<(&'static str, &'static str)> {
         let files = [
             (&self.cert, "tls.cert", "TLS needs the member's certificate, which `annulus certs` creates"),
             (&self.key, "tls.key", "TLS needs the key of the member's certificate"),
             (&self.ca, "tls.ca", "TLS needs the CA that has signed the certificates of members"),
         ];
         let is_used = policy.tls.members != MemberTlsStep::Off || files.iter().any(|(file, ..)| file.is_some());
-        let absent = files.into_iter().find(|(file, ..)| is_used && file.is_none());
-        absent.map_or(Ok(()), |(_, key, hint)| Err(missing(key, hint)))
+        files.into_iter().find(|(file, ..)| is_used && file.is_none()).map(|(_, key, hint)| (key, hint))
     }
 
     /// The settings that apply until the store has a policy.

@@ -21,9 +21,9 @@
 use std::sync::Arc;
 
 use annulus_access::{Can, Rights};
+use annulus_api::route::Right;
 use annulus_core::partition::txn::{Action, Name};
 use annulus_core::txn::Transaction;
-use annulus_http::route::Right;
 use annulus_http::{Kind, Problem};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -5,10 +5,9 @@
 //! belongs to one.
 
 use annulus_core::partition::Condition;
+use annulus_http::{Kind, Problem};
 use http::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue};
-
-use super::problem::{Kind, Problem};
 
 /// Suffixes that proxies append to a tag, after one or two hyphens, when they compress the content.
 const CODINGS: [&[u8]; 4] = [b"gzip", b"br", b"zstd", b"deflate"];

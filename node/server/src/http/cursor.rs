@@ -9,12 +9,11 @@
 
 use annulus_core::id::ClusterId;
 use annulus_core::partition::MAX_KEY_BYTES;
+use annulus_http::{Kind, Problem};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
-
-use super::problem::{Kind, Problem};
 
 const VERSION: u8 = 1;
 

@@ -4,34 +4,29 @@
 //! page has. Clients repeat it until `more` is false.
 
 use annulus_access::Can;
+use annulus_api::key::KeysDeleted;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Fence, Key, MAX_SCAN_KEYS, Outcome, Write};
-use annulus_http::response::json;
+use annulus_http::{Problem, Response};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::iter;
 use http::request::Parts;
-use serde::Serialize;
 use tokio::time::Instant;
 
 use super::caller::Caller;
+use super::deadline::time_left;
 use super::edge::Edge;
 use super::fence::{self, Claim};
 use super::headers::Headers;
+use super::json::respond;
 use super::listing::{self, ListRequest};
-use super::problem::Problem;
 use super::scan::KEYS;
-use super::{Response, kv, query};
+use super::{kv, query};
 use crate::router::Router;
 
 /// Number of keys that are deleted at the same time.
 const CONCURRENCY: usize = 64;
-
-#[derive(Serialize)]
-struct Deleted {
-    deleted: u64,
-    more: bool,
-}
 
 /// Deletes up to one page of keys with the prefix.
 pub(super) async fn handle<R: Router>(
@@ -70,7 +65,7 @@ pub(super) async fn handle<R: Router>(
         Some(problem) if deleted == 0 => Err(problem),
         failed => {
             let more = more || failed.is_some();
-            Ok(json(serde_json::to_vec(&Deleted { deleted, more }).expect("numbers always serialise")))
+            Ok(respond(&KeysDeleted { deleted, more }))
         }
     }
 }
@@ -86,7 +81,7 @@ async fn delete<R: Router>(
     let key = Key::new(key).map_err(query::invalid_key)?;
     let (condition, change) = (Condition::Always, Change::Delete);
     let write = Write { key, condition, change, idempotency_key: None, age_ms: 0, fence: fence.clone() };
-    match edge.router.submit(group, Operation::Write(write), fence::left(deadline)).await {
+    match edge.router.submit(group, Operation::Write(write), time_left(deadline)).await {
         Reply::Write(Outcome::Deleted) => Ok(true),
         Reply::Write(Outcome::NotFound) => Ok(false),
         reply => Err(fence::problem_of(&reply, fence.as_ref()).unwrap_or_else(|| kv::refused(&reply))),

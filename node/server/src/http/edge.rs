@@ -1,102 +1,29 @@
-//! Serves connections: routes each request, checks access, and calls its handler.
-//!
-//! Every response passes through `Edge::respond`. Add response headers for all routes there.
+//! The state of one port of one I/O thread, and the checks that several handlers share.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use annulus_api::header::{self, CLUSTER};
 use annulus_core::id::{ClusterId, GroupId};
 use annulus_core::map::Map;
 use annulus_http::response::Response;
-use annulus_http::route::{self, Right, Route};
-use annulus_http::server::{Accepted, LocalExecutor, OnRejected, Server};
-use annulus_http::{Connection, Exchange, Kind, Listener, Problem, upload};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use annulus_http::{Kind, Problem};
 use http::header::HeaderValue;
-use http::request::Parts;
-use http::{Method, Request};
-use hyper::body::Incoming;
-use tokio::net::TcpListener;
 use tokio::sync::watch::Receiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::caller::Caller;
-use super::fence::{Claim, Lookups};
-use super::gate::{Gate, Rejected};
-use super::headers::{CLUSTER, Headers};
-use super::limits::{Resources, SERVER};
-use super::{
-    EPOCH_HEADER, LEADER_HEADER, Port, admin, backup, delete_prefix, evict, history, kv, lock, lock_view, members,
-    openapi, plan, policy, probes, query, recovery, renewals, ring, scan, touch, txn, txn_view, watch,
-};
-use crate::metrics::Metrics;
+use super::lock_lookups::Lookups;
+use super::port::Port;
+use super::query;
+use super::resources::Resources;
 use crate::router::Router;
-use crate::security::audit::Event;
 use crate::transactions::Transactions;
 
 /// Maximum time for which a request waits until a new store has a format level, and the interval of its checks.
 const FIRST_LEVEL_WAIT: Duration = Duration::from_secs(2);
 const FIRST_LEVEL_POLL: Duration = Duration::from_millis(10);
-
-/// Time for which a request waits at a member that has just started or joined, and the interval of its checks.
-const POLICY_TIMEOUT: Duration = Duration::from_secs(3);
-const POLICY_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of characters of a path in an error or in the audit log.
-const SHOWN_PATH: usize = 200;
-
-/// Serves one port on this thread until `shutdown` becomes true or its sender is dropped. Then waits for open requests.
-///
-/// Must run inside a `LocalRuntime` or a `LocalSet`. Several I/O threads can each serve a listener of the same address with the same
-/// `resources`.
-pub async fn serve<R: Router + 'static>(
-    listener: TcpListener,
-    port: Port,
-    router: Rc<R>,
-    resources: Arc<Resources>,
-    shutdown: Receiver<bool>,
-) {
-    let connections = match port {
-        Port::Client => &resources.client_connections,
-        Port::Admin => &resources.admin_connections,
-    };
-    let server = Server {
-        listener: Listener::Tcp(listener),
-        connections: connections.clone(),
-        on_rejected: on_rejected(&resources.metrics),
-        name: SERVER,
-        shutdown_timeout: resources.limits.shutdown_timeout,
-    };
-    let edge = Rc::new(Edge::new(port, router, resources, shutdown.clone()));
-    server.run(shutdown, |tasks, accepted| drop(tasks.spawn_local(Rc::clone(&edge).serve_connection(accepted)))).await;
-}
-
-/// Counts connections and requests that are rejected before they reach a handler.
-fn on_rejected(metrics: &Arc<Metrics>) -> OnRejected {
-    let metrics = Arc::clone(metrics);
-    OnRejected::new(move |problem| {
-        let http = &metrics.http;
-        http.problems.report(problem);
-        if problem.kind() == Kind::TooManyConnections {
-            http.connections_refused.inc();
-        } else {
-            let (route, status) = (Route::Unknown, problem.kind().status().as_u16());
-            // The method is not known. This one counts as `other`.
-            http.observe((route as usize, route.declaration().name), &Method::OPTIONS, status, Duration::ZERO);
-        }
-    })
-}
-
-impl From<Port> for route::Port {
-    fn from(port: Port) -> Self {
-        match port {
-            Port::Client => Self::Client,
-            Port::Admin => Self::Admin,
-        }
-    }
-}
 
 /// One port of one I/O thread.
 pub(super) struct Edge<R> {
@@ -113,6 +40,13 @@ pub(super) struct Edge<R> {
 }
 
 impl<R: Router> Edge<R> {
+    pub(super) fn new(port: Port, router: Rc<R>, resources: Arc<Resources>, shutdown: Receiver<bool>) -> Self {
+        let epoch = RefCell::new((0, HeaderValue::from(0)));
+        let transactions = Transactions::new(Rc::clone(&router), Arc::clone(&resources.metrics));
+        let (lookups, cluster) = (Lookups::default(), RefCell::default());
+        Self { port, router, resources, epoch, cluster, lookups, transactions, shutdown }
+    }
+
     /// Returns the current map, or the problem `not-bootstrapped`.
     pub(super) fn map(&self) -> Result<Arc<Map>, Problem> {
         self.router.map().ok_or_else(|| {
@@ -163,219 +97,15 @@ impl<R: Router> Edge<R> {
         let value = HeaderValue::try_from(leader.to_string()).expect("an id is made of hexadecimal digits");
         match result {
             Ok(mut response) => {
-                response.headers_mut().insert(LEADER_HEADER, value);
+                response.headers_mut().insert(header::LEADER, value);
                 Ok(response)
             }
-            Err(problem) => Err(problem.header(LEADER_HEADER, value)),
-        }
-    }
-
-    /// Parses the `timeout` parameter, or returns the default.
-    pub(super) fn timeout(&self, parameter: Option<&str>) -> Result<Duration, Problem> {
-        let limits = &self.resources.limits;
-        parameter.map_or(Ok(limits.default_timeout), |value| query::duration("timeout", value, limits.max_timeout))
-    }
-}
-
-impl<R: Router + 'static> Edge<R> {
-    fn new(port: Port, router: Rc<R>, resources: Arc<Resources>, shutdown: Receiver<bool>) -> Self {
-        let epoch = RefCell::new((0, HeaderValue::from(0)));
-        let transactions = Transactions::new(Rc::clone(&router), Arc::clone(&resources.metrics));
-        let (lookups, cluster) = (Lookups::default(), RefCell::default());
-        Self { port, router, resources, epoch, cluster, lookups, transactions, shutdown }
-    }
-
-    async fn serve_connection(self: Rc<Self>, accepted: Accepted) {
-        let (timeouts, source) = (self.resources.limits.timeouts(), accepted.source());
-        let handshake = async |stream| self.resources.security.accept(stream, self.port.name(), source).await;
-        let opened = tokio::select! {
-            // Boxed, because an open connection does not need the memory of a TLS handshake.
-            opened = Box::pin(timeout(timeouts.header, accepted.after_handshake(handshake))) => opened,
-            () = self.stopped() => return,
-        };
-        let Ok(Ok((accepted, transport))) = opened else { return };
-        let gate = Rc::new(Gate::new(self.port, transport));
-        let handler = |connection: Arc<Connection>, request| {
-            let (edge, gate) = (Rc::clone(&self), Rc::clone(&gate));
-            async move { Ok(edge.respond(&gate, &connection, request).await) }
-        };
-        accepted.serve(timeouts, LocalExecutor, self.shutdown.clone(), handler).await;
-    }
-
-    /// Responds to one request of a connection.
-    async fn respond(&self, gate: &Rc<Gate>, connection: &Connection, request: Request<Incoming>) -> Response {
-        let started = Instant::now();
-        let exchange = Exchange::new(connection, &request);
-        let (parts, mut body) = request.into_parts();
-        let route = Route::of(self.port.into(), parts.uri.path());
-        let mut result = match Headers::read(&parts, exchange.fault()) {
-            Ok(headers) => self.authorize_and_handle(gate, connection, route, &parts, &headers, &mut body).await,
-            Err(problem) => Err(problem),
-        };
-        if let Err(problem) = result {
-            self.resources.metrics.http.problems.report(&problem);
-            result = Err(upload::discard(&parts, &mut body, problem).await);
-        }
-        let mut response = exchange.finish(result, self.resources.is_leaving() || gate.certificate_expires_soon());
-        if route.is_v1() {
-            response.headers_mut().insert(EPOCH_HEADER, self.epoch_header());
-        }
-        let row = (route as usize, route.declaration().name);
-        self.resources.metrics.http.observe(row, &parts.method, response.status().as_u16(), started.elapsed());
-        response
-    }
-
-    /// Calls the handler if the caller has the right of the route. Writes the audit log.
-    async fn authorize_and_handle(
-        &self,
-        gate: &Rc<Gate>,
-        connection: &Connection,
-        route: Route,
-        parts: &Parts,
-        headers: &Headers<'_>,
-        body: &mut Incoming,
-    ) -> Result<Response, Problem> {
-        let (security, operation) = (&self.resources.security, route.operation(&parts.method));
-        // Unknown paths and methods have no handler.
-        let right = operation.map_or(Right::None, |operation| operation.right);
-        if right != Right::None && route != Route::AdminStatus && !(self.port == Port::Admin && gate.is_system()) {
-            self.wait_for_policy().await?;
-        }
-        let (method, path) = (operation.map(|operation| operation.method), Some(route.declaration().path));
-        let event = Event { port: self.port.name(), source: connection.source(), method, path, ..Event::default() };
-        let identified = gate.identify(&security.in_effect(), route, right, &parts.headers);
-        let caller = identified.map_err(|Rejected { problem, reason }| {
-            security.audit.rejected(Event { status: Some(problem.kind().status().as_u16()), ..event }, &reason);
-            problem
-        })?;
-        let event = Event { subject: caller.subject(), ..event };
-        let audit_forbidden = |problem: &Problem| {
-            if problem.kind() == Kind::Forbidden {
-                security.audit.rejected(Event { status: Some(403), ..event }, problem.detail());
-            }
-        };
-        caller.check_route(right).inspect_err(audit_forbidden)?;
-        let action = (right == Right::Admin && method != Some("GET")).then(|| {
-            let path = parts.uri.path();
-            security.audit.action(Event { path: Some(&path[..path.floor_char_boundary(SHOWN_PATH)]), ..event })
-        });
-        let result = match self.check_request(&caller, route, parts, headers) {
-            Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, (gate, connection), &caller, parts)).await,
-            Ok(()) => self.handle(&caller, &event, route, parts, headers, body).await,
-            Err(problem) => Err(problem),
-        };
-        let result = result.inspect_err(audit_forbidden);
-        if let Some(action) = action {
-            action.finish(&result);
-        }
-        result.map_err(|problem| match headers.fence.map(Claim::read) {
-            Some(Ok(claim)) => caller.hide_holders(claim.lock.bytes(), problem),
-            _ => problem,
-        })
-    }
-
-    async fn wait_for_policy(&self) -> Result<(), Problem> {
-        let mut waited = Duration::ZERO;
-        while self.resources.security.awaits_policy(|| self.router.map()) {
-            if waited >= POLICY_TIMEOUT {
-                let detail =
-                    "this member has not received the store's policy yet; try another member; nothing was changed";
-                return Err(Problem::temporary(Kind::NotReady, detail));
-            }
-            sleep(POLICY_INTERVAL).await;
-            waited += POLICY_INTERVAL;
-        }
-        Ok(())
-    }
-
-    /// Checks the path, the method, and the headers that apply to all routes.
-    fn check_request(
-        &self,
-        caller: &Caller,
-        route: Route,
-        parts: &Parts,
-        headers: &Headers<'_>,
-    ) -> Result<(), Problem> {
-        if route == Route::Unknown {
-            return Err(self.unknown_path(parts.uri.path()));
-        }
-        let Some(operation) = route.operation(&parts.method) else {
-            let methods = route.methods();
-            let detail = format!("this path does not accept `{}`; it accepts {methods}", parts.method);
-            return Err(Problem::new(Kind::MethodNotAllowed, detail).allow(&methods));
-        };
-        if self.port == Port::Client {
-            headers.no_operator_fence()?;
-        }
-        // The error names this store, which a probe without credentials must not learn.
-        if let Some(requested) = headers.cluster.filter(|_| caller.check_route(Right::Connect).is_ok()) {
-            self.check_cluster(requested)?;
-        }
-        if !operation.is_fenced {
-            headers.no_fence()?;
-        }
-        Ok(())
-    }
-
-    async fn handle(
-        &self,
-        caller: &Caller,
-        event: &Event<'_>,
-        route: Route,
-        parts: &Parts,
-        headers: &Headers<'_>,
-        body: &mut Incoming,
-    ) -> Result<Response, Problem> {
-        match route {
-            Route::Key => kv::handle(self, caller, parts, headers, body).await,
-            Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, caller, parts, headers).await,
-            Route::List => scan::handle(self, caller, parts).await,
-            Route::Touch => touch::post(self, caller, parts, headers, body).await,
-            Route::Lock | Route::LockRenew => lock::handle(self, caller, route, parts, headers, body).await,
-            Route::Locks => lock_view::list(self, caller, parts.uri.query()).await,
-            Route::Renewals => renewals::post(self, caller, event, parts, headers, body).await,
-            Route::NewTxn => txn::post(self, caller, parts, headers, body).await,
-            Route::Txn => txn_view::get(self, caller, parts).await,
-            Route::Txns => txn_view::list(self, caller, parts.uri.query()).await,
-            Route::Moments
-            | Route::Moment
-            | Route::AdminMoments
-            | Route::AdminMoment
-            | Route::AdminRecords
-            | Route::AdminBackupParts
-            | Route::AdminRestore
-            | Route::AdminRestoreKeys
-            | Route::AdminRestoreFinish => Box::pin(backup::handle(self, route, parts, body)).await,
-            Route::AdminBootstrap => admin::bootstrap(self, parts, body).await,
-            Route::AdminMembers => members::put(self, parts, headers, body).await,
-            Route::AdminMember => members::remove(self, parts, headers).await,
-            Route::AdminDrain => members::drain(self, parts, headers).await,
-            Route::AdminReplicationFactor => members::put_replication_factor(self, parts, headers, body).await,
-            Route::AdminHistory => history::handle(self, parts.uri.query()).await,
-            Route::AdminEvict => evict::handle(self, parts).await,
-            Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
-            Route::AdminRecovery => recovery::get(self, parts).await,
-            Route::AdminRecoveryStep => recovery::step(self, parts, body).await,
-            Route::AdminPolicy if parts.method == Method::PUT => policy::put(self, caller, parts, headers, body).await,
-            Route::AdminPolicy => policy::get(self, parts).await,
-            Route::AdminPlan => plan::handle(self, parts.uri.query()).await,
-            Route::Ring | Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::AdminStatus => {
-                let [] = query::parameters(parts.uri.query(), [])?;
-                match route {
-                    Route::Ring => ring::handle(self),
-                    Route::Ready => probes::ready(self, caller),
-                    Route::Metrics => probes::metrics(self),
-                    Route::OpenApi => Ok(openapi::handle()),
-                    Route::AdminStatus => Ok(admin::status(self)),
-                    _ => Ok(probes::health()),
-                }
-            }
-            Route::Watch | Route::Kept | Route::Unknown => unreachable!("the caller handles these"),
+            Err(problem) => Err(problem.header(header::LEADER, value)),
         }
     }
 
     /// Rejects a request for another store. A member that has no store yet skips the check.
-    fn check_cluster(&self, requested: &[u8]) -> Result<(), Problem> {
+    pub(super) fn check_cluster(&self, requested: &[u8]) -> Result<(), Problem> {
         let Some(cluster) = self.router.map().map(|map| map.cluster) else { return Ok(()) };
         let mut own = self.cluster.borrow_mut();
         if own.0 != Some(cluster) {
@@ -387,7 +117,7 @@ impl<R: Router + 'static> Edge<R> {
         let requested =
             std::str::from_utf8(requested).ok().and_then(|text| text.parse::<ClusterId>().ok()).ok_or_else(|| {
                 let detail = "`Annulus-Cluster` must be the id of a store, as returned by `GET /v1/ring`";
-                Problem::new(Kind::InvalidHeader, detail).with("header", CLUSTER)
+                Problem::new(Kind::InvalidHeader, detail).with("header", CLUSTER.as_str())
             })?;
         if requested == cluster {
             return Ok(());
@@ -399,16 +129,8 @@ impl<R: Router + 'static> Edge<R> {
         Err(Problem::new(Kind::WrongCluster, detail).with("cluster", cluster.to_string()))
     }
 
-    fn unknown_path(&self, path: &str) -> Problem {
-        let shown: String = path.chars().take(SHOWN_PATH).collect();
-        let paths = Route::paths(self.port.into());
-        let hint = if self.port == Port::Client { "; a `/` in a lock's name is written %2F" } else { "" };
-        let detail =
-            format!("there is no `{shown}` on this port, which has {paths}{hint}; /openapi.json describes them");
-        Problem::new(Kind::UnknownPath, detail)
-    }
-
-    fn epoch_header(&self) -> HeaderValue {
+    /// Returns the value of `Annulus-Epoch`.
+    pub(super) fn epoch_header(&self) -> HeaderValue {
         let epoch = self.router.map().map_or(0, |map| map.epoch);
         let mut last = self.epoch.borrow_mut();
         if last.0 != epoch {
@@ -416,9 +138,10 @@ impl<R: Router + 'static> Edge<R> {
         }
         last.1.clone()
     }
-}
 
-/// Returns the bytes as text if they are UTF-8, and otherwise as base64. JSON has a separate field for each form.
-pub(super) fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
-    std::str::from_utf8(bytes).map_or_else(|_| (None, Some(STANDARD.encode(bytes))), |text| (Some(text), None))
+    /// Parses the `timeout` parameter, or returns the default.
+    pub(super) fn timeout(&self, parameter: Option<&str>) -> Result<Duration, Problem> {
+        let limits = &self.resources.limits;
+        parameter.map_or(Ok(limits.default_timeout), |value| query::duration("timeout", value, limits.max_timeout))
+    }
 }

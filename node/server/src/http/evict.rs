@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use annulus_http::response::json;
+use annulus_api::admin::{Evicted, EvictionEnded};
+use annulus_http::{Problem, Response};
 use http::Method;
 use http::request::Parts;
-use serde::Serialize;
 
 use super::edge::Edge;
-use super::problem::Problem;
-use super::{Response, query};
+use super::json::respond;
+use super::query;
 use crate::router::Router;
 
 /// Default time for which the member declines leadership. It is long enough for a restart.
@@ -17,23 +17,17 @@ const DEFAULT: Duration = Duration::from_secs(30);
 /// A member that should never lead is better drained.
 const MAX: Duration = Duration::from_secs(600);
 
-#[derive(Serialize)]
-struct Evicted {
-    leaders_left: usize,
-    seconds: f64,
-}
-
 /// Begins or ends an eviction.
 pub(super) async fn handle<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
     if parts.method == Method::DELETE {
         let [] = query::parameters(parts.uri.query(), [])?;
         edge.router.end_eviction();
-        return Ok(json(b"{}".to_vec()));
+        return Ok(respond(&EvictionEnded {}));
     }
     let [duration] = query::parameters(parts.uri.query(), ["for"])?;
     let duration = duration.map_or(Ok(DEFAULT), |value| query::duration("for", value, MAX))?;
     let started = Instant::now();
-    let leaders_left = edge.router.evict(duration).await;
+    let leaders_left = edge.router.evict(duration).await as u64;
     let evicted = Evicted { leaders_left, seconds: started.elapsed().as_secs_f64() };
-    Ok(json(serde_json::to_vec(&evicted).expect("numbers always serialise")))
+    Ok(respond(&evicted))
 }

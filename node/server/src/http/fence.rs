@@ -11,31 +11,20 @@
 //!
 //! No reply is used for a write that started after its lookup was sent. Writes that arrive at the same moment share one.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::rc::Rc;
-use std::time::Duration;
-
 use annulus_access::Can;
-use annulus_core::id::GroupId;
-use annulus_core::lane::{Operation, Reply};
+use annulus_api::header::FENCE;
+use annulus_core::lane::Reply;
 use annulus_core::partition::lock::Name;
-use annulus_core::partition::{Consistency, Fence, MAX_YOUNG_FENCES, Outcome};
+use annulus_core::partition::{Fence, MAX_YOUNG_FENCES, Outcome};
+use annulus_http::{Kind, Problem};
 use http::header::{HeaderValue, RETRY_AFTER};
-use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use super::caller::Caller;
 use super::edge::Edge;
-use super::headers::{FENCE, Headers};
-use super::problem::{Kind, Problem};
-use super::{kv, query};
+use super::headers::Headers;
+use super::{failure, query};
 use crate::router::Router;
-
-/// Writes share a lookup if their deadlines differ by less than this.
-const SAME_DEADLINE: Duration = Duration::from_millis(10);
 
 /// A client's claim that a token holds a lock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -64,16 +53,16 @@ impl Claim {
 
     /// Parses `lock=token`. The lock name is percent-encoded, so it contains no `=`.
     pub(super) fn read(header: &[u8]) -> Result<Self, Problem> {
-        let refuse = |fault: &str| {
+        let reject = |fault: &str| {
             let detail =
                 format!("`Annulus-Fence` must be the lock's name, percent-encoded, `=` and its token: {fault}");
-            Problem::new(Kind::InvalidHeader, detail).with("header", FENCE)
+            Problem::new(Kind::InvalidHeader, detail).with("header", FENCE.as_str())
         };
-        let text = std::str::from_utf8(header).map_err(|_| refuse("it is not ASCII"))?;
-        let (lock, token) = text.split_once('=').ok_or_else(|| refuse("it has no `=`"))?;
-        let token = query::whole_number(token).ok_or_else(|| refuse("the token is not a whole number"))?;
-        let lock = query::percent_decoded(lock).map_err(|fault| refuse(&fault))?;
-        let lock = Name::new(lock).map_err(|error| refuse(&error.to_string()))?;
+        let text = std::str::from_utf8(header).map_err(|_| reject("it is not ASCII"))?;
+        let (lock, token) = text.split_once('=').ok_or_else(|| reject("it has no `=`"))?;
+        let token = query::whole_number(token).ok_or_else(|| reject("the token is not a whole number"))?;
+        let lock = query::percent_decoded(lock).map_err(|fault| reject(&fault))?;
+        let lock = Name::new(lock).map_err(|error| reject(&error.to_string()))?;
         Ok(Self { lock, token })
     }
 
@@ -88,7 +77,7 @@ async fn check_claim<R: Router>(edge: &Edge<R>, claim: &Claim, deadline: Instant
     let group = edge.map()?.partition_of(claim.lock.bytes()).group();
     let reply = edge.lookups.read(&edge.router, group, &claim.lock, deadline).await;
     let Reply::LockView(view) = &*reply else {
-        return Err(kv::partition_problem(&reply, "lock that `Annulus-Fence` names", "retry"));
+        return Err(failure::partition_problem(&reply, "lock that `Annulus-Fence` names", "retry"));
     };
     let holders = view.iter().flat_map(|view| &view.holders).map(|holder| holder.token);
     if holders.clone().any(|token| token == claim.token) {
@@ -114,11 +103,6 @@ pub(super) async fn of_write<R: Router>(
             Err(holder.into_iter().fold(problem, |problem, holder| problem.with("holder_token", holder)))
         }
     }
-}
-
-/// Returns the remaining time, but at least 1 ms, so that the next call reports the timeout.
-pub(super) fn left(deadline: Instant) -> Duration {
-    deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
 }
 
 /// The token does not hold its lock.
@@ -151,60 +135,6 @@ pub(super) fn too_many() -> Problem {
     );
     let problem = Problem::temporary(Kind::TooManyFences, detail).with("limit", MAX_YOUNG_FENCES);
     problem.header(RETRY_AFTER, HeaderValue::from_static("60"))
-}
-
-/// Lookups of locks that are not sent yet.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Lookups {
-    unsent: Rc<RefCell<HashMap<Name, Lookup>>>,
-}
-
-#[derive(Debug)]
-struct Lookup {
-    deadline: Instant,
-    /// The writes that need its reply.
-    writes: Vec<oneshot::Sender<Rc<Reply>>>,
-}
-
-impl Lookups {
-    /// Reads a lock. The reply is at most as old as this call.
-    pub(super) async fn read<R: Router>(
-        &self,
-        router: &Rc<R>,
-        group: GroupId,
-        lock: &Name,
-        deadline: Instant,
-    ) -> Rc<Reply> {
-        let (sender, reply) = oneshot::channel();
-        let is_same = |other: Instant| other.max(deadline) - other.min(deadline) < SAME_DEADLINE;
-        match self.unsent.borrow_mut().entry(lock.clone()) {
-            Entry::Occupied(lookup) if !is_same(lookup.get().deadline) => drop(sender),
-            Entry::Occupied(mut lookup) => lookup.get_mut().writes.push(sender),
-            Entry::Vacant(place) => {
-                place.insert(Lookup { deadline, writes: vec![sender] });
-                // This task runs after all tasks that are ready now, so their writes share the lookup.
-                spawn_local(self.clone().send(Rc::clone(router), group, lock.clone()));
-            }
-        }
-        match reply.await {
-            Ok(reply) => reply,
-            Err(_) => Rc::new(look_up(&**router, group, lock.clone(), deadline).await),
-        }
-    }
-
-    async fn send<R: Router>(self, router: Rc<R>, group: GroupId, lock: Name) {
-        let Some(Lookup { deadline, writes }) = self.unsent.borrow_mut().remove(&lock) else { return };
-        let reply = Rc::new(look_up(&*router, group, lock, deadline).await);
-        for write in writes {
-            // Its client may have disconnected.
-            let _ = write.send(Rc::clone(&reply));
-        }
-    }
-}
-
-async fn look_up<R: Router>(router: &R, group: GroupId, name: Name, deadline: Instant) -> Reply {
-    let operation = Operation::ReadLock { name, consistency: Consistency::Linearizable };
-    router.submit(group, operation, left(deadline)).await
 }
 
 #[cfg(test)]

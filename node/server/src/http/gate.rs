@@ -22,19 +22,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use annulus_access::{Can, ClientTls, Clients, Grant, MemberTlsStep, Rights, check_user_name};
+use annulus_api::route::{Right, Route};
 use annulus_core::map::policy::Stamp;
-use annulus_http::route::{Right, Route};
 use annulus_http::{Kind, Problem, Quota};
 use annulus_tls::{Peer, Role, unix_time};
 use constant_time_eq::constant_time_eq;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
-
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::caller::Caller;
-use super::{Port, watch};
-use crate::security::{InEffect, Transport};
+use super::limits::MAX_WATCHES_PER_CONNECTION;
+use super::port::Port;
+use crate::security::InEffect;
+use crate::security::handshake::Transport;
 
 /// A connection is closed this long before its certificate expires, so that the client continues with its new one.
 const RECONNECT_BEFORE_S: i64 = 30;
@@ -67,7 +68,7 @@ impl Gate {
             port,
             transport,
             last: RefCell::default(),
-            watches: Quota::new(watch::MAX_PER_CONNECTION, Gauge::default()),
+            watches: Quota::new(MAX_WATCHES_PER_CONNECTION, Gauge::default()),
         }
     }
 

@@ -1,26 +1,14 @@
 //! Parses the request headers of the API in one pass.
 
+use annulus_api::header::{self, CLUSTER, FENCE, IDEMPOTENCY_AGE, IDEMPOTENCY_KEY, OPERATOR_FENCE};
+use annulus_core::partition::MAX_IDEMPOTENCY_KEY_BYTES;
 use annulus_files::units;
+use annulus_http::{Fault, Kind, Problem};
 use http::header::{HOST, IF_MATCH, IF_NONE_MATCH, TRANSFER_ENCODING};
 use http::request::Parts;
-use http::{HeaderValue, Version};
-
-use annulus_core::partition::MAX_IDEMPOTENCY_KEY_BYTES;
-use annulus_http::Fault;
+use http::{HeaderName, HeaderValue, Version};
 
 use super::condition::Conditions;
-use super::problem::{Kind, Problem};
-
-/// Lease generation of the operator. Changes from a replaced operator are rejected.
-const OPERATOR_FENCE: &str = "annulus-operator-fence";
-/// The lock and token that protect a write.
-pub(super) const FENCE: &str = "annulus-fence";
-
-/// Time since the first attempt of a retried write.
-const IDEMPOTENCY_AGE: &str = "idempotency-age";
-
-/// Id of the intended store. It protects against another store at the same address.
-pub(super) const CLUSTER: &str = "annulus-cluster";
 
 /// The headers of one request. Each can be given once, except conditions, which are lists.
 #[derive(Default, Debug)]
@@ -45,22 +33,22 @@ impl<'a> Headers<'a> {
         let mut headers = Self::default();
         for (name, value) in &parts.headers {
             if name == HOST {
-                once(&mut headers.host, "host", value).map_err(|_| malformed("it has `Host` more than once"))?;
+                once(&mut headers.host, name, value).map_err(|_| malformed("it has `Host` more than once"))?;
             } else if name == IF_MATCH || name == IF_NONE_MATCH {
                 headers.is_conditional = true;
             } else if name == TRANSFER_ENCODING && !value.as_bytes().eq_ignore_ascii_case(b"chunked") {
                 return Err(malformed("the only supported `Transfer-Encoding` is `chunked`"));
-            } else if name == "idempotency-key" {
-                once(&mut headers.idempotency_key, "idempotency-key", value)?;
+            } else if name == IDEMPOTENCY_KEY {
+                once(&mut headers.idempotency_key, name, value)?;
             } else if name == IDEMPOTENCY_AGE {
-                once(&mut headers.idempotency_age, IDEMPOTENCY_AGE, value)?;
+                once(&mut headers.idempotency_age, name, value)?;
             } else if name == OPERATOR_FENCE {
-                once(&mut headers.operator_fence, OPERATOR_FENCE, value)?;
+                once(&mut headers.operator_fence, name, value)?;
             } else if name == FENCE {
-                once(&mut headers.fence, FENCE, value)?;
+                once(&mut headers.fence, name, value)?;
             } else if name == CLUSTER {
-                once(&mut headers.cluster, CLUSTER, value)?;
-            } else if name.as_str().starts_with("annulus-") && name != super::EPOCH_HEADER {
+                once(&mut headers.cluster, name, value)?;
+            } else if name.as_str().starts_with(header::PREFIX) && name != header::EPOCH {
                 // Ignoring an unknown `Annulus-*` header would silently drop a requirement of the client.
                 let detail = format!("`{name}` is not a header that this version knows");
                 return Err(Problem::new(Kind::InvalidHeader, detail).with("header", name.as_str()));
@@ -73,7 +61,7 @@ impl<'a> Headers<'a> {
     pub(super) fn no_operator_fence(&self) -> Result<(), Problem> {
         self.operator_fence.map_or(Ok(()), |_| {
             let detail = "`Annulus-Operator-Fence` is only allowed on the admin port";
-            Err(Problem::new(Kind::InvalidHeader, detail).with("header", OPERATOR_FENCE))
+            Err(Problem::new(Kind::InvalidHeader, detail).with("header", OPERATOR_FENCE.as_str()))
         })
     }
 
@@ -81,7 +69,7 @@ impl<'a> Headers<'a> {
     pub(super) fn no_fence(&self) -> Result<(), Problem> {
         self.fence.map_or(Ok(()), |_| {
             let detail = "`Annulus-Fence` is only allowed on `PUT` and `DELETE` of keys and on `POST /v1/txn`";
-            Err(Problem::new(Kind::InvalidHeader, detail).with("header", FENCE))
+            Err(Problem::new(Kind::InvalidHeader, detail).with("header", FENCE.as_str()))
         })
     }
 
@@ -93,17 +81,17 @@ impl<'a> Headers<'a> {
     /// Returns `Idempotency-Age` in milliseconds, or 0 without that header.
     pub(super) fn write_age_ms(&self) -> Result<u64, Problem> {
         let Some(value) = self.idempotency_age else { return Ok(0) };
-        let refuse = |fault: &str| {
+        let reject = |fault: &str| {
             let detail = format!("`Idempotency-Age`: {fault}");
-            Err(Problem::new(Kind::InvalidHeader, detail).with("header", IDEMPOTENCY_AGE))
+            Err(Problem::new(Kind::InvalidHeader, detail).with("header", IDEMPOTENCY_AGE.as_str()))
         };
         if self.idempotency_key.is_none() {
-            return refuse("it needs an `Idempotency-Key`, because the store remembers writes by their keys");
+            return reject("it needs an `Idempotency-Key`, because the store remembers writes by their keys");
         }
         match std::str::from_utf8(value).map(units::duration) {
             Ok(Ok(age)) => Ok(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-            Ok(Err(fault)) => refuse(&fault.to_string()),
-            Err(_) => refuse("it must be a time such as 1500ms or 30s"),
+            Ok(Err(fault)) => reject(&fault.to_string()),
+            Err(_) => reject("it must be a time such as 1500ms or 30s"),
         }
     }
 
@@ -142,7 +130,7 @@ impl<'a> Headers<'a> {
         }
         self.idempotency_key.map_or(Ok(()), |_| {
             let detail = "a transaction accepts no `Idempotency-Key`; use the field `id`";
-            Err(Problem::new(Kind::InvalidHeader, detail).with("header", "idempotency-key"))
+            Err(Problem::new(Kind::InvalidHeader, detail).with("header", IDEMPOTENCY_KEY.as_str()))
         })
     }
 
@@ -152,7 +140,7 @@ impl<'a> Headers<'a> {
         let digits = std::str::from_utf8(value).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
         digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| {
             let detail = format!("`Annulus-Operator-Fence` must be a whole number from 0 to {}", u64::MAX);
-            Problem::new(Kind::InvalidHeader, detail).with("header", OPERATOR_FENCE)
+            Problem::new(Kind::InvalidHeader, detail).with("header", OPERATOR_FENCE.as_str())
         })
     }
 
@@ -171,10 +159,12 @@ impl<'a> Headers<'a> {
     }
 }
 
-fn once<'a>(slot: &mut Option<&'a [u8]>, name: &'static str, value: &'a HeaderValue) -> Result<(), Problem> {
+fn once<'a>(slot: &mut Option<&'a [u8]>, name: &HeaderName, value: &'a HeaderValue) -> Result<(), Problem> {
     match slot.replace(value.as_bytes()) {
         None => Ok(()),
-        Some(_) => Err(Problem::new(Kind::InvalidHeader, format!("`{name}` is given twice")).with("header", name)),
+        Some(_) => {
+            Err(Problem::new(Kind::InvalidHeader, format!("`{name}` is given twice")).with("header", name.as_str()))
+        }
     }
 }
 

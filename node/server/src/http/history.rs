@@ -2,35 +2,20 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use annulus_api::plan::{ChangeReason, History, HistoryEvent};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::history::Event;
 use annulus_core::map::{Map, Reason};
 use annulus_http::response::content;
-use bytes::Bytes;
-use serde::Serialize;
+use annulus_http::{Kind, Problem, Response};
 
 use super::edge::Edge;
-use super::problem::{Kind, Problem};
-use super::{Response, map_group, query, ring};
+use super::json::to_json;
+use super::{map_group, query, ring};
 use crate::router::{Leadership, Router};
 
 /// The first millisecond of the year 10000, which RFC 3339 can't write.
 const END_OF_RFC_3339_MS: u64 = 253_402_300_800_000;
-
-#[derive(Serialize)]
-struct History {
-    events: Vec<EventJson>,
-}
-
-#[derive(Serialize)]
-struct EventJson {
-    epoch: u64,
-    first_epoch: u64,
-    at: Option<String>,
-    fence: u64,
-    reason: &'static str,
-    message: String,
-}
 
 /// Returns the recent changes, or the ring of one epoch.
 pub(super) async fn handle<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
@@ -39,8 +24,7 @@ pub(super) async fn handle<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Re
     match (epoch, map_group::submit(edge, Operation::ReadHistory { epoch }).await?) {
         (None, Reply::History(events)) => {
             let history = History { events: events.into_iter().map(event_json).collect() };
-            let body = serde_json::to_vec(&history).expect("strings and numbers always serialise");
-            Ok(content("application/json", edge.resources.memory.hold(Bytes::from(body))?))
+            Ok(content("application/json", edge.resources.memory.hold(to_json(&history))?))
         }
         (Some(epoch), Reply::PastMap(Some(map))) => {
             let map = Map::decode(map).map_err(|error| {
@@ -59,24 +43,24 @@ pub(super) async fn handle<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Re
     }
 }
 
-fn event_json(event: Event) -> EventJson {
+fn event_json(event: Event) -> HistoryEvent<'static> {
     let (reason, message) = match event.reason {
-        Reason::Bootstrap => ("bootstrap", "the store was created".to_owned()),
-        Reason::Members(message) => ("members", message),
-        Reason::Drain(member) => ("drain", format!("draining of {member} was requested")),
-        Reason::Undrain(member) => ("undrain", format!("draining of {member} was cancelled")),
-        Reason::Remove(member) => ("remove", format!("{member} was removed")),
+        Reason::Bootstrap => (ChangeReason::Bootstrap, "the store was created".to_owned()),
+        Reason::Members(message) => (ChangeReason::Members, message),
+        Reason::Drain(member) => (ChangeReason::Drain, format!("draining of {member} was requested")),
+        Reason::Undrain(member) => (ChangeReason::Undrain, format!("draining of {member} was cancelled")),
+        Reason::Remove(member) => (ChangeReason::Remove, format!("{member} was removed")),
         Reason::Level(level) => (
-            "format-level",
+            ChangeReason::FormatLevel,
             format!("the format level is {level}; members can no longer run releases that do not support it"),
         ),
         Reason::Moves { started, finished, cancelled, message } => {
             let counts = format!("moves: {started} started, {finished} finished, {cancelled} cancelled");
-            ("moves", if message.is_empty() { counts } else { format!("{counts}; {message}") })
+            (ChangeReason::Moves, if message.is_empty() { counts } else { format!("{counts}; {message}") })
         }
     };
     let Event { epoch, first_epoch, fence, .. } = event;
-    EventJson { epoch, first_epoch, at: rfc3339(event.at_ms), fence, reason, message }
+    HistoryEvent { epoch, first_epoch, at: rfc3339(event.at_ms), fence, reason: reason.into(), message }
 }
 
 /// Formats a time in whole seconds of UTC. Returns `None` if it is unknown or out of range.

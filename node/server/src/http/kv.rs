@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use annulus_access::Can;
+use annulus_api::header;
+use annulus_api::route::Route;
 use annulus_core::id::GroupId;
-use annulus_core::lane::{Operation, Refusal, Reply};
-use annulus_core::partition::{Change, Condition, Consistency, Item, Key, Outcome, Write, moment};
-use annulus_http::Body;
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::partition::{Change, Condition, Consistency, Item, Key, Outcome, Write};
 use annulus_http::response::empty;
-use annulus_http::route::Route;
+use annulus_http::{Body, Kind, Problem, Response};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderValue};
 use http::request::Parts;
@@ -17,15 +18,15 @@ use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
-use super::backup::{in_moment, moment_parameter};
 use super::caller::Caller;
 use super::condition::{Conditions, of_version};
+use super::deadline::time_left;
 use super::edge::Edge;
+use super::failure;
 use super::fence::{self, Claim};
 use super::headers::Headers;
-use super::problem::{Kind, Problem};
-use super::query::Ttl;
-use super::{Response, TTL_HEADER, query};
+use super::moment_reads::{in_moment, moment_parameter};
+use super::query::{self, Ttl};
 use crate::router::Router;
 
 /// Handles a request for one key.
@@ -63,7 +64,7 @@ async fn get<R: Router>(
     match edge.router.submit(group, in_moment(Operation::Get { key, consistency }, moment), timeout).await {
         Reply::Get(Some(item)) => found(edge, item, &conditions, parts.method == Method::HEAD),
         Reply::Get(None) => Err(not_found()),
-        reply => Err(failure_problem(&reply)),
+        reply => Err(failure::of_key(&reply)),
     }
 }
 
@@ -151,7 +152,7 @@ impl<R: Router> KeyWrite<'_, R> {
         let reply = match (self.conditions.as_one(), self.conditions.versions()) {
             (Some(condition), _) => {
                 // Reading the lock has used a part of the time.
-                let left = if fence.is_some() { fence::left(deadline) } else { self.timeout };
+                let left = if fence.is_some() { time_left(deadline) } else { self.timeout };
                 self.submit(Write { condition, ..write }, left).await
             }
             (None, Some(versions)) if write.idempotency_key.is_some() => {
@@ -170,7 +171,7 @@ impl<R: Router> KeyWrite<'_, R> {
         let mut current = self.current(&write.key, deadline).await?;
         while self.conditions.hold(current) {
             let condition = current.map_or(Condition::Absent, Condition::Version);
-            match self.submit(Write { condition, ..write.clone() }, fence::left(deadline)).await {
+            match self.submit(Write { condition, ..write.clone() }, time_left(deadline)).await {
                 Reply::Write(Outcome::ConditionFailed { current: newer }) => current = newer,
                 reply => return Ok(reply),
             }
@@ -188,7 +189,7 @@ impl<R: Router> KeyWrite<'_, R> {
         let mut reply = Reply::Write(Outcome::ConditionFailed { current });
         for version in versions {
             let write = Write { condition: of_version(version), ..write.clone() };
-            reply = self.submit(write, fence::left(deadline)).await;
+            reply = self.submit(write, time_left(deadline)).await;
             if !matches!(reply, Reply::Write(Outcome::IdempotencyConflict)) {
                 break;
             }
@@ -198,9 +199,9 @@ impl<R: Router> KeyWrite<'_, R> {
 
     async fn current(&self, key: &Key, deadline: Instant) -> Result<Option<u64>, Problem> {
         let read = Operation::Get { key: key.clone(), consistency: Consistency::Linearizable };
-        match self.edge.router.submit(self.group, read, fence::left(deadline)).await {
+        match self.edge.router.submit(self.group, read, time_left(deadline)).await {
             Reply::Get(item) => Ok(item.map(|item| item.version)),
-            reply => Err(failure_problem(&reply)),
+            reply => Err(failure::of_key(&reply)),
         }
     }
 
@@ -239,7 +240,7 @@ fn found<R: Router>(edge: &Edge<R>, item: Item, conditions: &Conditions, head: b
 fn add_ttl(response: &mut Response, ttl_ms: Option<u64>) {
     if let Some(ttl_ms) = ttl_ms {
         let value = HeaderValue::try_from(format!("{ttl_ms}ms")).expect("digits and letters are visible ASCII");
-        response.headers_mut().insert(TTL_HEADER, value);
+        response.headers_mut().insert(header::TTL, value);
     }
 }
 
@@ -269,7 +270,7 @@ pub(super) fn refused(reply: &Reply) -> Problem {
             Kind::IdempotencyForgotten,
             "the store no longer knows whether the first attempt was applied, and changed nothing now; read the key before you write again",
         ),
-        reply => failure_problem(reply),
+        reply => failure::of_key(reply),
     }
 }
 
@@ -281,57 +282,6 @@ fn condition_failed(current: Option<u64>) -> Problem {
         }
         None => Problem::new(Kind::ConditionFailed, "the key does not exist; nothing was changed"),
     }
-}
-
-/// Converts a failure reply to a key request into a problem.
-pub(super) fn failure_problem(reply: &Reply) -> Problem {
-    partition_problem(reply, "key", "read the key; a write with an `Idempotency-Key` can also be repeated")
-}
-
-/// Converts a failure reply of a partition into a problem. `what` names the requested object, and `remedy` is the
-/// advice for an unknown outcome (504).
-pub(super) fn partition_problem(reply: &Reply, what: &str, remedy: &str) -> Problem {
-    match reply {
-        Reply::OutcomeUnknown(cause) => {
-            Problem::new(Kind::OutcomeUnknown, format!("{cause}; {remedy}")).because(cause.name())
-        }
-        Reply::Refused(Refusal::NoReplica) => Problem::temporary(
-            Kind::NoLeader,
-            "this node is no longer a member of its store, and can't reach it; use a current member; nothing \
-             was changed",
-        ),
-        Reply::Refused(Refusal::NotLeader { .. }) => {
-            let detail =
-                format!("no leader of the partition of the {what} could be reached in time; nothing was changed");
-            Problem::temporary(Kind::NoLeader, detail)
-        }
-        Reply::Refused(Refusal::TimedOut) => {
-            let detail = format!("the partition of the {what} did not respond in time; nothing was changed");
-            Problem::temporary(Kind::TimedOut, detail)
-        }
-        Reply::Refused(Refusal::Busy) => {
-            let detail = format!("the partition of the {what} has too many queued requests; nothing was changed");
-            Problem::temporary(Kind::Overloaded, detail)
-        }
-        Reply::Refused(Refusal::DiskFull) => Problem::temporary(
-            Kind::DiskFull,
-            "the disk of a member that must store this write is full; nothing was changed",
-        ),
-        Reply::Refused(Refusal::Restoring) => Problem::temporary(
-            Kind::Restoring,
-            "the store serves clients only after its restore has finished; if none is running, run `annulus backup restore` or \
-             `annulus backup cancel-restore`; nothing was changed",
-        ),
-        Reply::Moment(moment::Response::Gone) => moment_ended(),
-        _ => Problem::new(Kind::Internal, "the reply does not match the type of the request"),
-    }
-}
-
-/// The problem for a moment that can't be read.
-pub(super) fn moment_ended() -> Problem {
-    let detail = "the moment has expired, was ended, has exceeded its limit of saved changes, or never existed; start \
-                  again with a new one from `POST /v1/moments`";
-    Problem::new(Kind::MomentEnded, detail)
 }
 
 /// The entity tag of a version.

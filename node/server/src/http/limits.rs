@@ -1,27 +1,18 @@
-//! Limits of the HTTP server, and the quotas that enforce them: connections, lock waits, and memory for bodies.
+//! Limits and timeouts of the HTTP server.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use annulus_core::map::MAX_MEMBERS;
 use annulus_core::partition::DEFAULT_MAX_VALUE_BYTES;
-use annulus_http::{Memory, Problem, Quota, Reservation, Timeouts, upload};
-use bytes::Bytes;
-use hyper::body::Incoming;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use annulus_http::Timeouts;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::watch::Hub;
 use crate::budgets::Budgets;
-use crate::metrics::Metrics;
-use crate::security::Security;
-
-/// Name of this server in error messages.
-pub(super) const SERVER: &str = "member";
 
 const KIB: usize = 1024;
-/// Number of parts of backups that a member writes at the same time. Each needs memory for its upload.
-const MAX_BACKUP_PARTS: usize = 2;
+
+/// Maximum number of watches of one HTTP/2 connection. The connection's other streams stay free for requests.
+pub(super) const MAX_WATCHES_PER_CONNECTION: usize = 200;
 
 /// Largest list of members, in bytes: each has three addresses, a name and a zone of up to 255 bytes. JSON can take 6 bytes for one.
 const MAX_ADMIN_BODY_BYTES: usize = MAX_MEMBERS * (5 * 255 * 6 + 512);
@@ -172,74 +163,5 @@ impl ReplyMemory {
     pub(super) async fn take(&self, bytes: usize) -> SemaphorePermit<'_> {
         let wanted = u32::try_from(bytes.div_ceil(KIB)).unwrap_or(u32::MAX).min(self.all);
         self.free.acquire_many(wanted).await.expect("the semaphore is never closed")
-    }
-}
-
-/// Limits, quotas and metrics that all I/O threads share.
-#[derive(Debug)]
-pub struct Resources {
-    pub(super) limits: Limits,
-    pub(super) metrics: Arc<Metrics>,
-    pub(super) security: Arc<Security>,
-    pub(super) memory: Memory,
-    pub(super) replies: ReplyMemory,
-    pub(super) client_connections: Quota,
-    pub(super) admin_connections: Quota,
-    pub(super) lock_waits: Quota,
-    pub(super) watches: Hub,
-    /// Held while this member creates a moment.
-    pub(super) new_moment: Mutex<()>,
-    pub(super) backup_parts: Arc<Semaphore>,
-    /// The node is about to stop.
-    leaving: AtomicBool,
-}
-
-impl Resources {
-    /// Creates the quotas for `limits`, and logs and exports the memory budgets.
-    pub fn new(limits: Limits, metrics: Arc<Metrics>, security: Arc<Security>) -> Arc<Self> {
-        if let Some(budgets) = &limits.budgets {
-            budgets.log();
-            budgets.register(&metrics);
-        }
-        let http = &metrics.http;
-        Arc::new(Self {
-            memory: Memory {
-                quota: Quota::new(limits.max_bytes_in_flight, http.bytes_in_flight.clone()),
-                server: SERVER,
-            },
-            replies: ReplyMemory::new(limits.max_reply_bytes),
-            client_connections: Quota::new(limits.max_connections, http.client_connections.clone()),
-            admin_connections: Quota::new(limits.max_admin_connections, http.admin_connections.clone()),
-            lock_waits: Quota::new(limits.max_lock_waits, http.lock_waits.clone()),
-            watches: Hub::new(&limits, &metrics),
-            new_moment: Mutex::default(),
-            backup_parts: Arc::new(Semaphore::new(MAX_BACKUP_PARTS)),
-            limits,
-            metrics,
-            security,
-            leaving: AtomicBool::new(false),
-        })
-    }
-
-    /// Closes each HTTP/1.1 connection after its next response, so that no client sends a request while the shutdown
-    /// closes its connection. HTTP/2 has GOAWAY for this.
-    pub fn leave(&self) {
-        self.leaving.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the node is about to stop.
-    pub(super) fn is_leaving(&self) -> bool {
-        self.leaving.load(Ordering::Relaxed)
-    }
-
-    /// Returns the metrics of the process.
-    pub fn metrics(&self) -> &Arc<Metrics> {
-        &self.metrics
-    }
-
-    /// Reads the body of a request that has at most `limit` bytes. Keep the reservation until the request has its response.
-    pub(super) async fn read_body(&self, body: &mut Incoming, limit: usize) -> Result<(Bytes, Reservation), Problem> {
-        upload::read(body, upload::Limits { bytes: limit, memory: &self.memory, timeout: self.limits.body_timeout })
-            .await
     }
 }

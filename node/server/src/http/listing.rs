@@ -33,21 +33,21 @@ use annulus_core::changes::{Position, Space, WATCH_LEVEL};
 use annulus_core::id::{MomentId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Consistency, EndedKey, MAX_KEY_BYTES, MAX_PAGE_BYTES, Scan, TxnQuery, TxnReport};
+use annulus_http::{Kind, Problem, Reservation};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{FuturesUnordered, iter};
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
-use super::backup::in_moment;
 use super::caller::Caller;
 use super::edge::Edge;
 use super::limits::Limits;
+use super::moment_reads::in_moment;
 use super::page::Page;
-use super::problem::{Kind, Problem};
-use super::{cursor, query, watch};
+use super::watch::access::id_of_listing;
+use super::{cursor, query};
 use crate::router::Router;
-use annulus_http::Reservation;
 
 /// Number of partitions that are read concurrently.
 const CONCURRENCY: usize = 32;
@@ -428,7 +428,7 @@ impl<R: Router, T> Listing<'_, R, T> {
             (self.edge.map()?, self.indexes.borrow(), self.request);
         let position = |at| Position::after(indexes.get(&PartitionId(at)).copied().unwrap_or_default());
         let positions: Vec<_> = (0..map.partitions()).map(position).collect();
-        Ok(watch::id_of_listing(map.cluster, &positions, self.kind.space, (prefix, visible)))
+        Ok(id_of_listing(map.cluster, &positions, self.kind.space, (prefix, visible)))
     }
 
     /// All sections that were read.

@@ -18,30 +18,30 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use annulus_access::Can;
+use annulus_api::lock::{LockGranted, LockMode, LockRenewal, LockRenewed, LockWish};
+use annulus_api::route::Route;
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::lock::{
-    self, Acquire, Command, Holder, MAX_DESCRIPTION_BYTES, MAX_HOLDERS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_TTL_MS,
-    MAX_WAIT_MS, MAX_WAITING, MIN_TTL_MS, Mode, Name, Outcome, UNNAMED_REQUEST,
+    Acquire, Command, Holder, MAX_DESCRIPTION_BYTES, MAX_HOLDERS, MAX_OWNER_BYTES, MAX_TTL_MS, MAX_WAIT_MS,
+    MAX_WAITING, MIN_TTL_MS, Mode, Name, Outcome, UNNAMED_REQUEST,
 };
-use annulus_http::response::{empty, json};
+use annulus_http::response::empty;
+use annulus_http::{Kind, Problem, Reservation, Response};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use rand::Rng;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Number, Value};
 
-use super::admin::from_json;
 use super::caller::Caller;
 use super::edge::Edge;
 use super::headers::Headers;
-use super::problem::{Kind, Problem};
-use super::{Response, kv, lock_view, query};
+use super::json::{from_json, respond};
+use super::{failure, lock_view, query};
 use crate::router::Router;
-use annulus_http::Reservation;
-use annulus_http::route::Route;
 
 /// Largest body of a request for a lock, in bytes: every field at its longest, each byte written as `\u00XX`.
 const MAX_BODY_BYTES: usize = 16 * 1024;
@@ -71,25 +71,6 @@ pub(super) async fn handle<R: Router>(
     edge.add_leader_header(group, result.map_err(|problem| caller.hide_holders(&lock, problem)))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AcquireBody {
-    owner: String,
-    ttl_ms: Number,
-    wait_ms: Option<Number>,
-    mode: Option<String>,
-    description: Option<String>,
-}
-
-#[derive(Serialize)]
-struct Granted {
-    token: u64,
-    owner: String,
-    mode: &'static str,
-    ttl_ms: u64,
-    valid_ms: u64,
-}
-
 async fn acquire<R: Router>(
     edge: &Edge<R>,
     caller: &Caller,
@@ -100,12 +81,12 @@ async fn acquire<R: Router>(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
-    let fields: AcquireBody = read(edge, body).await?;
+    let fields: LockWish = read(edge, body).await?;
     let ttl_ms = ttl_ms(&fields.ttl_ms)?;
     let wait_ms = fields.wait_ms.as_ref().map_or(Ok(0), wait_ms)?;
     let mode = mode(fields.mode.as_deref())?;
-    let owner = owner(fields.owner)?;
-    let description = description(fields.description.unwrap_or_default())?;
+    let owner = owner(fields.owner.into_owned())?;
+    let description = description(fields.description.unwrap_or_default().into_owned())?;
     let _reservation = reserve_wait(edge, wait_ms)?;
     let sees_holder = caller.may(Can::Inspect, name.bytes());
     let acquire = Acquire {
@@ -130,8 +111,9 @@ async fn acquire<R: Router>(
     };
     match reply {
         Reply::Lock(Outcome::Granted { token, valid_ms }) => {
-            let granted = Granted { token, owner, mode: lock_view::mode(mode), ttl_ms, valid_ms };
-            Ok(json(serde_json::to_vec(&granted).expect("strings and numbers always serialise")))
+            let granted =
+                LockGranted { token, owner: owner.into(), mode: LockMode::from(mode).into(), ttl_ms, valid_ms };
+            Ok(respond(&granted))
         }
         Reply::Lock(Outcome::Held { by, waiting }) if sees_holder && by.owner[..] == *owner.as_bytes() => {
             let detail = format!(
@@ -140,7 +122,7 @@ async fn acquire<R: Router>(
             );
             Err(held(detail, &by, waiting))
         }
-        reply => Err(refused(&reply)),
+        reply => Err(command_problem(&reply)),
     }
 }
 
@@ -176,20 +158,6 @@ fn new_request_id() -> Bytes {
     Bytes::from(format!("{}{:016x}{:016x}", char::from(UNNAMED_REQUEST), random.next_u64(), random.next_u64()))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Renewal {
-    token: u64,
-    ttl_ms: Number,
-}
-
-#[derive(Serialize)]
-struct Renewed {
-    token: u64,
-    ttl_ms: u64,
-    valid_ms: u64,
-}
-
 async fn renew<R: Router>(
     edge: &Edge<R>,
     group: GroupId,
@@ -198,11 +166,11 @@ async fn renew<R: Router>(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let timeout = timeout(edge, parts)?;
-    let Renewal { token, ttl_ms: value } = read(edge, body).await?;
+    let LockRenewal { token, ttl_ms: value } = read(edge, body).await?;
     let ttl_ms = ttl_ms(&value)?;
     let valid = renewed(edge, group, name, token, ttl_ms, timeout).await?;
-    let renewed = Renewed { token, ttl_ms, valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX) };
-    Ok(json(serde_json::to_vec(&renewed).expect("numbers always serialise")))
+    let renewed = LockRenewed { token, ttl_ms, valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX) };
+    Ok(respond(&renewed))
 }
 
 /// Renews a lease, and returns the time for which it is valid.
@@ -217,7 +185,7 @@ pub(super) async fn renewed<R: Router>(
     let command = Operation::Lock(Command::Renew { name, token, ttl_ms });
     match edge.router.submit(group, command, timeout).await {
         Reply::Lock(Outcome::Renewed { valid_ms }) => Ok(Duration::from_millis(valid_ms)),
-        reply => Err(refused(&reply).with("token", token)),
+        reply => Err(command_problem(&reply).with("token", token)),
     }
 }
 
@@ -227,7 +195,7 @@ async fn release<R: Router>(edge: &Edge<R>, group: GroupId, name: Name, parts: &
     let timeout = edge.timeout(timeout)?;
     match edge.router.submit(group, Operation::Lock(Command::Release { name, token }), timeout).await {
         Reply::Lock(Outcome::Released) => Ok(empty(StatusCode::NO_CONTENT)),
-        reply => Err(refused(&reply).with("token", token)),
+        reply => Err(command_problem(&reply).with("token", token)),
     }
 }
 
@@ -261,15 +229,11 @@ fn milliseconds(value: &Number, field: &str, kind: Kind, minimum: u64, maximum: 
 }
 
 fn mode(value: Option<&str>) -> Result<Mode, Problem> {
-    match value {
-        None | Some("exclusive") => Ok(Mode::Exclusive),
-        Some("shared") => Ok(Mode::Shared),
-        Some(_) => {
-            let modes = ["exclusive", "shared"];
-            let problem = Problem::new(Kind::InvalidLockMode, "`mode` must be exclusive or shared");
-            Err(problem.with("field", "mode").with("modes", Vec::from(modes)))
-        }
-    }
+    value.map_or(Some(LockMode::Exclusive), LockMode::parse).map(Mode::from).ok_or_else(|| {
+        let modes: Vec<_> = LockMode::ALL.iter().map(|mode| mode.name()).collect();
+        let problem = Problem::new(Kind::InvalidLockMode, "`mode` must be exclusive or shared");
+        problem.with("field", "mode").with("modes", modes)
+    })
 }
 
 fn owner(value: String) -> Result<String, Problem> {
@@ -289,13 +253,8 @@ fn description(value: String) -> Result<Bytes, Problem> {
     Err(problem.with("field", "description").with("limit", MAX_DESCRIPTION_BYTES))
 }
 
-/// The problem with the name of a lock.
-pub(super) fn invalid_name(error: lock::NameError) -> Problem {
-    Problem::new(Kind::InvalidLockName, error.to_string()).with("limit", MAX_NAME_BYTES)
-}
-
 /// Converts the reply to a failed lock command into a problem.
-fn refused(reply: &Reply) -> Problem {
+fn command_problem(reply: &Reply) -> Problem {
     match reply {
         Reply::Lock(Outcome::Held { by, waiting }) => {
             held("another client holds the lock; nothing was changed", by, *waiting)
@@ -318,14 +277,8 @@ fn refused(reply: &Reply) -> Problem {
             Kind::IdempotencyConflict,
             "this owner's `Idempotency-Key` holds the lock or waits for it in another mode; nothing was changed",
         ),
-        reply => failure_problem(reply),
+        reply => failure::of_lock(reply),
     }
-}
-
-/// Converts a failure reply to a lock request into a problem.
-pub(super) fn failure_problem(reply: &Reply) -> Problem {
-    let remedy = "retry with the same `owner` and `Idempotency-Key`, inspect the lock, or wait until the lease expires";
-    kv::partition_problem(reply, "lock", remedy)
 }
 
 #[cfg(test)]

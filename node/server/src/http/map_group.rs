@@ -3,11 +3,11 @@
 use annulus_core::id::GroupId;
 use annulus_core::lane::{self, Changed, Operation, Reply};
 use annulus_core::map::{Command, Intent, Refusal};
+use annulus_http::{Kind, Problem};
 use serde_json::Value;
 
 use super::edge::Edge;
 use super::headers::Headers;
-use super::problem::{Kind, Problem};
 use crate::router::Router;
 
 /// Sends an operation to the leader of the map group.

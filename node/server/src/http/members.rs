@@ -7,83 +7,32 @@
 
 use std::sync::Arc;
 
+use annulus_api::Id;
+use annulus_api::admin::{EpochChanged, Members, MembersChanged, NamedMember, ReplicationFactor};
+use annulus_api::route::Route;
 use annulus_core::id::MemberId;
 use annulus_core::lane::Changed;
 use annulus_core::map::command::{check_desired, check_factor};
 use annulus_core::map::{Command, Desired, Error, MAX_REPLICATION_FACTOR, Map, MemberState, RESIZE_LEVEL};
 use annulus_core::recovery::number_of;
-use annulus_http::response::json;
+use annulus_http::{Kind, Problem, Response};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 use http::request::Parts;
 use hyper::body::Incoming;
-use serde::{Deserialize, Serialize};
 
-use super::admin::{from_json, parsed};
 use super::edge::Edge;
 use super::headers::Headers;
-use super::problem::{Kind, Problem};
-use super::ring::Id;
-use super::{Response, map_group, query};
+use super::json::{from_json, respond};
+use super::{map_group, query};
 use crate::router::{Identified, Router};
-use annulus_http::route::Route;
 
 /// Number of nodes whose identity is checked concurrently.
 const CONCURRENT_CHECKS: usize = 64;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Members {
-    epoch: Option<u64>,
-    members: Vec<MemberBody>,
-}
-
-/// A member in a request body.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct MemberBody {
-    #[serde(deserialize_with = "parsed")]
-    pub(super) id: MemberId,
-    pub(super) name: String,
-    pub(super) zone: String,
-    pub(super) weight: u32,
-    pub(super) client_address: String,
-    pub(super) peer_address: String,
-    pub(super) admin_address: String,
-}
-
-impl From<MemberBody> for Desired {
-    fn from(named: MemberBody) -> Self {
-        Self {
-            id: named.id,
-            name: named.name,
-            zone: named.zone,
-            weight: named.weight,
-            client_address: named.client_address,
-            peer_address: named.peer_address,
-            admin_address: named.admin_address,
-        }
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ReplicationFactor {
-    epoch: Option<u64>,
-    replication_factor: usize,
-}
-
-#[derive(Serialize)]
-struct Put {
-    epoch: u64,
-    joined: Vec<Id>,
-    leaving: Vec<Id>,
-    updated: Vec<Id>,
-}
-
-#[derive(Serialize)]
-struct Epoch {
-    epoch: u64,
+fn desired(named: NamedMember) -> Desired {
+    let NamedMember { id: Id(id), name, zone, weight, client_address, peer_address, admin_address } = named;
+    Desired { id, name, zone, weight, client_address, peer_address, admin_address }
 }
 
 /// Replaces the member list.
@@ -98,15 +47,15 @@ pub(super) async fn put<R: Router>(
     let limit = edge.resources.limits.max_admin_body_bytes;
     let (body, _reservation) = edge.resources.read_body(body, limit).await?;
     let request: Members = from_json(&body)?;
-    let desired: Vec<Desired> = request.members.into_iter().map(Desired::from).collect();
+    let desired: Vec<Desired> = request.members.into_iter().map(desired).collect();
     check_desired(&desired)
         .map_err(|error| Problem::new(Kind::InvalidMembers, format!("{error}; nothing was changed")))?;
     identify(edge, &edge.map()?, &desired).await?;
     let Changed { epoch, joined, leaving, updated } =
         map_group::change(edge, headers, request.epoch, Command::Members(desired)).await?;
     let ids = |ids: Vec<MemberId>| ids.into_iter().map(Id).collect();
-    let put = Put { epoch, joined: ids(joined), leaving: ids(leaving), updated: ids(updated) };
-    Ok(json(serde_json::to_vec(&put).expect("strings and numbers always serialise")))
+    let changed = MembersChanged { epoch, joined: ids(joined), leaving: ids(leaving), updated: ids(updated) };
+    Ok(respond(&changed))
 }
 
 /// Changes the number of replicas of each partition.
@@ -132,7 +81,7 @@ pub(super) async fn put_replication_factor<R: Router>(
         }
     })?;
     let epoch = map_group::change(edge, headers, epoch, Command::ReplicationFactor(factor)).await?.epoch;
-    Ok(json(serde_json::to_vec(&Epoch { epoch }).expect("numbers always serialise")))
+    Ok(respond(&EpochChanged { epoch }))
 }
 
 /// Removes a member that has no replicas.
@@ -158,7 +107,7 @@ pub(super) async fn drain<R: Router>(
 
 async fn changed<R: Router>(edge: &Edge<R>, headers: &Headers<'_>, command: Command) -> Result<Response, Problem> {
     let epoch = map_group::change(edge, headers, None, command).await?.epoch;
-    Ok(json(serde_json::to_vec(&Epoch { epoch }).expect("numbers always serialise")))
+    Ok(respond(&EpochChanged { epoch }))
 }
 
 /// Resolves the member id or name in the path. An unknown id is passed to the leader of the map, which has the newest

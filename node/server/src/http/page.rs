@@ -1,19 +1,19 @@
 //! Streams a page as JSON in parts. The memory for the text does not depend on the size of the values.
 
+use std::borrow::Cow;
 use std::io;
 
+use annulus_api::key::Item;
 use annulus_http::response::content;
-use annulus_http::{Body, Reservation};
+use annulus_http::{Body, Kind, Problem, Reservation, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
-use futures_util::StreamExt;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 
-use super::Response;
-use super::problem::{Kind, Problem};
+use super::json::to_json;
 
 /// Size of a part, in bytes.
 const PART_BYTES: usize = 64 * 1024;
@@ -35,9 +35,7 @@ type Write<T> = fn(&mut Vec<u8>, &Bytes, &T) -> serde_json::Result<Option<LongVa
 impl<T: Send + 'static> Page<T> {
     /// The response with the page as JSON.
     pub(super) fn respond(self, write: Write<T>) -> Result<Response, Problem> {
-        let items = self.items.into_iter();
-        let mut parts =
-            Parts { items, cursor: self.cursor, id: self.id, write, value: None, is_started: false, is_done: false };
+        let mut parts = Parts::new(self.items, self.cursor, self.id, write);
         let failed = |_| Problem::new(Kind::Internal, "the page could not be written");
         let first = parts.next().transpose().map_err(failed)?.unwrap_or_default();
         if parts.is_done {
@@ -53,8 +51,9 @@ impl<T: Send + 'static> Page<T> {
 /// The JSON of a page in parts of about [`PART_BYTES`].
 struct Parts<T> {
     items: std::vec::IntoIter<(Bytes, T)>,
-    cursor: Option<String>,
-    id: String,
+    /// The JSON of the page without items, and their place in it.
+    frame: Bytes,
+    items_at: usize,
     write: Write<T>,
     /// The rest of the value of the current item.
     value: Option<LongValue>,
@@ -63,6 +62,12 @@ struct Parts<T> {
 }
 
 impl<T> Parts<T> {
+    fn new(items: Vec<(Bytes, T)>, cursor: Option<String>, id: String, write: Write<T>) -> Self {
+        let frame = to_json(&annulus_api::Page::<()> { items: Vec::new(), cursor, id: Some(id) });
+        let items_at = frame.iter().position(|byte| *byte == b']').expect("a page begins with its items");
+        Self { items: items.into_iter(), frame, items_at, write, value: None, is_started: false, is_done: false }
+    }
+
     /// Writes a piece of a value, an item, or the end.
     fn write_next(&mut self, part: &mut Vec<u8>) -> serde_json::Result<()> {
         if let Some(value) = &mut self.value {
@@ -75,15 +80,13 @@ impl<T> Parts<T> {
         let next = self.items.next();
         let is_first = !std::mem::replace(&mut self.is_started, true);
         part.extend_from_slice(match (is_first, &next) {
-            (true, _) => br#"{"items":["#,
+            (true, _) => &self.frame[..self.items_at],
             (false, Some(_)) => b",",
             (false, None) => b"",
         });
         let Some((name, item)) = next else {
             self.is_done = true;
-            let cursor = serde_json::Value::from(self.cursor.take());
-
-            part.extend_from_slice(format!(r#"],"cursor":{cursor},"id":"{}"}}"#, self.id).as_bytes());
+            part.extend_from_slice(&self.frame[self.items_at..]);
             return Ok(());
         };
         self.value = (self.write)(part, &name, &item)?;
@@ -126,11 +129,15 @@ pub(super) struct LongValue {
 }
 
 impl LongValue {
-    /// Writes the name of the field after others, and the opening quote.
-    pub(super) fn begin(part: &mut Vec<u8>, value: Bytes) -> Self {
+    /// Writes an item up to the opening quote of its value.
+    pub(super) fn begin(part: &mut Vec<u8>, item: Item<'_>, value: Bytes) -> serde_json::Result<Self> {
         let is_text = std::str::from_utf8(&value).is_ok();
-        part.extend_from_slice(if is_text { br#","value":""# } else { br#","value_base64":""# });
-        Self { rest: value, is_text }
+        write_fields(
+            part,
+            &Item { value: is_text.then(Cow::default), value_base64: (!is_text).then(String::new), ..item },
+        )?;
+        assert_eq!(part.pop(), Some(b'"'), "the value is the last field of an item");
+        Ok(Self { rest: value, is_text })
     }
 
     /// Writes the next piece. Returns whether it was the last.
@@ -169,14 +176,10 @@ mod tests {
     use super::*;
 
     fn written(value: &[u8]) -> (serde_json::Value, usize) {
-        let write: Write<Bytes> = |part, _, value| {
-            write_fields(part, &serde_json::json!({"version": 3}))?;
-            Ok(Some(LongValue::begin(part, value.clone())))
-        };
-        let items = vec![(Bytes::new(), Bytes::copy_from_slice(value)); 2].into_iter();
-        let parts =
-            Parts { items, cursor: None, id: String::new(), write, value: None, is_started: false, is_done: false };
-        let parts: Vec<_> = parts.map(Result::unwrap).collect();
+        let write: Write<Bytes> =
+            |part, _, value| LongValue::begin(part, Item { version: 3, ..Item::default() }, value.clone()).map(Some);
+        let items = vec![(Bytes::new(), Bytes::copy_from_slice(value)); 2];
+        let parts: Vec<_> = Parts::new(items, None, String::new(), write).map(Result::unwrap).collect();
         let longest = parts.iter().map(Bytes::len).max().unwrap();
         let json: serde_json::Value = serde_json::from_slice(&parts.concat()).unwrap();
         assert_eq!(json["items"][0], json["items"][1]);

@@ -3,71 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use annulus_api::ring::MemberState;
+use annulus_api::{Id, plan as api};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
 use annulus_core::map::plan::{self, GateKind, MemberStatus, Planned, Step};
 use annulus_core::partition::Consistency;
 use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
-use serde::Serialize;
 
 use super::edge::Edge;
-use super::problem::{Kind, Problem};
-use super::ring::{Id, state_name};
-use super::{Response, map_group, query};
+use super::{map_group, query};
 use crate::router::Router;
-
-#[derive(Serialize)]
-struct Plan<'a> {
-    epoch: u64,
-    format_level: u16,
-    replication_factor: usize,
-    settled: bool,
-    moves_left: u32,
-    moves_under_way: u32,
-    bytes_left: u64,
-    bytes_per_second: u64,
-    seconds_left: Option<u64>,
-    moves: Vec<Move>,
-    members: Vec<Member<'a>>,
-}
-
-#[derive(Serialize)]
-struct Move {
-    group: u32,
-    partition: Option<u32>,
-    from: Option<Id>,
-    to: Option<Id>,
-    step: &'static str,
-    gate: Option<Gate>,
-    bytes: u64,
-    bytes_sent: u64,
-}
-
-#[derive(Serialize)]
-struct Gate {
-    name: &'static str,
-    member: Option<Id>,
-    message: String,
-}
-
-#[derive(Serialize)]
-struct Member<'a> {
-    id: Id,
-    name: &'a str,
-    zone: &'a str,
-    weight: u32,
-    state: &'static str,
-    /// Current and incoming replicas, including the map group. The member can be removed at 0.
-    replicas: usize,
-    leads: u32,
-    epoch: Option<u64>,
-    heard_ms: Option<u64>,
-    client_address: &'a str,
-    peer_address: &'a str,
-    admin_address: &'a str,
-}
 
 /// Returns the plan of the map group's leader.
 pub(super) async fn handle<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
@@ -99,34 +48,34 @@ async fn map_of<R: Router>(edge: &Edge<R>, epoch: u64) -> Result<Arc<Map>, Probl
     }
 }
 
-fn plan_json<'a>(plan: &plan::Plan, map: &'a Map) -> Plan<'a> {
+fn plan_json<'a>(plan: &plan::Plan, map: &'a Map) -> api::Plan<'a> {
     let report: BTreeMap<MemberId, &MemberStatus> = plan.members.iter().map(|report| (report.member, report)).collect();
     let replicas = replicas(map);
     let members = map.members.iter().map(|member| {
         let report = report.get(&member.id);
         let heard_ms = report.and_then(|report| report.ago_ms);
-        Member {
+        api::PlanMember {
             id: Id(member.id),
-            name: &member.name,
-            zone: &member.zone,
+            name: member.name.as_str().into(),
+            zone: member.zone.as_str().into(),
             weight: member.weight,
-            state: state_name(member.state),
+            state: MemberState::from(member.state).into(),
             replicas: replicas.get(&member.id).copied().unwrap_or_default(),
-            leads: report.map_or(0, |report| report.leads),
+            leads: report.map_or(0, |report| report.leads.into()),
             epoch: report.filter(|_| heard_ms.is_some()).map(|report| report.epoch),
             heard_ms,
-            client_address: &member.client_address,
-            peer_address: &member.peer_address,
-            admin_address: &member.admin_address,
+            client_address: member.client_address.as_str().into(),
+            peer_address: member.peer_address.as_str().into(),
+            admin_address: member.admin_address.as_str().into(),
         }
     });
-    Plan {
+    api::Plan {
         epoch: plan.epoch,
         format_level: map.level,
-        replication_factor: map.replication_factor,
+        replication_factor: map.replication_factor as u32,
         settled: plan.settled,
-        moves_left: plan.moves_left,
-        moves_under_way: plan.moves_under_way,
+        moves_left: plan.moves_left.into(),
+        moves_under_way: plan.moves_under_way.into(),
         bytes_left: plan.bytes_left,
         bytes_per_second: plan.bytes_per_second,
         seconds_left: plan.seconds_left(),
@@ -136,7 +85,7 @@ fn plan_json<'a>(plan: &plan::Plan, map: &'a Map) -> Plan<'a> {
 }
 
 /// Counts the current and incoming replicas of each member, in one pass over the groups.
-fn replicas(map: &Map) -> BTreeMap<MemberId, usize> {
+fn replicas(map: &Map) -> BTreeMap<MemberId, u64> {
     let mut counts = BTreeMap::new();
     for group in map.groups() {
         let voters = map.group(group).map_or(&[][..], |(voters, _)| voters);
@@ -148,28 +97,28 @@ fn replicas(map: &Map) -> BTreeMap<MemberId, usize> {
     counts
 }
 
-fn move_json(planned: &Planned, map: &Map) -> Move {
+fn move_json(planned: &Planned, map: &Map) -> api::PlanMove<'static> {
     let step = match planned.step {
-        Step::Waiting => "waiting",
-        Step::Adding => "adding",
-        Step::Copying => "copying",
-        Step::Switching => "switching",
-        Step::Cancelling => "cancelling",
-        Step::Recording => "recording",
+        Step::Waiting => api::Step::Waiting,
+        Step::Adding => api::Step::Adding,
+        Step::Copying => api::Step::Copying,
+        Step::Switching => api::Step::Switching,
+        Step::Cancelling => api::Step::Cancelling,
+        Step::Recording => api::Step::Recording,
     };
-    Move {
+    api::PlanMove {
         group: planned.group.0,
         partition: planned.group.partition().map(|partition| partition.0),
         from: planned.from.map(Id),
         to: planned.to.map(Id),
-        step,
+        step: step.into(),
         gate: planned.gate.map(|gate| gate_json(planned.group, gate, map)),
         bytes: planned.bytes,
         bytes_sent: planned.sent,
     }
 }
 
-fn gate_json(group: GroupId, gate: plan::Gate, map: &Map) -> Gate {
+fn gate_json(group: GroupId, gate: plan::Gate, map: &Map) -> api::Gate<'static> {
     let member = gate.member.map_or_else(
         || "a member".to_owned(),
         |id| map.member(id).map_or_else(|| id.to_string(), |member| member.name.clone()),
@@ -177,21 +126,27 @@ fn gate_json(group: GroupId, gate: plan::Gate, map: &Map) -> Gate {
     let group =
         group.partition().map_or_else(|| "the map".to_owned(), |partition| format!("partition {}", partition.0));
     let (name, message) = match gate.kind {
-        GateKind::MoveSlots => ("move-slots", "the maximum number of moves is running".to_owned()),
-        GateKind::MemberUnreachable => {
-            ("member-unreachable", format!("{member} must receive a replica, but has not reported recently"))
+        GateKind::MoveSlots => (api::GateName::MoveSlots, "the maximum number of moves is running".to_owned()),
+        GateKind::MemberUnreachable => (
+            api::GateName::MemberUnreachable,
+            format!("{member} must receive a replica, but has not reported recently"),
+        ),
+        GateKind::NoLeader => {
+            (api::GateName::NoLeader, format!("{group} has no leader, or its leader has not reported recently"))
         }
-        GateKind::NoLeader => ("no-leader", format!("{group} has no leader, or its leader has not reported recently")),
         GateKind::NoQuorum => {
-            ("no-quorum", format!("too few replicas would be left, because {member} does not respond"))
+            (api::GateName::NoQuorum, format!("too few replicas would be left, because {member} does not respond"))
         }
-        GateKind::CatchingUp => ("catching-up", format!("{member} has not received all data of {group} yet")),
+        GateKind::CatchingUp => {
+            (api::GateName::CatchingUp, format!("{member} has not received all data of {group} yet"))
+        }
         GateKind::LeaderMoving => {
-            ("leader-moving", format!("{member} leads {group}, and must transfer the leadership first"))
+            (api::GateName::LeaderMoving, format!("{member} leads {group}, and must transfer the leadership first"))
         }
-        GateKind::NotKnownYet => {
-            ("not-known-yet", "the leader of the map is new, and not all members have reported to it yet".to_owned())
-        }
+        GateKind::NotKnownYet => (
+            api::GateName::NotKnownYet,
+            "the leader of the map is new, and not all members have reported to it yet".to_owned(),
+        ),
     };
-    Gate { name, member: gate.member.map(Id), message }
+    api::Gate { name: name.into(), member: gate.member.map(Id), message }
 }

@@ -3,21 +3,22 @@
 use std::sync::Arc;
 
 use annulus_access::{MAX_POLICY_BYTES, MemberTlsStep, VersionedPolicy};
+use annulus_api::admin::{PolicyChanged, versioned_policy};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Refusal;
 use annulus_core::map::policy::{Outcome, POLICY_LEVEL, Record, Replace};
-use annulus_http::response::{content, json};
-use annulus_http::{Kind, Problem};
+use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
 use http::request::Parts;
 use hyper::body::Incoming;
 use tokio::task::spawn_blocking;
 
-use super::admin::from_json;
 use super::caller::Caller;
 use super::edge::Edge;
 use super::headers::Headers;
-use super::{Response, map_group, query};
+use super::json::{from_json, respond};
+use super::{map_group, query};
 use crate::router::Router;
 use crate::security::{InEffect, follow, steps};
 
@@ -27,8 +28,7 @@ const MAX_BODY_BYTES: usize = 3 * MAX_POLICY_BYTES;
 pub(super) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
     let [] = query::parameters(parts.uri.query(), [])?;
     let current = current(edge).await?;
-    let head = format!(r#"{{"version":{},"policy":"#, current.version());
-    let body = [head.as_bytes(), &edge.resources.security.document(&current), b"}"].concat();
+    let body = versioned_policy(current.version(), &edge.resources.security.document(&current));
     Ok(content("application/json", edge.resources.memory.hold(body.into())?))
 }
 
@@ -119,5 +119,5 @@ fn changed(given: u64, current: u64) -> Problem {
 }
 
 fn version(version: u64) -> Response {
-    json(format!(r#"{{"version":{version}}}"#).into_bytes())
+    respond(&PolicyChanged { version })
 }

@@ -2,12 +2,11 @@
 
 use annulus_access::Can;
 use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
 
-use super::Response;
 use super::caller::Caller;
 use super::edge::Edge;
-use super::problem::{Kind, Problem};
 use crate::metrics::CONTENT_TYPE;
 use crate::router::Router;
 

@@ -4,13 +4,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use annulus_core::partition::lock::Name;
+use annulus_core::partition::lock::{MAX_NAME_BYTES, Name, NameError};
 use annulus_core::partition::{Consistency, Key, KeyError, MAX_KEY_BYTES, MAX_SCAN_KEYS, MAX_TTL_MS};
 use annulus_files::units;
+use annulus_http::{Kind, Problem};
 use bytes::Bytes;
-
-use super::lock;
-use super::problem::{Kind, Problem};
 
 /// Decodes the rest of a path as a key.
 pub(super) fn key(path: &str) -> Result<Key, Problem> {
@@ -28,7 +26,12 @@ pub(super) fn invalid_key(error: KeyError) -> Problem {
 
 /// Decodes a path segment as a lock name.
 pub(super) fn lock_name(segment: &str) -> Result<Name, Problem> {
-    Name::new(path_bytes(segment)?).map_err(lock::invalid_name)
+    Name::new(path_bytes(segment)?).map_err(invalid_lock_name)
+}
+
+/// The problem with the name of a lock.
+pub(super) fn invalid_lock_name(error: NameError) -> Problem {
+    Problem::new(Kind::InvalidLockName, error.to_string()).with("limit", MAX_NAME_BYTES)
 }
 
 fn path_bytes(path: &str) -> Result<Bytes, Problem> {
@@ -42,12 +45,12 @@ pub(super) fn percent_decoded(text: &str) -> Result<Bytes, String> {
 
 /// Decodes a path segment as UTF-8 text.
 pub(super) fn segment(segment: &str) -> Result<Cow<'_, str>, Problem> {
-    let refuse = |fault: String| Problem::new(Kind::InvalidPercentEncoding, fault);
+    let reject = |fault: String| Problem::new(Kind::InvalidPercentEncoding, fault);
     if !segment.contains('%') {
         return Ok(Cow::Borrowed(segment));
     }
-    let text = String::from_utf8(decode(segment, false).map_err(refuse)?);
-    text.map(Cow::Owned).map_err(|_| refuse(format!("`{segment}` does not decode to UTF-8")))
+    let text = String::from_utf8(decode(segment, false).map_err(reject)?);
+    text.map(Cow::Owned).map_err(|_| reject(format!("`{segment}` does not decode to UTF-8")))
 }
 
 /// Returns the values of the `known` parameters, in that order. Rejects unknown and repeated parameters, so that a
@@ -105,13 +108,13 @@ pub(super) fn ttl(value: Option<&str>) -> Result<Ttl, Problem> {
 
 /// `30s`, in milliseconds.
 fn ttl_ms(value: &str) -> Result<u64, Problem> {
-    let refuse = |fault: &dyn std::fmt::Display| {
+    let reject = |fault: &dyn std::fmt::Display| {
         let detail = format!("`ttl`: {fault}; it must be from 1ms to {}d, or keep", MAX_TTL_MS / 86_400_000);
         Problem::new(Kind::InvalidTtl, detail).with("minimum_ms", 1).with("maximum_ms", MAX_TTL_MS)
     };
-    let ttl = units::duration(&text("ttl", value)?).map_err(|error| refuse(&error))?;
+    let ttl = units::duration(&text("ttl", value)?).map_err(|error| reject(&error))?;
     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-    if (1..=MAX_TTL_MS).contains(&ttl_ms) { Ok(ttl_ms) } else { Err(refuse(&"it is out of range")) }
+    if (1..=MAX_TTL_MS).contains(&ttl_ms) { Ok(ttl_ms) } else { Err(reject(&"it is out of range")) }
 }
 
 /// A duration such as `timeout=5s` that is not zero and at most `max`.

@@ -3,31 +3,22 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use annulus_api::Id;
+use annulus_api::recovery::{
+    self as api, PartitionCopy, PartitionRemains, Recovered, RecoveryConfirmation, RecoveryMember, RecoveryPreview,
+};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::recovery::{Loss, Request, number_of, remains};
 use annulus_http::response::content;
-use bytes::Bytes;
+use annulus_http::{Kind, Problem, Response};
 use http::request::Parts;
 use hyper::body::Incoming;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::admin::{from_json, parsed};
 use super::edge::Edge;
-use super::problem::{Kind, Problem};
-use super::ring::Id;
-use super::{Response, query};
+use super::json::{from_json, respond, to_json};
+use super::query;
 use crate::recovery::{self, Error, Findings};
 use crate::router::Router;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Confirmation {
-    give_up: Vec<GivenUp>,
-}
-
-#[derive(Deserialize)]
-struct GivenUp(#[serde(deserialize_with = "parsed")] MemberId);
 
 /// Shows the copies that are left.
 pub(super) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Response, Problem> {
@@ -35,18 +26,20 @@ pub(super) async fn get<R: Router>(edge: &Edge<R>, parts: &Parts) -> Result<Resp
     edge.map()?;
     let findings = recovery::examine(&*edge.router).await.map_err(problem)?;
     let map = findings.map();
-    let members = map.members.iter();
-    let members =
-        members.map(|member| json!({"id": Id(member.id), "name": member.name, "lost": findings.lost.get(&member.id)}));
-    let preview = json!({
-        "needed": findings.is_needed(),
-        "interrupted": findings.is_interrupted(),
-        "recovered_before": number_of(map.epoch) > 0,
-        "replication_factor": map.replication_factor,
-        "members": members.collect::<Value>(),
-        "partitions": partitions(&findings),
+    let members = map.members.iter().map(|member| RecoveryMember {
+        id: Id(member.id),
+        name: member.name.clone(),
+        lost: findings.lost.get(&member.id).cloned(),
     });
-    Ok(content("application/json", edge.resources.memory.hold(Bytes::from(preview.to_string()))?))
+    let preview = RecoveryPreview {
+        needed: findings.is_needed(),
+        interrupted: findings.is_interrupted(),
+        recovered_before: number_of(map.epoch) > 0,
+        replication_factor: map.replication_factor as u32,
+        members: members.collect(),
+        partitions: partitions(&findings),
+    };
+    Ok(content("application/json", edge.resources.memory.hold(to_json(&preview))?))
 }
 
 /// Recovers the store.
@@ -54,20 +47,20 @@ pub(super) async fn post<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut In
     let [] = query::parameters(parts.uri.query(), [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
     let give_up: BTreeSet<MemberId> =
-        from_json::<Confirmation>(&body)?.give_up.into_iter().map(|member| member.0).collect();
+        from_json::<RecoveryConfirmation>(&body)?.give_up.into_iter().map(|member| member.0).collect();
     edge.map()?;
     // A task of its own, so that a client that disconnects does not leave the store paused.
     let router = Rc::clone(&edge.router);
     let task = tokio::task::spawn_local(async move { recovery::recover(&*router, &give_up).await });
     let (findings, plan) =
         task.await.unwrap_or_else(|error| Err(Error::Interrupted(error.to_string()))).map_err(problem)?;
-    let result = json!({
-        "epoch": plan.map.epoch,
-        "replication_factor": plan.map.replication_factor,
-        "partitions": partitions(&findings),
-    });
+    let result = Recovered {
+        epoch: plan.map.epoch,
+        replication_factor: plan.map.replication_factor as u32,
+        partitions: partitions(&findings),
+    };
     // Not limited by the memory for responses: 429 would claim that nothing was changed.
-    Ok(content("application/json", Bytes::from(result.to_string())))
+    Ok(respond(&result))
 }
 
 /// Executes a step that the coordinator has sent.
@@ -80,19 +73,26 @@ pub(super) async fn step<R: Router>(edge: &Edge<R>, parts: &Parts, body: &mut In
     Ok(content("application/octet-stream", survey.encode()))
 }
 
-fn partitions(findings: &Findings) -> Value {
+fn partitions(findings: &Findings) -> Vec<PartitionRemains> {
     let describe = |group: GroupId| {
         let left = remains(&findings.surveys, group);
-        let copies = left.copies.iter().map(|(member, copy)| {
-            json!({"member": Id(*member), "last_version": copy.last.index, "age_ms": copy.age_ms, "bytes": copy.bytes})
+        let copies = left.copies.iter().map(|(member, copy)| PartitionCopy {
+            member: Id(*member),
+            last_version: copy.last.index,
+            age_ms: copy.age_ms,
+            bytes: copy.bytes,
         });
         let loss = match left.loss {
-            Loss::Nothing => "nothing",
-            Loss::LatestWrites => "latest-writes",
-            Loss::Everything => "everything",
+            Loss::Nothing => api::Loss::Nothing,
+            Loss::LatestWrites => api::Loss::LatestWrites,
+            Loss::Everything => api::Loss::Everything,
         };
-        let copies: Value = copies.collect();
-        Some(json!({"partition": group.partition()?.0, "has_quorum": left.has_quorum, "loss": loss, "copies": copies}))
+        Some(PartitionRemains {
+            partition: group.partition()?.0,
+            has_quorum: left.has_quorum,
+            loss,
+            copies: copies.collect(),
+        })
     };
     findings.map().groups().filter_map(describe).collect()
 }

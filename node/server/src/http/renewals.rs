@@ -12,39 +12,23 @@
 use std::time::Duration;
 
 use annulus_access::Can;
+use annulus_api::lock::{LockRenewals, LocksRenewed, NamedRenewal, RenewalResult};
+use annulus_api::{BoundedList, text};
 use annulus_core::partition::lock::{MAX_RENEWALS, MAX_RENEWALS_BODY_BYTES, Name};
-use annulus_http::BoundedList;
 use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::request::Parts;
 use hyper::body::Incoming;
-use serde::{Deserialize, Serialize};
-use serde_json::{Number, Value};
 
-use super::admin::from_json;
 use super::caller::Caller;
-use super::edge::{Edge, text_or_base64};
+use super::edge::Edge;
 use super::headers::Headers;
-use super::problem::{Kind, Problem};
-use super::{Response, base64_field, lock};
+use super::json::{from_json, to_json};
+use super::{base64_field, lock, query};
 use crate::router::Router;
 use crate::security::audit::Event;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Body {
-    locks: BoundedList<RenewalBody, MAX_RENEWALS>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RenewalBody {
-    name: Option<String>,
-    name_base64: Option<String>,
-    token: u64,
-    ttl_ms: Number,
-}
 
 /// A lock to be renewed.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,29 +36,6 @@ struct Renewal {
     name: Name,
     token: u64,
     ttl_ms: u64,
-}
-
-#[derive(Serialize)]
-struct ResponseBody<'a> {
-    locks: Vec<ResultJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct ResultJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name_base64: Option<String>,
-    token: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    valid_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<Value>,
-    /// Leader of the lock's partition, if that is another member.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    leader: Option<String>,
 }
 
 /// Renews all locks in the body.
@@ -113,26 +74,24 @@ pub(super) async fn post<R: Router>(
             result_json(renewal, renewed, leader)
         }
     }));
-    let written =
-        serde_json::to_vec(&ResponseBody { locks: results.await }).expect("strings and numbers always serialise");
-    let written = Bytes::from(written);
+    let written = to_json(&LocksRenewed { locks: results.await });
     // The locks are renewed, so the response is sent even if its memory can't be reserved.
     let held = edge.resources.memory.hold(written.clone()).unwrap_or(written);
     Ok(content("application/json", held))
 }
 
-fn result_json(renewal: &Renewal, renewed: Result<Duration, Problem>, leader: Option<String>) -> ResultJson<'_> {
-    let (name, name_base64) = text_or_base64(renewal.name.bytes());
+fn result_json(renewal: &Renewal, renewed: Result<Duration, Problem>, leader: Option<String>) -> RenewalResult<'_> {
+    let (name, name_base64) = text::encode(renewal.name.bytes());
     let token = renewal.token;
     let (ttl_ms, valid_ms, problem) = match renewed {
         Ok(valid) => (Some(renewal.ttl_ms), Some(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX)), None),
         Err(problem) => (None, None, Some(problem.to_value())),
     };
-    ResultJson { name, name_base64, token, ttl_ms, valid_ms, problem, leader }
+    RenewalResult { name, name_base64, token, ttl_ms, valid_ms, problem, leader }
 }
 
 fn read(body: &[u8]) -> Result<Vec<Renewal>, Problem> {
-    let Body { locks } = from_json(body)?;
+    let LockRenewals::<BoundedList<NamedRenewal, MAX_RENEWALS>> { locks } = from_json(body)?;
     if !(1..=MAX_RENEWALS).contains(&locks.count) {
         let detail = format!("`locks` has {} locks; it must have 1 to {MAX_RENEWALS}", locks.count);
         let problem = Problem::new(Kind::InvalidJson, detail).with("field", "locks");
@@ -142,14 +101,14 @@ fn read(body: &[u8]) -> Result<Vec<Renewal>, Problem> {
     numbered.map(|(at, entry)| renewal(&format!("locks[{at}]"), entry)).collect()
 }
 
-fn renewal(place: &str, entry: RenewalBody) -> Result<Renewal, Problem> {
+fn renewal(place: &str, entry: NamedRenewal) -> Result<Renewal, Problem> {
     let invalid = |detail: String| Problem::new(Kind::InvalidJson, detail).with("place", place);
     let name = match (entry.name, entry.name_base64) {
-        (Some(text), None) => Bytes::from(text),
+        (Some(text), None) => Bytes::from(text.into_owned()),
         (None, Some(base64)) => base64_field::decode(&format!("{place}.name_base64"), &base64).map_err(invalid)?,
         _ => return Err(invalid(format!("`{place}` must have exactly one of `name` and `name_base64`"))),
     };
-    let name = Name::new(name).map_err(|error| lock::invalid_name(error).with("place", place))?;
+    let name = Name::new(name).map_err(|error| query::invalid_lock_name(error).with("place", place))?;
     let ttl_ms = lock::ttl_ms(&entry.ttl_ms).map_err(|problem| problem.with("place", place))?;
     Ok(Renewal { name, token: entry.token, ttl_ms })
 }

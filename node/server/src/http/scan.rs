@@ -4,26 +4,26 @@
 //! part of it.
 
 use annulus_access::Can;
+use annulus_api::{key as api, text};
 use annulus_core::changes::Space;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::moment::SKIPPED_VERSION;
 use annulus_core::partition::{Item, Key, MAX_KEY_BYTES, MAX_SCAN_KEYS, Page};
 use annulus_http::response::empty;
+use annulus_http::{Kind, Problem, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::StatusCode;
 use http::header::{ETAG, GetAll, HeaderValue, IF_NONE_MATCH};
 use http::request::Parts;
-use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use super::backup::moment_parameter;
 use super::caller::Caller;
-use super::edge::{Edge, text_or_base64};
+use super::edge::Edge;
 use super::listing::{self, ListKind, ListRequest, Part};
+use super::moment_reads::moment_parameter;
 use super::page::{self, LongValue, write_fields};
-use super::problem::{Kind, Problem};
-use super::{Response, kv, query};
+use super::{failure, query};
 use crate::router::Router;
 
 pub(super) const KEYS: ListKind<Item> = ListKind {
@@ -36,7 +36,7 @@ pub(super) const KEYS: ListKind<Item> = ListKind {
         Reply::Scan(Page { items, more, txns }) => {
             Ok(Part { items, more, index: txns.as_ref().map(|report| report.index), txns })
         }
-        reply => Err(kv::failure_problem(&reply)),
+        reply => Err(failure::of_key(&reply)),
     },
     one: |name, consistency| {
         let key = Key::new(name).map_err(|error| Problem::new(Kind::Internal, error.to_string()))?;
@@ -44,31 +44,11 @@ pub(super) const KEYS: ListKind<Item> = ListKind {
     },
     found: |reply| match reply {
         Reply::Get(item) => Ok(item),
-        reply => Err(kv::failure_problem(&reply)),
+        reply => Err(failure::of_key(&reply)),
     },
     bytes: |item| item.value.len(),
     is_skipped: |item| item.version == SKIPPED_VERSION,
 };
-
-/// A key in a listing or an event, without its value.
-#[derive(Serialize)]
-pub(super) struct KeyJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    version: u64,
-    /// Remaining time of the key, if it expires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl_ms: Option<u64>,
-}
-
-impl<'a> KeyJson<'a> {
-    pub(super) fn new(key: &'a [u8], version: u64, ttl_ms: Option<u64>) -> Self {
-        let (key, key_base64) = text_or_base64(key);
-        Self { key, key_base64, version, ttl_ms }
-    }
-}
 
 /// Returns a page of keys, or 304 if it has not changed.
 pub(super) async fn handle<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &Parts) -> Result<Response, Problem> {
@@ -103,10 +83,7 @@ pub(super) async fn handle<R: Router>(edge: &Edge<R>, caller: &Caller, parts: &P
         return Ok(with_tag(empty(StatusCode::NOT_MODIFIED), tag));
     }
     let response = page.respond(if values {
-        |part, key, item| {
-            write_fields(part, &key_json(key, item))?;
-            Ok(Some(LongValue::begin(part, item.value.clone())))
-        }
+        |part, key, item| LongValue::begin(part, key_json(key, item), item.value.clone()).map(Some)
     } else {
         |part, key, item| write_fields(part, &key_json(key, item)).map(|()| None)
     })?;
@@ -138,6 +115,7 @@ fn is_known(known: &GetAll<'_, HeaderValue>, tag: &str) -> bool {
     tags.map(<[u8]>::trim_ascii).any(|known| known.strip_prefix(b"W/").unwrap_or(known).starts_with(opaque))
 }
 
-fn key_json<'a>(key: &'a [u8], item: &Item) -> KeyJson<'a> {
-    KeyJson::new(key, item.version, item.ttl_ms)
+fn key_json<'a>(key: &'a [u8], item: &Item) -> api::Item<'a> {
+    let (key, key_base64) = text::encode(key);
+    api::Item { key, key_base64, version: item.version, ttl_ms: item.ttl_ms, value: None, value_base64: None }
 }

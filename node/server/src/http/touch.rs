@@ -10,75 +10,31 @@
 use std::time::Duration;
 
 use annulus_access::Can;
+use annulus_api::key::{self as api, KeyTtl, Touch, TouchedKey};
+use annulus_api::{BoundedList, text};
 use annulus_core::id::GroupId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::{Change, Condition, Key, MAX_TOUCH_BODY_BYTES, MAX_TOUCHED, Outcome, Write};
-use annulus_http::BoundedList;
 use annulus_http::response::content;
-
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::request::Parts;
 use hyper::body::Incoming;
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Number, Value};
 
-use super::admin::from_json;
 use super::caller::Caller;
-use super::edge::{Edge, text_or_base64};
+use super::edge::Edge;
 use super::headers::Headers;
-use super::problem::{Kind, Problem};
+use super::json::{from_json, to_json};
 use super::txn_body::ttl_ms;
-use super::{Response, base64_field, kv, query};
+use super::{base64_field, kv, query};
 use crate::router::Router;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Body {
-    keys: BoundedList<TouchBody, MAX_TOUCHED>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TouchBody {
-    key: Option<String>,
-    key_base64: Option<String>,
-    /// Required, because `null` removes the expiry time.
-    #[serde(default, deserialize_with = "present")]
-    ttl_ms: Option<Option<Number>>,
-}
-
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<Number>>, D::Error> {
-    Option::deserialize(from).map(Some)
-}
 
 /// A key, and the remaining time that it gets.
 #[derive(Debug, PartialEq, Eq)]
 struct Touched {
     key: Key,
     ttl_ms: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct ResponseBody<'a> {
-    keys: Vec<KeyJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct KeyJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    #[serde(flatten)]
-    result: ResultJson,
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum ResultJson {
-    Done { version: u64, ttl_ms: Option<u64> },
-    Failed { problem: Value },
 }
 
 /// Sets the time to live of all keys in the body.
@@ -111,9 +67,7 @@ pub(super) async fn post<R: Router>(
             key_json(&touched.key, result)
         }
     }));
-    let written =
-        serde_json::to_vec(&ResponseBody { keys: results.await }).expect("strings and numbers always serialise");
-    let written = Bytes::from(written);
+    let written = to_json(&api::Touched { keys: results.await });
     // The keys are changed, so the response is sent even if its memory can't be reserved.
     let held = edge.resources.memory.hold(written.clone()).unwrap_or(written);
     Ok(content("application/json", held))
@@ -140,17 +94,18 @@ async fn touch<R: Router>(
     }
 }
 
-fn key_json(key: &Key, result: Result<(u64, Option<u64>), Problem>) -> KeyJson<'_> {
-    let (key, key_base64) = text_or_base64(key.bytes());
-    let result = match result {
-        Ok((version, ttl_ms)) => ResultJson::Done { version, ttl_ms },
-        Err(problem) => ResultJson::Failed { problem: problem.to_value() },
-    };
-    KeyJson { key, key_base64, result }
+fn key_json(key: &Key, result: Result<(u64, Option<u64>), Problem>) -> TouchedKey<'_> {
+    let (key, key_base64) = text::encode(key.bytes());
+    match result {
+        Ok((version, ttl_ms)) => {
+            TouchedKey { key, key_base64, version: Some(version), ttl_ms: Some(ttl_ms), problem: None }
+        }
+        Err(problem) => TouchedKey { key, key_base64, version: None, ttl_ms: None, problem: Some(problem.to_value()) },
+    }
 }
 
 fn read(body: &[u8]) -> Result<Vec<Touched>, Problem> {
-    let Body { keys } = from_json(body)?;
+    let Touch::<BoundedList<KeyTtl, MAX_TOUCHED>> { keys } = from_json(body)?;
     if !(1..=MAX_TOUCHED).contains(&keys.count) {
         let detail = format!("`keys` has {} keys; it must have 1 to {MAX_TOUCHED}", keys.count);
         let problem = Problem::new(Kind::InvalidJson, detail).with("field", "keys");
@@ -159,10 +114,10 @@ fn read(body: &[u8]) -> Result<Vec<Touched>, Problem> {
     keys.items.into_iter().enumerate().map(|(at, entry)| touched(&format!("keys[{at}]"), entry)).collect()
 }
 
-fn touched(place: &str, entry: TouchBody) -> Result<Touched, Problem> {
+fn touched(place: &str, entry: KeyTtl) -> Result<Touched, Problem> {
     let invalid = |detail: String| Problem::new(Kind::InvalidJson, detail).with("place", place);
     let key = match (entry.key, entry.key_base64) {
-        (Some(text), None) => Bytes::from(text),
+        (Some(text), None) => Bytes::from(text.into_owned()),
         (None, Some(base64)) => base64_field::decode(&format!("{place}.key_base64"), &base64).map_err(invalid)?,
         _ => return Err(invalid(format!("`{place}` must have exactly one of `key` and `key_base64`"))),
     };

@@ -14,34 +14,28 @@
 
 use std::time::{Duration, SystemTime};
 
+use annulus_api::header::FENCE;
+use annulus_api::txn::TxnDone;
 use annulus_core::lane::{Reply, UnknownCause};
 use annulus_core::map::Map;
 use annulus_core::partition::txn::{Action, Done, MAX_BODY_BYTES, MAX_BYTES, MAX_OPEN, MAX_READ_BYTES, Name};
 use annulus_core::partition::{Fence, Item, Key};
 use annulus_core::txn::{Answer, Failure, Seen, Transaction};
 use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
 use http::request::Parts;
 use hyper::body::Incoming;
-use serde::Serialize;
 use tokio::time::Instant;
 
 use super::caller::Caller;
+use super::deadline::time_left;
 use super::edge::Edge;
 use super::fence::{self, Claim};
-use super::headers::{FENCE, Headers};
-use super::problem::{Kind, Problem};
-use super::txn_body;
-use super::txn_view::{self, ResultJson};
-use super::{Response, kv, query};
+use super::headers::Headers;
+use super::json::to_json;
+use super::{failure, query, txn_body, txn_view};
 use crate::router::Router;
-
-#[derive(Serialize)]
-struct ResponseBody<'a> {
-    id: &'a str,
-    committed: bool,
-    results: Option<Vec<ResultJson<'a>>>,
-}
 
 /// Runs the transaction in the body.
 pub(super) async fn post<R: Router + 'static>(
@@ -92,7 +86,7 @@ async fn fence_of<R: Router>(
     let writes = transaction.then.iter().chain(&transaction.otherwise).any(Action::is_write);
     if claim.is_some() && !writes {
         let detail = "the transaction writes nothing, so `Annulus-Fence` would fence nothing; name the lock in `if`";
-        return Err(Problem::new(Kind::InvalidHeader, detail).with("header", FENCE));
+        return Err(Problem::new(Kind::InvalidHeader, detail).with("header", FENCE.as_str()));
     }
     fence::of_write(edge, claim, !transaction.name.is_made_up(), deadline).await
 }
@@ -105,7 +99,7 @@ async fn snapshot<R: Router + 'static>(
     keys: Vec<Key>,
     deadline: Instant,
 ) -> Result<Option<Response>, Problem> {
-    match edge.transactions.snapshot(map, keys, fence::left(deadline)).await {
+    match edge.transactions.snapshot(map, keys, time_left(deadline)).await {
         Seen::Items(items) => {
             // Apply the same limit as for a transaction. The snapshot does not check the total.
             let bytes = |item: &Option<Item>| item.as_ref().map_or(0, |item| item.value.len());
@@ -118,7 +112,7 @@ async fn snapshot<R: Router + 'static>(
         }
         Seen::Changing => Ok(None),
         Seen::ReadsTooMuch => Err(reads_too_much()),
-        Seen::Refused(refusal) => Err(failure_problem(&Reply::Refused(refusal))),
+        Seen::Refused(refusal) => Err(failure::of_txn(&Reply::Refused(refusal))),
     }
 }
 
@@ -131,7 +125,7 @@ async fn run<R: Router + 'static>(
     // The priority only orders conflicting transactions roughly by age, so a wrong clock does no harm.
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let priority = u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX);
-    let outcome = edge.transactions.run(map, transaction.clone(), priority, fence::left(deadline)).await;
+    let outcome = edge.transactions.run(map, transaction.clone(), priority, time_left(deadline)).await;
     match outcome.answer {
         Answer::Committed { then, results } => {
             let written = write(&transaction, then, results.as_deref());
@@ -151,8 +145,7 @@ fn write(transaction: &Transaction, then: bool, results: Option<&[Done]>) -> Byt
         let keyed = outputs.iter().zip(actions);
         keyed.map(|(done, action)| txn_view::result_json(done, Some(action.key()))).collect()
     });
-    let response = ResponseBody { id: txn_view::id(&transaction.name), committed: then, results };
-    Bytes::from(serde_json::to_vec(&response).expect("strings and numbers always serialise"))
+    to_json(&TxnDone { id: txn_view::id(&transaction.name).into(), committed: then, results })
 }
 
 /// Returns the problem for a transaction that failed without changing anything.
@@ -182,7 +175,7 @@ fn failed(failure: Failure, fence: Option<&Fence>) -> Problem {
             "the transaction timed out because of conflicts with other transactions, or because partitions did \
              not respond; nothing was changed",
         ),
-        Failure::Refused(refusal) => failure_problem(&Reply::Refused(refusal)),
+        Failure::Refused(refusal) => failure::of_txn(&Reply::Refused(refusal)),
     }
 }
 
@@ -198,9 +191,4 @@ fn unknown(name: &Name, cause: UnknownCause) -> Problem {
     let detail =
         format!("{cause}, so the transaction may be committed or not; `GET /v1/txn/{id}` returns the outcome{again}");
     Problem::new(Kind::OutcomeUnknown, detail).because(cause.name()).with("id", id)
-}
-
-/// Converts a failure reply to a transaction request into a problem.
-pub(super) fn failure_problem(reply: &Reply) -> Problem {
-    kv::partition_problem(reply, "transaction's keys", "retry")
 }

@@ -5,82 +5,20 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use annulus_api::txn::{KEEP_TTL, TxnCondition, TxnIncrement, TxnKey, TxnPut, UncheckedOperation, UncheckedTxn};
 use annulus_core::partition::txn::{
     Action, Check, Condition, LockHeld, MAX_BYTES, MAX_NAME_BYTES, MAX_OPERATIONS, Name,
 };
 use annulus_core::partition::{Key, KeyError, MAX_KEY_BYTES, MAX_TTL_MS, lock};
 use annulus_core::txn::{Invalid, Transaction};
-use annulus_http::BoundedList;
+use annulus_http::{Kind, Problem};
 use bytes::Bytes;
 use rand::RngExt;
-use serde::Deserialize;
 use serde_json::{Number, Value};
 
-use super::admin::from_json;
 use super::base64_field;
-use super::lock::invalid_name;
-use super::problem::{Kind, Problem};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Body {
-    id: Option<String>,
-    #[serde(default, rename = "if")]
-    conditions: BoundedList<ConditionBody, MAX_OPERATIONS>,
-    #[serde(default)]
-    then: BoundedList<Step, MAX_OPERATIONS>,
-    #[serde(default, rename = "else")]
-    otherwise: BoundedList<Step, MAX_OPERATIONS>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ConditionBody {
-    key: Option<String>,
-    key_base64: Option<String>,
-    version: Option<Number>,
-    exists: Option<bool>,
-    value: Option<String>,
-    value_base64: Option<String>,
-    lock: Option<String>,
-    lock_base64: Option<String>,
-    token: Option<Number>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Step {
-    put: Option<Put>,
-    increment: Option<Increment>,
-    delete: Option<KeyBody>,
-    get: Option<KeyBody>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Put {
-    key: Option<String>,
-    key_base64: Option<String>,
-    value: Option<String>,
-    value_base64: Option<String>,
-    ttl_ms: Option<Number>,
-    ttl: Option<Value>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Increment {
-    key: Option<String>,
-    key_base64: Option<String>,
-    by: Option<Number>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct KeyBody {
-    key: Option<String>,
-    key_base64: Option<String>,
-}
+use super::json::from_json;
+use super::query::invalid_lock_name;
 
 /// The position of an item in the body, such as `then[2]`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -97,7 +35,7 @@ impl fmt::Display for Place {
 
 /// Parses a body. The transaction has no fence yet. Without an `id`, it gets a random name.
 pub(super) fn read(body: &[u8], max_value_bytes: usize) -> Result<Transaction, Problem> {
-    let Body { id, conditions, then, otherwise } = from_json(body)?;
+    let UncheckedTxn { id, conditions, then, otherwise } = from_json(body)?;
     let count = conditions.count + then.count + otherwise.count;
     if count > MAX_OPERATIONS {
         return Err(invalid(&Invalid::TooManyOperations(count)));
@@ -152,7 +90,7 @@ fn invalid_item(place: Place, detail: String) -> Problem {
     Problem::new(Kind::InvalidJson, detail).with("place", place.to_string())
 }
 
-fn read_conditions(entry: Vec<ConditionBody>) -> Result<(Vec<Condition>, Vec<LockHeld>), Problem> {
+fn read_conditions(entry: Vec<TxnCondition<Number>>) -> Result<(Vec<Condition>, Vec<LockHeld>), Problem> {
     let (mut conditions, mut locks) = (Vec::new(), Vec::new());
     let (mut keys_at, mut locks_at) = (BTreeMap::new(), BTreeMap::new());
     for (at, entry) in entry.into_iter().enumerate() {
@@ -174,20 +112,20 @@ fn read_conditions(entry: Vec<ConditionBody>) -> Result<(Vec<Condition>, Vec<Loc
     Ok((conditions, locks))
 }
 
-fn read_lock(place: Place, entry: ConditionBody) -> Result<LockHeld, Problem> {
-    let ConditionBody { key, key_base64, version, exists, value, value_base64, lock, lock_base64, token } = entry;
+fn read_lock(place: Place, entry: TxnCondition<Number>) -> Result<LockHeld, Problem> {
+    let TxnCondition { key, key_base64, version, exists, value, value_base64, lock, lock_base64, token } = entry;
     let texts = [key, key_base64, value, value_base64];
     let Some(token) = token else { return Err(not_one_check(place)) };
     if texts.iter().any(Option::is_some) || version.is_some() || exists.is_some() {
         return Err(not_one_check(place));
     }
     let bytes = bytes(place, "lock", lock, lock_base64)?;
-    let lock = lock::Name::new(bytes).map_err(|error| invalid_name(error).with("place", place.to_string()))?;
+    let lock = lock::Name::new(bytes).map_err(|error| invalid_lock_name(error).with("place", place.to_string()))?;
     Ok(LockHeld { lock, token: whole(place, "token", &token)? })
 }
 
-fn read_condition(place: Place, entry: ConditionBody) -> Result<Condition, Problem> {
-    let ConditionBody { key, key_base64, version, exists, value, value_base64, token, .. } = entry;
+fn read_condition(place: Place, entry: TxnCondition<Number>) -> Result<Condition, Problem> {
+    let TxnCondition { key, key_base64, version, exists, value, value_base64, token, .. } = entry;
     let value = if value.is_some() || value_base64.is_some() { Some((value, value_base64)) } else { None };
     let has_key = key.is_some() || key_base64.is_some();
     let check = match (version, exists, value, token) {
@@ -211,22 +149,26 @@ fn not_one_check(place: Place) -> Problem {
     invalid_item(place, detail)
 }
 
-fn read_branch(list: &'static str, steps: Vec<Step>, max_value_bytes: usize) -> Result<Vec<Action>, Problem> {
+fn read_branch(
+    list: &'static str,
+    steps: Vec<UncheckedOperation>,
+    max_value_bytes: usize,
+) -> Result<Vec<Action>, Problem> {
     let numbered = steps.into_iter().enumerate();
     numbered.map(|(at, step)| read_step(Place { list, at }, step, max_value_bytes)).collect()
 }
 
-fn read_step(place: Place, step: Step, max_value_bytes: usize) -> Result<Action, Problem> {
+fn read_step(place: Place, step: UncheckedOperation, max_value_bytes: usize) -> Result<Action, Problem> {
     match (step.put, step.increment, step.delete, step.get) {
         (Some(put), None, None, None) => read_put(place, put, max_value_bytes),
-        (None, Some(Increment { key, key_base64, by }), None, None) => Ok(Action::Increment {
+        (None, Some(TxnIncrement { key, key_base64, by }), None, None) => Ok(Action::Increment {
             key: read_key(place, "increment.", key, key_base64)?,
             by: read_by(place, by.as_ref())?,
         }),
-        (None, None, Some(KeyBody { key, key_base64 }), None) => {
+        (None, None, Some(TxnKey { key, key_base64 }), None) => {
             Ok(Action::Delete { key: read_key(place, "delete.", key, key_base64)? })
         }
-        (None, None, None, Some(KeyBody { key, key_base64 })) => {
+        (None, None, None, Some(TxnKey { key, key_base64 })) => {
             Ok(Action::Get { key: read_key(place, "get.", key, key_base64)? })
         }
         _ => Err(invalid_item(
@@ -246,8 +188,8 @@ fn read_by(place: Place, by: Option<&Number>) -> Result<i64, Problem> {
     })
 }
 
-fn read_put(place: Place, put: Put, max_value_bytes: usize) -> Result<Action, Problem> {
-    let Put { key, key_base64, value, value_base64, ttl_ms, ttl } = put;
+fn read_put(place: Place, put: TxnPut<Number, Value>, max_value_bytes: usize) -> Result<Action, Problem> {
+    let TxnPut { key, key_base64, value, value_base64, ttl_ms, ttl } = put;
     let key = read_key(place, "put.", key, key_base64)?;
     let value = bytes(place, "put.value", value, value_base64)?;
     if value.len() > max_value_bytes {
@@ -261,7 +203,7 @@ fn read_put(place: Place, put: Put, max_value_bytes: usize) -> Result<Action, Pr
             let ttl_ms = ttl_ms.map_err(|problem| problem.with("place", place.to_string()))?;
             Ok(Action::Put { key, value, ttl_ms })
         }
-        (None, Some(ttl)) if ttl == "keep" => Ok(Action::Update { key, value }),
+        (None, Some(ttl)) if ttl == KEEP_TTL => Ok(Action::Update { key, value }),
         (_, Some(_)) => {
             let detail = format!(
                 "`{place}.put`: `ttl` must be \"keep\". To set a TTL, send `ttl_ms` instead, such as 30000. Do not send both"

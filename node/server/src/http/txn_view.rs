@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use annulus_api::route::Route;
+use annulus_api::text;
+use annulus_api::txn::{OpenState, OpenTxn, TxnFate, TxnList, TxnOutcome, TxnResult, TxnState};
 use annulus_core::codec::Reader;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
@@ -15,6 +18,7 @@ use annulus_core::partition::txn::{
 };
 use annulus_core::partition::{Consistency, Key};
 use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{FuturesUnordered, iter};
@@ -23,11 +27,11 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::caller::Caller;
-use super::edge::{Edge, text_or_base64};
-use super::problem::{Kind, Problem};
-use super::{Response, fence, query, txn, txn_body};
+use super::deadline::time_left;
+use super::edge::Edge;
+use super::json::to_json;
+use super::{failure, query, txn_body};
 use crate::router::Router;
-use annulus_http::route::Route;
 
 /// Number of partitions that are queried concurrently.
 const CONCURRENCY: usize = 32;
@@ -37,83 +41,36 @@ const MAX_BACKOFF: Duration = Duration::from_millis(320);
 /// Maximum number of retries for the results of a committed transaction. They are stored only when it finishes.
 const MAX_RESULT_RETRIES: u32 = 3;
 
-/// The result of one operation. Stored results do not include their keys.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(super) enum ResultJson<'a> {
-    Put {
-        version: u64,
-    },
-    Incremented {
-        version: u64,
-        /// Text, as in other results. Many programs read JSON numbers with 53 bits only.
-        value: String,
-    },
-    Deleted {
-        deleted: bool,
-    },
-    Got {
-        #[serde(flatten)]
-        key: KeyJson<'a>,
-        version: u64,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        value: Option<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        value_base64: Option<String>,
-    },
-    Absent {
-        #[serde(flatten)]
-        key: KeyJson<'a>,
-        version: (),
-        value: (),
-    },
-}
-
-#[derive(Serialize)]
-pub(super) struct KeyJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-}
-
-/// Converts a result into its JSON form.
-pub(super) fn result_json<'a>(done: &'a Done, key: Option<&'a Key>) -> ResultJson<'a> {
-    let (text, key_base64) = key.map_or((None, None), |key| text_or_base64(key.bytes()));
-    let key = KeyJson { key: text, key_base64 };
+/// Converts a result into its JSON form. Stored results do not include their keys.
+pub(super) fn result_json<'a>(done: &'a Done, key: Option<&'a Key>) -> TxnResult<'a> {
+    let empty = TxnResult::default();
     match done {
-        Done::Put(version) => ResultJson::Put { version: *version },
+        Done::Put(version) => TxnResult { version: Some(Some(*version)), ..empty },
         Done::Incremented { version, number } => {
-            ResultJson::Incremented { version: *version, value: number.to_string() }
+            TxnResult { version: Some(Some(*version)), value: Some(Some(number.to_string().into())), ..empty }
         }
-        Done::Deleted(deleted) => ResultJson::Deleted { deleted: *deleted },
-        Done::Got(Some(item)) => {
-            let (value, value_base64) = text_or_base64(&item.value);
-            ResultJson::Got { key, version: item.version, value, value_base64 }
+        Done::Deleted(deleted) => TxnResult { deleted: Some(*deleted), ..empty },
+        Done::Got(item) => {
+            let (key, key_base64) = key.map_or((None, None), |key| text::encode(key.bytes()));
+            let Some(item) = item else {
+                return TxnResult { key, key_base64, version: Some(None), value: Some(None), ..empty };
+            };
+            let (value, value_base64) = text::encode(&item.value);
+            TxnResult {
+                key,
+                key_base64,
+                version: Some(Some(item.version)),
+                value: value.map(Some),
+                value_base64,
+                ..empty
+            }
         }
-        Done::Got(None) => ResultJson::Absent { key, version: (), value: () },
     }
 }
 
 /// Returns the id that the client sees.
 pub(super) fn id(name: &Name) -> &str {
     std::str::from_utf8(name.id()).expect("a name is ASCII")
-}
-
-#[derive(Serialize)]
-struct OutcomeJson<'a> {
-    id: &'a str,
-    outcome: &'static str,
-    /// As `outcome`, but `committed` also if a condition did not hold. Released clients read this field.
-    state: &'static str,
-    #[serde(flatten)]
-    committed: Option<CommittedJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct CommittedJson<'a> {
-    committed: bool,
-    results: Option<Vec<ResultJson<'a>>>,
 }
 
 /// The combined replies of all partitions about one transaction.
@@ -182,16 +139,20 @@ pub(super) async fn get<R: Router + 'static>(
                 return committed(edge, &name, then, found.results);
             }
         } else if let Some(reply) = found.failed_reply {
-            return Err(txn::failure_problem(&reply));
+            return Err(failure::of_txn(&reply));
         } else if found.open.is_empty() {
-            return if found.aborted { uncommitted(edge, &name, "aborted") } else { Err(not_found(&name)) };
+            return if found.aborted {
+                written(edge, &fate(&name, TxnOutcome::Aborted))
+            } else {
+                Err(not_found(&name))
+            };
         } else if is_over {
-            return uncommitted(edge, &name, "pending");
+            return written(edge, &fate(&name, TxnOutcome::Pending));
         }
         let abandoned = found.open.into_values().filter(|(.., age_ms)| *age_ms >= ABANDONED_AFTER_MS);
         let recovering = abandoned.map(|(pointer, found_in, _)| async move {
             let id = pointer.id.clone();
-            (id, edge.transactions.recover(pointer, found_in, fence::left(deadline)).await)
+            (id, edge.transactions.recover(pointer, found_in, time_left(deadline)).await)
         });
         let ended: Vec<_> = recovering.collect::<FuturesUnordered<_>>().collect().await;
         let before = decided.len();
@@ -232,7 +193,7 @@ fn query_all<R: Router>(
     let requests = iter((0..partitions).map(PartitionId)).map(move |partition| {
         let operation = operation();
         async move {
-            let reply = edge.router.submit(partition.group(), operation, fence::left(deadline)).await;
+            let reply = edge.router.submit(partition.group(), operation, time_left(deadline)).await;
             (partition, reply)
         }
     });
@@ -243,42 +204,28 @@ fn committed<R: Router>(edge: &Edge<R>, name: &Name, then: bool, results: Option
     let outputs = results.map(|results| read_dones(&mut Reader::new(results, "kept results")));
     let outputs = outputs.transpose().map_err(|_| Problem::new(Kind::Internal, "the stored results are damaged"))?;
     let results = outputs.as_ref().map(|outputs| outputs.iter().map(|done| result_json(done, None)).collect());
-    let committed = Some(CommittedJson { committed: then, results });
-    let outcome = if then { "committed" } else { "condition-failed" };
-    written(edge, &OutcomeJson { id: id(name), outcome, state: "committed", committed })
+    let outcome = if then { TxnOutcome::Committed } else { TxnOutcome::ConditionFailed };
+    written(edge, &TxnFate { committed: Some(then), results: Some(results), ..fate(name, outcome) })
 }
 
-fn uncommitted<R: Router>(edge: &Edge<R>, name: &Name, state: &'static str) -> Result<Response, Problem> {
-    written(edge, &OutcomeJson { id: id(name), outcome: state, state, committed: None })
+/// Returns an outcome without results.
+fn fate(name: &Name, outcome: TxnOutcome) -> TxnFate<'_> {
+    let state = match outcome {
+        TxnOutcome::Committed | TxnOutcome::ConditionFailed => TxnState::Committed,
+        TxnOutcome::Aborted => TxnState::Aborted,
+        TxnOutcome::Pending => TxnState::Pending,
+    };
+    TxnFate { id: id(name).into(), outcome: outcome.into(), state: state.into(), committed: None, results: None }
 }
 
 fn written<R: Router>(edge: &Edge<R>, shown: &impl Serialize) -> Result<Response, Problem> {
-    let written = serde_json::to_vec(shown).expect("strings and numbers always serialise");
-    Ok(content("application/json", edge.resources.memory.hold(Bytes::from(written))?))
+    Ok(content("application/json", edge.resources.memory.hold(to_json(shown))?))
 }
 
 fn not_found(name: &Name) -> Problem {
     let minutes = if name.is_made_up() { MADE_UP_KEPT_MS } else { KEPT_MS } / 60_000;
     let detail = format!("no such transaction is known: it never ran, or it ended more than {minutes} minutes ago");
     Problem::new(Kind::TxnNotFound, detail)
-}
-
-#[derive(Serialize)]
-struct Page<'a> {
-    items: Vec<OpenJson<'a>>,
-    more: bool,
-}
-
-#[derive(Serialize)]
-struct OpenJson<'a> {
-    id: &'a str,
-    attempt: u32,
-    partition: u32,
-    anchor: u32,
-    state: &'static str,
-    age_ms: u64,
-    keys: u32,
-    participants: Vec<u32>,
 }
 
 /// Lists the open transactions, oldest first.
@@ -290,7 +237,7 @@ pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Opti
     let read = || Operation::ListTxns { consistency: Consistency::Linearizable };
     let mut replies = std::pin::pin!(query_all(edge, deadline, read)?);
     while let Some((from, reply)) = replies.next().await {
-        let Reply::Txns(views) = reply else { return Err(txn::failure_problem(&reply)) };
+        let Reply::Txns(views) = reply else { return Err(failure::of_txn(&reply)) };
         let visible = views.into_iter().filter(|view| caller.sees_transaction(&view.pointer.id.name));
         open.extend(visible.map(|view| (from, view)));
         open.sort_by(|(from, view), (other_from, other)| {
@@ -300,23 +247,23 @@ pub(super) async fn list<R: Router>(edge: &Edge<R>, caller: &Caller, query: Opti
         open.truncate(limit);
     }
     let items = open.iter().map(|(partition, view)| open_json(*partition, view)).collect();
-    written(edge, &Page { items, more })
+    written(edge, &TxnList { items, more })
 }
 
-fn open_json(partition: PartitionId, view: &View) -> OpenJson<'_> {
+fn open_json(partition: PartitionId, view: &View) -> OpenTxn<'_> {
     let state = match view.decision {
-        None => "prepared",
-        Some(Decision::Then | Decision::Otherwise) => "committed",
-        Some(Decision::Abort) => "aborted",
+        None => OpenState::Prepared,
+        Some(Decision::Then | Decision::Otherwise) => OpenState::Committed,
+        Some(Decision::Abort) => OpenState::Aborted,
     };
-    OpenJson {
-        id: id(&view.pointer.id.name),
+    OpenTxn {
+        id: id(&view.pointer.id.name).into(),
         attempt: view.pointer.id.attempt,
         partition: partition.0,
         anchor: view.pointer.anchor.0,
-        state,
+        state: state.into(),
         age_ms: view.age_ms,
-        keys: view.keys,
+        keys: view.keys.into(),
         participants: view.participants.iter().map(|partition| partition.0).collect(),
     }
 }

@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::{oneshot, watch};
 
 use crate::http::{self, Port, Resources};
-use crate::router::{NodeParts, NodeRouter};
+use crate::router::local::{NodeParts, NodeRouter};
 use crate::runtime::{IoLanes, ReplyQueue, Waiters};
 
 /// The listener and shared state that a thread receives once the node has started.

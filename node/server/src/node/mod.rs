@@ -11,9 +11,8 @@ mod collector;
 mod disk_space;
 mod io;
 pub(crate) mod map_file;
-mod membership;
+pub mod membership;
 mod quarantine;
 mod start;
 
-pub use membership::Membership;
 pub use start::{Error, run};

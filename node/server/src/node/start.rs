@@ -27,11 +27,14 @@ use crate::config::{Config, OnDamage};
 use crate::http::{self, Limits, Port, Resources};
 use crate::metrics::Metrics;
 use crate::peers::{self, Addresses, Peers};
-use crate::router::{NodeParts, NodeRouter};
-use crate::runtime::{self, Clock, IoLanes, LaneFailure, LaneHandle, LaneSetup, Links, ReplyQueue, Shared, Waiters};
+use crate::router::local::{NodeParts, NodeRouter};
+use crate::runtime::{
+    self, Clock, Found, IoLanes, LaneFailure, LaneHandle, LaneSetup, Links, ReplyQueue, Shared, Waiters,
+};
 use crate::security::{self, Security};
 use crate::storage::{self, Directory, Disk, Identity, IdentityFile};
-use crate::transactions::{Found, Transactions, recover_abandoned};
+use crate::transactions::Transactions;
+use crate::transactions::recoveries::recover_abandoned;
 
 /// Maximum size of the uncommitted proposals of one group. Further writes are rejected.
 const MAX_UNCOMMITTED_BYTES: u64 = 16 * 1024 * 1024;
@@ -297,7 +300,7 @@ async fn serve(
     let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security };
     let resources = resources(&config, &parts, info);
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });
-    tokio::task::spawn_local(peers::serve(listener(listeners.peer)?, peers.clone()));
+    tokio::task::spawn_local(peers::accept::serve(listener(listeners.peer)?, peers.clone()));
     tokio::task::spawn_local(parts.membership.clone().receive_maps(maps));
     tokio::task::spawn_local(dial_members(parts.membership.clone(), peers));
     tokio::task::spawn_local(addresses::correct(Rc::clone(&router), Arc::clone(&parts.shared), known));
@@ -372,7 +375,7 @@ async fn dial_members(membership: Membership, peers: Peers) {
         let members = map.iter().flat_map(|map| &map.members).map(|member| member.id);
         for member in members.filter(|id| *id != peers.shared.member && peers.links.to(*id).is_none()) {
             // The task exits when the member is removed from the map.
-            tokio::task::spawn_local(peers::dial(peers.clone(), member));
+            tokio::task::spawn_local(peers::dial::dial(peers.clone(), member));
         }
         if maps.changed().await.is_err() {
             return;

@@ -17,8 +17,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::{KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
-use crate::security::Transport;
 use crate::security::audit::Event;
+use crate::security::handshake::Transport;
 
 /// Name of this port in the audit log.
 const PORT: &str = "peer";

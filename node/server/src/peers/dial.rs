@@ -25,7 +25,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::{ADVERTISED_LEVEL, KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
 use crate::runtime::LinkState;
-use crate::security;
+use crate::security::handshake;
 use annulus_net::names;
 
 /// Initial and maximum backoff after a failed attempt.
@@ -254,7 +254,7 @@ async fn open(ip: &SocketAddr, within: Duration) -> io::Result<TcpStream> {
 /// Starts TLS if links use it, sends the hello, and returns the first bytes of the response.
 async fn greet(peers: &Peers, member: MemberId, stream: TcpStream, is_hint: bool) -> io::Result<(Stream, BytesMut)> {
     let tls = peers.security.link_tls(peers.level());
-    let mut stream = timeout(LEVEL_TIMEOUT, security::connect(tls, stream)).await??;
+    let mut stream = timeout(LEVEL_TIMEOUT, handshake::connect(tls, stream)).await??;
     let map = peers.shared.map().ok_or_else(|| io::Error::other("there is no map"))?;
     // Releases of format level 0 reject frames with a level. They may do so only if the map has one.
     let mut frame = if map.level == 0 { FrameWriter::default() } else { FrameWriter::with_level() };

@@ -18,9 +18,9 @@
 //!
 //! Every link sends a keepalive frame twice a second, so that a hung member is detected.
 
-mod accept;
+pub mod accept;
 mod addresses;
-mod dial;
+pub mod dial;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,9 +38,7 @@ use tokio::sync::mpsc;
 use crate::runtime::{Clock, IoLanes, LaneInput, LinkState, Links, ReplyQueue, ReplyTo, Shared, thread_of};
 use crate::security::Security;
 
-pub use accept::serve;
 pub use addresses::Addresses;
-pub use dial::dial;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Time within which the other member must send the format level that it supports, if the store has a level.

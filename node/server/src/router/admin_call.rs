@@ -12,6 +12,8 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 
+use crate::security::handshake;
+
 pub(super) struct Call {
     pub(super) method: Method,
     pub(super) path: &'static str,
@@ -39,7 +41,7 @@ impl Call {
         let stream = names::connect(admin_address, self.timeout)
             .await
             .map_err(|error| format!("it can't be reached: {error}"))?;
-        let stream = crate::security::connect(tls, stream).await.map_err(|error| error.to_string())?;
+        let stream = handshake::connect(tls, stream).await.map_err(|error| error.to_string())?;
         let broken = |error: &dyn std::error::Error| format!("the HTTP request failed: {}", with_causes(error));
         let (mut sender, connection) = http1::Builder::new()
             .max_buf_size(self.max_response_bytes)

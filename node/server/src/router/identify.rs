@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use annulus_access::MemberSecurity;
+use annulus_api::admin;
+use annulus_api::route::Route;
 use annulus_core::id::{ClusterId, MemberId};
 use annulus_core::map::Member;
 use annulus_http::Kind;
 use annulus_tls::MemberTls;
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use serde::Deserialize;
 
 use super::Identified;
 use super::admin_call::Call;
@@ -19,20 +20,9 @@ use super::admin_call::Call;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of the response head, and of its body.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
-const PATH: &str = "/admin/v1/status";
+const PATH: &str = Route::AdminStatus.path();
 
-/// Unknown fields are ignored, because the node may run a newer release.
-#[derive(Deserialize)]
-struct Status {
-    id: String,
-    name: String,
-    zone: String,
-    cluster: Option<String>,
-    #[serde(default)]
-    epoch: u64,
-    peer_address: Option<String>,
-    security: Option<MemberSecurity>,
-}
+type Status = admin::Status<MemberSecurity>;
 
 /// Returns the identity that the node at this `host:port` reports.
 pub(crate) async fn fetch(

@@ -14,7 +14,7 @@ use annulus_core::recovery::{self, Phase, Survey};
 use tokio::time::{Instant, sleep};
 
 use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, bootstrap_check, identify, recovery_call};
-use crate::node::Membership;
+use crate::node::membership::Membership;
 use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, WaitsFor};
 use crate::security::Security;
 

@@ -7,7 +7,7 @@ mod admin_call;
 mod bootstrap_check;
 pub(crate) mod identify;
 mod leaders;
-mod local;
+pub mod local;
 mod recovery_call;
 
 use std::future::Future;
@@ -20,7 +20,6 @@ use annulus_core::map::Map;
 use annulus_core::recovery::{self, Survey};
 
 pub use leaders::{Leadership, ReportedLeaders};
-pub use local::{NodeParts, NodeRouter};
 
 /// Routes requests to group leaders. Each I/O thread has one router, and its futures stay on that thread.
 pub trait Router: 'static {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use annulus_api::problem::Problem;
+use annulus_api::route::Route;
 use annulus_core::recovery::{Request, Survey};
-use annulus_http::route::Route;
 use annulus_tls::MemberTls;
 use http::{Method, StatusCode};
-use serde_json::Value;
 
 use super::admin_call::Call;
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_SURVEY_BYTES: usize = 8 * 1024 * 1024;
 
 pub(super) async fn send(tls: Option<&MemberTls>, admin_address: &str, request: &Request) -> Result<Survey, String> {
-    let (path, body) = (Route::AdminRecoveryStep.declaration().path, request.encode());
+    let (path, body) = (Route::AdminRecoveryStep.path(), request.encode());
     let call = Call { method: Method::POST, path, body, timeout: TIMEOUT, max_response_bytes: MAX_SURVEY_BYTES };
     match call.send(tls, admin_address).await? {
         (StatusCode::OK, body) => Survey::decode(body).map_err(|error| error.to_string()),
@@ -24,8 +24,12 @@ pub(super) async fn send(tls: Option<&MemberTls>, admin_address: &str, request: 
             Err("its release does not support a recovery; start it with a newer one".to_owned())
         }
         (status, body) => {
-            let problem: Value = serde_json::from_slice(&body).unwrap_or_default();
-            Err(problem["detail"].as_str().map_or_else(|| format!("it responds with {status}"), str::to_owned))
+            let problem: Problem = serde_json::from_slice(&body).unwrap_or_default();
+            Err(if problem.detail.is_empty() {
+                format!("it responds with {status}")
+            } else {
+                problem.detail.into_owned()
+            })
         }
     }
 }

@@ -5,8 +5,7 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender};
 
 use super::driver::Events;
-use super::lane::LaneEvent;
-use super::wal::WalCommand;
+use super::messages::{LaneEvent, WalCommand};
 use crate::storage::{Checkpointer, Frozen, Segment};
 
 /// Nice value of the thread, from -20 to 19. Higher means lower priority.

@@ -28,14 +28,14 @@
 //! with many cores, lower the limit of 32 small requests in `inbox`.
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::{Arc, Mutex, OnceLock, TryLockError, Weak};
-use std::thread::{self, Thread};
+use std::sync::{Arc, Mutex, TryLockError, Weak};
+use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 
 use super::inbox::{Inbox, InboxFull};
-use super::lane::{LaneEvent, LaneFailure, LaneInput};
+use super::messages::{LaneEvent, LaneFailure, LaneInput};
 use super::rounds::{RoundThread, Rounds};
 
 /// Callback for a fatal lane failure, on the thread that ran the round. If it returns, the process aborts.
@@ -48,7 +48,6 @@ pub(super) struct Driver {
     events: Receiver<LaneEvent>,
     /// Whether a round would take inputs, as of the last one.
     takes_inputs: AtomicBool,
-    thread: OnceLock<Thread>,
     on_failure: OnFailure,
 }
 
@@ -59,7 +58,6 @@ impl Driver {
             events: rounds.events.clone(),
             rounds: Mutex::new(rounds),
             takes_inputs: AtomicBool::new(true),
-            thread: OnceLock::new(),
             on_failure,
         }
     }
@@ -67,7 +65,7 @@ impl Driver {
     /// Main loop of the lane's own thread. Returns when the last handle is dropped.
     pub(super) fn run(driver: &Weak<Self>) {
         while let Some(driver) = driver.upgrade() {
-            driver.thread.get_or_init(thread::current);
+            driver.inbox.register_thread();
             let idle = driver.own_thread_round();
             let idle = if driver.has_work() { Duration::ZERO } else { idle };
             drop(driver);
@@ -103,7 +101,7 @@ impl Driver {
             return;
         }
         if !self.inbox.is_light() {
-            return self.wake();
+            return self.inbox.wake();
         }
         let needs_own_thread = match self.rounds.try_lock() {
             Ok(rounds) if rounds.has_long_work() || !rounds.has_room() => true,
@@ -116,7 +114,7 @@ impl Driver {
             Err(TryLockError::Poisoned(_)) => panic!("a panic in a round ends the process"),
         };
         if needs_own_thread || self.has_work() {
-            self.wake();
+            self.inbox.wake();
         }
     }
 
@@ -126,14 +124,6 @@ impl Driver {
         // unlocks and then checks for inputs. At least one of them sees the other's change.
         fence(Ordering::SeqCst);
         !self.events.is_empty() || self.takes_inputs.load(Ordering::Relaxed) && !self.inbox.is_empty()
-    }
-
-    /// Wakes the lane's own thread.
-    pub(super) fn wake(&self) {
-        // A thread that has not registered yet is about to run its first round.
-        if let Some(thread) = self.thread.get() {
-            thread.unpark();
-        }
     }
 }
 
@@ -156,9 +146,12 @@ impl LaneHandle {
 
     /// Queues an input and wakes the lane's thread. Fails if the inbox is full.
     pub fn send(&self, input: LaneInput) -> Result<(), InboxFull> {
-        self.put(input)?;
-        self.driver.wake();
-        Ok(())
+        self.driver.inbox.send(input)
+    }
+
+    /// Returns the inbox, through which other lanes send inputs.
+    pub(super) fn inbox(&self) -> Arc<Inbox> {
+        Arc::clone(&self.driver.inbox)
     }
 
     /// Queues an input, and returns whether it is light. The caller must then call [`Self::drive`] or [`Self::wake`].
@@ -173,7 +166,7 @@ impl LaneHandle {
 
     /// Processes the queued inputs on the lane's own thread.
     pub(super) fn wake(&self) {
-        self.driver.wake();
+        self.driver.inbox.wake();
     }
 }
 
@@ -191,7 +184,7 @@ impl Events {
         // This fails only after the lane was dropped.
         let _ = self.queue.send(event);
         if let Some(driver) = self.driver.upgrade() {
-            driver.wake();
+            driver.inbox.wake();
         }
     }
 

@@ -4,7 +4,9 @@
 //! A message without entries weighs 1, and a request for one key weighs 4. Slow inputs exceed the inline limit on their
 //! own.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{self, Thread};
 
 use annulus_core::changes;
 use annulus_core::lane::Operation;
@@ -12,7 +14,7 @@ use annulus_core::message::{Body, PeerMessage};
 use annulus_core::partition::txn::{Action, Command, Part};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::lane::LaneInput;
+use super::messages::LaneInput;
 
 /// Maximum number of queued inputs.
 const CAPACITY: usize = 8192;
@@ -36,6 +38,8 @@ pub(super) struct Inbox {
     receiver: Receiver<LaneInput>,
     /// Total weight of the queued inputs, including those that are being added.
     weight: AtomicUsize,
+    /// The lane's own thread.
+    thread: OnceLock<Thread>,
 }
 
 /// The lane's inbox is full, and the input was dropped.
@@ -46,7 +50,27 @@ pub struct InboxFull;
 impl Inbox {
     pub(super) fn new() -> Self {
         let (sender, receiver) = bounded(CAPACITY);
-        Self { sender, receiver, weight: AtomicUsize::new(0) }
+        Self { sender, receiver, weight: AtomicUsize::new(0), thread: OnceLock::new() }
+    }
+
+    /// Makes the calling thread the one that [`Self::wake`] wakes.
+    pub(super) fn register_thread(&self) {
+        self.thread.get_or_init(thread::current);
+    }
+
+    /// Wakes the lane's own thread.
+    pub(super) fn wake(&self) {
+        // A thread that has not registered yet is about to run its first round.
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
+    }
+
+    /// Queues an input and wakes the lane's own thread.
+    pub(super) fn send(&self, input: LaneInput) -> Result<(), InboxFull> {
+        self.put(input)?;
+        self.wake();
+        Ok(())
     }
 
     /// Queues an input, and returns whether that input is light.

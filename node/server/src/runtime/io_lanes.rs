@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::driver::LaneHandle;
 use super::inbox::InboxFull;
-use super::lane::LaneInput;
+use super::messages::LaneInput;
 
 /// Time that an I/O thread spends on rounds in one pass. The remaining lanes run on their own threads.
 const INLINE_BUDGET: Duration = Duration::from_micros(200);

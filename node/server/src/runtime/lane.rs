@@ -1,87 +1,30 @@
-//! The inputs and dependencies of a lane, and the start of its threads.
+//! The dependencies of a lane, and the start of its threads.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use annulus_core::frame::Ticket;
-use annulus_core::id::{GroupId, MemberId};
-use annulus_core::lane::{DiskState, Durable, Lane, Operation};
+use annulus_core::lane::{DiskState, Lane};
 use annulus_core::map::Map;
-use annulus_core::message::PeerMessage;
-use annulus_core::recovery::{GroupCopy, Phase, Plan};
+use annulus_core::recovery::Phase;
 use annulus_core::replica::{self, Settings};
-use annulus_core::time::Instant;
 use crossbeam_channel::bounded;
 use slab::Slab;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use super::checkpoint::CheckpointThread;
+use super::clock::Clock;
 use super::driver::{Driver, Events, LaneHandle, OnFailure};
 use super::inbox::Inbox;
+use super::links::Links;
+use super::messages::{Found, ROUNDS_IN_FLIGHT};
+use super::replies::ReplyQueue;
 use super::rounds::Rounds;
+use super::shared::Shared;
+use super::space;
 use super::wal::WalThread;
-use super::{Clock, Links, ReplyQueue, Shared, space};
-use crate::storage::{Checkpointed, Error as StorageError, IdentityFile, OpenedLane};
-use crate::transactions::Found;
-
-/// A lane stops taking inputs when this many rounds are not durable yet. Ticks may still write a little.
-pub(super) const ROUNDS_IN_FLIGHT: usize = 64;
-
-/// A message to a lane.
-#[derive(Debug)]
-pub enum LaneInput {
-    /// A client's request.
-    Request { group: GroupId, operation: Operation, deadline: Instant, reply_to: ReplyTo },
-    /// The messages for this lane from one frame of another member.
-    Peer { from: MemberId, messages: Vec<PeerMessage> },
-    /// The client of a waiting request has disconnected.
-    Cancel { group: GroupId, reply_to: ReplyTo },
-    /// The link to this member is down.
-    Unreachable(MemberId),
-    /// Create the replicas of the first map, and reply when they are durable.
-    Bootstrap(Arc<Map>, oneshot::Sender<()>),
-    /// Follow a newer map: create and remove replicas.
-    Adopt(Arc<Map>),
-    /// `true`: transfer all leaderships and decline new ones. `false`: end that.
-    Evict(bool),
-    /// A step of a recovery. The lane responds when all its writes are durable.
-    Recovery(RecoveryStep, oneshot::Sender<()>),
-    /// Describe the copies of this lane.
-    Survey(oneshot::Sender<BTreeMap<GroupId, GroupCopy>>),
-}
-
-/// A lane's part in a recovery.
-#[derive(Debug, Clone)]
-pub enum RecoveryStep {
-    /// See [`Lane::quiesce`].
-    Quiesce,
-    /// See [`Lane::pause`].
-    Pause,
-    /// See [`Lane::rebase`].
-    Rebase(Arc<Plan>),
-    /// See [`Lane::resume`].
-    Resume,
-}
-
-/// The destination of a reply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ReplyTo {
-    /// A local waiter. Its number includes the I/O thread.
-    Local(u64),
-    /// Another member, and its ticket for the forwarded request.
-    Peer(MemberId, Ticket),
-}
-
-/// A message from the WAL or checkpoint thread to its lane.
-#[derive(Debug)]
-pub(super) enum LaneEvent {
-    Persisted(Vec<Durable>),
-    Checkpointed(Checkpointed),
-    DiskFull(bool),
-    Failed(Box<StorageError>),
-}
+use crate::storage::{IdentityFile, OpenedLane};
 
 /// The settings, storage and channels that a lane starts with.
 pub struct LaneSetup {
@@ -169,7 +112,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         replies: setup.replies,
         maps: setup.maps,
         abandoned: setup.abandoned,
-        map_lane: setup.map_lane,
+        map_lane: setup.map_lane.as_ref().map(LaneHandle::inbox),
         frames: BTreeMap::new(),
         spent: None,
         own_thread_wakes_at: now,
@@ -189,18 +132,4 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
 
 fn start(name: String, body: impl FnOnce() + Send + 'static) {
     thread::Builder::new().name(name).spawn(body).expect("the system can start a few threads");
-}
-
-/// A fatal error of a lane.
-#[derive(Debug, thiserror::Error)]
-pub enum LaneFailure {
-    #[error("the replicas of this member have failed: {0}")]
-    Replica(#[from] replica::Error),
-    #[error("the disk of this member can't be used: {}", describe(.0))]
-    Storage(Box<StorageError>),
-}
-
-fn describe(error: &StorageError) -> String {
-    let source = std::error::Error::source(error);
-    source.map_or_else(|| error.to_string(), |source| format!("{error}: {source}"))
 }

@@ -25,14 +25,13 @@ use crossbeam_channel::{Receiver, Sender};
 use slab::Slab;
 use tokio::sync::{mpsc, oneshot};
 
-use super::driver::LaneHandle;
+use super::clock::Clock;
 use super::inbox::Inbox;
-use super::lane::{LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, RecoveryStep, ReplyTo};
-use super::replies::thread_of;
-use super::wal::WalCommand;
-use super::{Clock, LaneGauges, Links, ReplyBatch, ReplyQueue, Shared};
+use super::links::Links;
+use super::messages::{Found, LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, RecoveryStep, ReplyTo, WalCommand};
+use super::replies::{ReplyBatch, ReplyQueue, thread_of};
+use super::shared::{LaneGauges, Shared};
 use crate::storage::{Disk, Frozen, LaneSpace, LaneState, PacingBypass};
-use crate::transactions::Found;
 
 /// Minimum sleep of the lane's own thread between checks for due snapshot chunks.
 const STREAM_PAUSE: Duration = Duration::from_millis(2);
@@ -83,7 +82,7 @@ pub(super) struct Rounds {
     pub(super) replies: Vec<ReplyQueue>,
     pub(super) maps: mpsc::Sender<Arc<Map>>,
     pub(super) abandoned: mpsc::Sender<Vec<Found>>,
-    pub(super) map_lane: Option<LaneHandle>,
+    pub(super) map_lane: Option<Arc<Inbox>>,
     /// Outgoing frames of the current round.
     pub(super) frames: BTreeMap<MemberId, FrameWriter>,
     /// A checkpointed overlay. Dropping it can be slow, so the lane's own thread does that after it unlocks the lane.

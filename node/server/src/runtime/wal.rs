@@ -5,26 +5,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_core::lane::{Durable, GroupWrite, Writes};
+use annulus_core::lane::{Durable, Writes};
 use crossbeam_channel::{Receiver, Sender};
 
 use super::driver::Events;
-use super::lane::LaneEvent;
+use super::messages::{LaneEvent, WalCommand};
 use crate::storage::{Checkpointed, Error, Frozen, IdentityFile, Segment, Wal};
 
 /// Retry interval on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
-
-/// A message to the WAL thread.
-#[derive(Debug)]
-pub(super) enum WalCommand {
-    /// Make these writes durable.
-    Append(Writes),
-    /// Start a new segment with this base, and pass the frozen overlay to the checkpoint thread.
-    Rotate(Vec<GroupWrite>, Frozen),
-    /// A checkpoint is durable, so older segments can be removed.
-    Checkpointed(Checkpointed),
-}
 
 pub(super) struct WalThread {
     pub(super) lane: u32,

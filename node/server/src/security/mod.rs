@@ -16,7 +16,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod follow;
-mod handshake;
+pub(crate) mod handshake;
 mod metrics;
 pub(crate) mod steps;
 
@@ -29,7 +29,6 @@ use annulus_core::map::policy::{POLICY_LEVEL, Record};
 use annulus_tls::MemberTls;
 
 use self::audit::Audit;
-pub(crate) use self::handshake::{Transport, connect};
 use crate::config::Config;
 
 /// An error while loading the security settings.

@@ -14,7 +14,7 @@
 
 mod drive;
 mod finisher;
-mod recoveries;
+pub mod recoveries;
 #[cfg(test)]
 mod tests;
 
@@ -37,8 +37,6 @@ use crate::metrics::{Metrics, TxnKind, TxnOutcome};
 use crate::router::Router;
 use drive::drive;
 use finisher::Finisher;
-
-pub use recoveries::{Found, recover_abandoned};
 
 /// Maximum number of running transactions per I/O thread, including those that finish in the background.
 const MAX_RUNNING: usize = 8192;

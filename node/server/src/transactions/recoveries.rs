@@ -5,15 +5,11 @@ use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use annulus_core::id::GroupId;
-use annulus_core::partition::txn::Pointer;
 use tokio::sync::mpsc;
 
 use super::Transactions;
 use crate::router::Router;
-
-/// An abandoned transaction, and the group in which it was found.
-pub type Found = (GroupId, Pointer);
+use crate::runtime::Found;
 
 /// Timeout of one recovery. After it, the next report starts a new one.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 
+use super::recoveries::recover_abandoned;
 use super::*;
 use crate::router::{BootstrapError, Identified, Leadership, NodeStatus};
 

@@ -9,18 +9,16 @@ mod records;
 mod restore;
 mod shared;
 
+use annulus_api::route::Route;
 use annulus_core::partition::moment::MOMENT_LEVEL;
-use annulus_http::route::Route;
+use annulus_http::{Problem, Response};
 use http::Method;
 use http::request::Parts;
 use hyper::body::Incoming;
 
-use super::Response;
 use super::edge::Edge;
-use super::problem::Problem;
+use super::moment_reads::parse_id;
 use crate::router::Router;
-
-pub(super) use moments::{in_moment, moment_parameter};
 
 /// Handles a request to one of these routes.
 pub(super) async fn handle<R: Router>(
@@ -29,8 +27,8 @@ pub(super) async fn handle<R: Router>(
     parts: &Parts,
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
-    edge.check_level(MOMENT_LEVEL, &format!("`{}`", route.declaration().path)).await?;
-    let (query, id) = (parts.uri.query(), || moments::parse_id("id", route.parameter(parts.uri.path())));
+    edge.check_level(MOMENT_LEVEL, &format!("`{}`", route.path())).await?;
+    let (query, id) = (parts.uri.query(), || parse_id("id", route.parameter(parts.uri.path())));
     match (route, &parts.method) {
         (Route::Moments | Route::AdminMoments, &Method::POST) => moments::create(edge, query, body).await,
         (Route::Moment | Route::AdminMoment, &Method::DELETE) => moments::end(edge, id()?, query).await,

@@ -3,25 +3,26 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use annulus_api::Id;
+use annulus_api::backup::{self as api, DEFAULT_KEEP_MS, Keep, MAX_KEEP_MS, MomentList, MomentPartition};
 use annulus_core::id::MomentId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::moment::{Coordinator, Created, Failure, Parameters, Requests};
-use annulus_core::partition::moment::{self, Command, MOMENT_LEVEL, Moment, Read, Request};
+use annulus_core::partition::moment::{self, Command, Moment, Read, Request};
 use annulus_http::response::empty;
+use annulus_http::{Kind, Problem, Response};
 use futures_util::future::join_all;
 use http::StatusCode;
 use hyper::body::Incoming;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::shared::{deadline, fractional_ms, leader_addresses, problem_of, read_json, respond, to_all};
+use super::shared::{deadline, fractional_ms, leader_addresses, problem_of, read_json, to_all};
 use crate::http::edge::Edge;
-use crate::http::problem::{Kind, Problem};
-use crate::http::{Port, Response, kv, query};
+use crate::http::failure;
+use crate::http::json::respond;
+use crate::http::port::Port;
 use crate::router::Router;
 
-const DEFAULT_KEEP_MS: u64 = 5 * 60 * 1000;
-const MAX_KEEP_MS: u64 = 24 * 3600 * 1000;
 /// Clients get no moment if the store has this many. Each one costs writes and disk space.
 const MAX_CLIENT_MOMENTS: u32 = 8;
 /// The limit of the admin port is higher, so that clients can't prevent backups.
@@ -29,79 +30,8 @@ const MAX_MOMENTS: u32 = 16;
 /// Range of the random delay between attempts, in milliseconds. Writes catch up, and two members stop interrupting each other.
 const RETRY_DELAY_MS: std::ops::Range<u64> = 20..80;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct KeepBody {
-    keep_ms: Option<u64>,
-}
-
-#[derive(Serialize, Default)]
-struct MomentJson {
-    id: String,
-    /// Remaining time.
-    keep_ms: u64,
-    saved_bytes: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pause_ms: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attempts: Option<u32>,
-    #[serde(flatten)]
-    for_backups: Option<BackupFields>,
-}
-
-#[derive(Serialize)]
-struct BackupFields {
-    cluster: String,
-    /// Unix time of this member at the pause. Only for a new moment.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    time_ms: Option<u64>,
-    partitions: Vec<PartitionJson>,
-}
-
-#[derive(Serialize)]
-struct PartitionJson {
-    clock_ms: u64,
-    version: u64,
-    bytes: u64,
-    leader: String,
-}
-
-#[derive(Serialize)]
-struct ListJson {
-    moments: Vec<MomentJson>,
-}
-
-pub(super) fn parse_id(parameter: &'static str, text: &str) -> Result<MomentId, Problem> {
-    text.parse()
-        .map_err(|_| query::invalid(parameter, "expected the `id` from `POST /v1/moments`: 16 hexadecimal digits"))
-}
-
-/// Parses the `moment` parameter of a read.
-pub(in crate::http) async fn moment_parameter<R: Router>(
-    edge: &Edge<R>,
-    moment: Option<&str>,
-    consistency: Option<&str>,
-) -> Result<Option<MomentId>, Problem> {
-    let Some(moment) = moment else { return Ok(None) };
-    if consistency.is_some() {
-        return Err(query::invalid("consistency", "it can't be used with `moment`, whose keys never change"));
-    }
-    let id = parse_id("moment", moment)?;
-    edge.check_level(MOMENT_LEVEL, "`moment`").await?;
-    Ok(Some(id))
-}
-
-/// Converts a read of current keys into the same read of a moment, if there is one.
-pub(in crate::http) fn in_moment(operation: Operation, moment: Option<MomentId>) -> Operation {
-    match (operation, moment) {
-        (Operation::Get { key, .. }, Some(id)) => Operation::Moment(Request::Read(Read::Get { id, key })),
-        (Operation::Scan { scan, .. }, Some(id)) => Operation::Moment(Request::Read(Read::Scan { id, scan })),
-        (operation, _) => operation,
-    }
-}
-
 async fn read_keep_ms<R: Router>(edge: &Edge<R>, body: &mut Incoming) -> Result<u64, Problem> {
-    let keep_ms = read_json::<_, KeepBody>(edge, body).await?.keep_ms.unwrap_or(DEFAULT_KEEP_MS);
+    let keep_ms = read_json::<_, Keep>(edge, body).await?.keep_ms.unwrap_or(DEFAULT_KEEP_MS);
     if (1..=MAX_KEEP_MS).contains(&keep_ms) {
         return Ok(keep_ms);
     }
@@ -128,7 +58,7 @@ pub(super) async fn create<R: Router>(
         let failure = match attempt(edge, Parameters { id, partitions, keep_ms, max_moments, interruptions }).await {
             Ok((Created { parts, pause }, time_ms)) => {
                 let moment = describe(edge, &parts, keep_ms, Some(time_ms))?;
-                return Ok(respond(&MomentJson {
+                return Ok(respond(&api::Moment {
                     pause_ms: Some(fractional_ms(pause)),
                     attempts: Some(attempts),
                     ..moment
@@ -194,28 +124,28 @@ fn describe<R: Router>(
     parts: &[Moment],
     keep_ms: u64,
     time_ms: Option<u64>,
-) -> Result<MomentJson, Problem> {
+) -> Result<api::Moment, Problem> {
     let map = edge.map()?;
     let partition =
-        |(&Moment { clock_ms, version, bytes, .. }, leader)| PartitionJson { clock_ms, version, bytes, leader };
-    let for_backups = (edge.port == Port::Admin).then(|| {
-        let partitions = parts.iter().zip(leader_addresses(edge, &map)).map(partition).collect();
-        BackupFields { cluster: map.cluster.to_string(), time_ms, partitions }
-    });
-    let (id, saved_bytes) = (parts[0].id.to_string(), parts.iter().map(|part| part.saved_bytes).sum());
-    Ok(MomentJson { id, keep_ms, saved_bytes, for_backups, ..MomentJson::default() })
+        |(&Moment { clock_ms, version, bytes, .. }, leader)| MomentPartition { clock_ms, version, bytes, leader };
+    let moment = api::Moment::new(parts[0].id, keep_ms, parts.iter().map(|part| part.saved_bytes).sum());
+    if edge.port != Port::Admin {
+        return Ok(moment);
+    }
+    let partitions = parts.iter().zip(leader_addresses(edge, &map)).map(partition).collect();
+    Ok(api::Moment { cluster: Some(Id(map.cluster)), time_ms, partitions: Some(partitions), ..moment })
 }
 
 /// Returns the moments that are readable in all partitions.
-async fn readable<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<BTreeMap<MomentId, MomentJson>, Problem> {
+async fn readable<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<BTreeMap<MomentId, api::Moment>, Problem> {
     let replies = to_all(edge, deadline(edge, query)?, |_| Operation::Moment(Request::Read(Read::List))).await?;
-    let mut found: BTreeMap<MomentId, (usize, MomentJson)> = BTreeMap::new();
+    let mut found: BTreeMap<MomentId, (usize, api::Moment)> = BTreeMap::new();
     for reply in &replies {
         let Reply::Moment(moment::Response::Moments { clock_ms, moments }) = reply else {
             return Err(problem_of(reply));
         };
         for part in moments.iter().filter(|part| part.is_settled) {
-            let new = || (0, MomentJson { id: part.id.to_string(), keep_ms: u64::MAX, ..MomentJson::default() });
+            let new = || (0, api::Moment::new(part.id, u64::MAX, 0));
             let (count, moment) = found.entry(part.id).or_insert_with(new);
             *count += 1;
             moment.keep_ms = moment.keep_ms.min(part.deadline_ms.saturating_sub(*clock_ms));
@@ -231,12 +161,12 @@ async fn readable<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<BTre
 
 /// Returns the remaining time and the cost of a moment.
 pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&str>) -> Result<Response, Problem> {
-    readable(edge, query).await?.get(&id).map(respond).ok_or_else(kv::moment_ended)
+    readable(edge, query).await?.get(&id).map(respond).ok_or_else(failure::moment_ended)
 }
 
 /// Returns all moments.
 pub(super) async fn list<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Response, Problem> {
-    Ok(respond(&ListJson { moments: readable(edge, query).await?.into_values().collect() }))
+    Ok(respond(&MomentList { moments: readable(edge, query).await?.into_values().collect() }))
 }
 
 /// Sets the remaining time of a moment.

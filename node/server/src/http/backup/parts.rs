@@ -10,38 +10,29 @@
 use std::thread;
 use std::time::Duration;
 
+use annulus_api::backup::BackupPart;
 use annulus_backup::{Error, Location, Part, Repository, Started};
 use annulus_core::id::PartitionId;
 use annulus_core::partition::moment::RecordsQuery;
+use annulus_http::{Kind, Problem, Response};
 use annulus_types::record::Record;
 use bytes::Bytes;
 use futures_util::stream::unfold;
 use hyper::body::Incoming;
-use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::moments::parse_id;
 use super::records::{self, existing_partition};
-use super::shared::respond;
-use crate::http::admin::from_json;
 use crate::http::edge::Edge;
-use crate::http::problem::{Kind, Problem};
-use crate::http::{Response, query};
+use crate::http::json::{from_json, respond};
+use crate::http::moment_reads::parse_id;
+use crate::http::query;
 use crate::router::Router;
 
 /// Nice value of the thread that writes. Clients go first.
 const NICENESS: i32 = 10;
 /// Time for one page, including the wait for the rate limit and for a leader.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Body {
-    location: Location,
-    backup: Started,
-    partition: u64,
-}
 
 /// A page, or `None` after the last one. A channel that closes without it means that the request has failed.
 type Page = Option<Vec<Record>>;
@@ -54,7 +45,7 @@ pub(super) async fn write<R: Router>(
 ) -> Result<Response, Problem> {
     let [] = query::parameters(query, [])?;
     let (body, _reservation) = edge.resources.read_body(body, edge.resources.limits.max_admin_body_bytes).await?;
-    let Body { location, backup, partition } = from_json(&body)?;
+    let BackupPart::<Location, Started> { location, backup, partition } = from_json(&body)?;
     let (partition, id) = (existing_partition(edge, Some(partition))?, parse_id("backup", &backup.moment.id)?);
     if !location.is_self_contained() {
         return Err(failed("members write only to buckets, and only with the credentials in the request"));

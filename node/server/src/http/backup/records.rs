@@ -2,27 +2,26 @@
 
 use std::time::Duration;
 
+use annulus_api::header;
 use annulus_core::id::{MomentId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::MAX_KEY_BYTES;
 use annulus_core::partition::moment::{self, Read, RecordsQuery, Request};
 use annulus_http::response::content;
+use annulus_http::{Kind, Problem, Response};
 use annulus_types::record::{self, Record};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue};
+use http::HeaderValue;
 use tokio::time::{Instant, sleep};
 
-use super::moments::parse_id;
 use super::shared::problem_of;
+use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
-use crate::http::problem::{Kind, Problem};
-use crate::http::{Response, fence, query};
+use crate::http::moment_reads::parse_id;
+use crate::http::query;
 use crate::router::Router;
-
-/// The `from` parameter of the next page. The last page does not have it.
-const NEXT_HEADER: HeaderName = HeaderName::from_static("annulus-next");
 
 /// Returns a page.
 pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&str>) -> Result<Response, Problem> {
@@ -36,7 +35,7 @@ pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&
     let mut response = content("application/octet-stream", edge.resources.memory.hold(record::encode(&records))?);
     if let Some(next) = next {
         let next = HeaderValue::try_from(URL_SAFE_NO_PAD.encode(next)).expect("base64 is visible ASCII");
-        response.headers_mut().insert(NEXT_HEADER, next);
+        response.headers_mut().insert(header::NEXT, next);
     }
     Ok(response)
 }
@@ -59,10 +58,10 @@ pub(super) async fn read<R: Router>(
 ) -> Result<(Vec<Record>, Option<Bytes>), Problem> {
     while Instant::now() < deadline {
         let operation = Operation::Moment(Request::Read(Read::Records(query.clone())));
-        match edge.router.submit(partition.group(), operation, fence::left(deadline)).await {
+        match edge.router.submit(partition.group(), operation, time_left(deadline)).await {
             Reply::Moment(moment::Response::Records { records, next }) => return Ok((records, next)),
             Reply::Moment(moment::Response::Throttled { wait_us }) => {
-                sleep(Duration::from_micros(wait_us).min(fence::left(deadline))).await;
+                sleep(Duration::from_micros(wait_us).min(time_left(deadline))).await;
             }
             reply => return Err(problem_of(&reply)),
         }

@@ -10,52 +10,30 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use annulus_api::Id;
+use annulus_api::backup::{self as api, Restore, RestoreBegin, RestoreFinish};
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status, VERSION_GAP};
 use annulus_http::response::empty;
+use annulus_http::{Kind, Problem, Response};
 use annulus_types::record::{self, MAX_LIST_BYTES, Record};
 use futures_util::future::try_join_all;
 use http::StatusCode;
 use hyper::body::Incoming;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::shared::{deadline, leader_addresses, problem_of, read_json, respond, to_all};
+use super::shared::{deadline, leader_addresses, problem_of, read_json, to_all};
+use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
-use crate::http::problem::{Kind, Problem};
-use crate::http::{Response, fence, query};
+use crate::http::json::respond;
+use crate::http::query;
 use crate::router::Router;
 
 /// Versions must stay exact as numbers in JavaScript, also after many restores.
 const MAX_VERSION: u64 = 1 << 52;
 /// Delay before keys are sent again to a partition whose disk is behind.
 const BUSY_DELAY: Duration = Duration::from_millis(20);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct BeginBody {
-    id: u64,
-    time_ms: u64,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct FinishBody {
-    id: u64,
-    highest_version: u64,
-}
-
-#[derive(Serialize)]
-struct StatusJson {
-    cluster: String,
-    stage: &'static str,
-    id: u64,
-    time_ms: u64,
-    step: u64,
-    bytes: u64,
-    leaders: Vec<String>,
-}
 
 /// The status of each partition.
 struct Statuses(Vec<Status>);
@@ -96,14 +74,14 @@ impl Statuses {
     fn respond<R: Router>(&self, edge: &Edge<R>) -> Result<Response, Problem> {
         let Progress { stage, id, time_ms, step, version_base: _ } = self.progress();
         let stage = match stage {
-            Stage::None => "none",
-            Stage::Loading => "loading",
-            Stage::Cancelling => "cancelling",
-            Stage::Finished => "finished",
+            Stage::None => api::Stage::None,
+            Stage::Loading => api::Stage::Loading,
+            Stage::Cancelling => api::Stage::Cancelling,
+            Stage::Finished => api::Stage::Finished,
         };
         let map = edge.map()?;
-        let (cluster, leaders) = (map.cluster.to_string(), leader_addresses(edge, &map));
-        Ok(respond(&StatusJson { cluster, stage, id, time_ms, step, bytes: self.bytes(), leaders }))
+        let (cluster, leaders) = (Id(map.cluster), leader_addresses(edge, &map));
+        Ok(respond(&Restore { cluster, stage, id, time_ms, step, bytes: self.bytes(), leaders }))
     }
 }
 
@@ -119,7 +97,7 @@ pub(super) async fn begin<R: Router>(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let deadline = deadline(edge, query)?;
-    let BeginBody { id, time_ms } = read_json(edge, body).await?;
+    let RestoreBegin { id, time_ms } = read_json(edge, body).await?;
     let before = Statuses::of(edge, deadline, |_| Operation::ReadRestore).await?;
     let progress = before.progress();
     // After a finished restore whose keys were all deleted, the same backup can be restored again.
@@ -170,7 +148,7 @@ pub(super) async fn load<R: Router>(
     try_join_all(lists.into_iter().map(|(partition, records)| async move {
         let operation = Operation::Restore(Command::Load { id, step, records });
         loop {
-            match edge.router.submit(partition.group(), operation.clone(), fence::left(deadline)).await {
+            match edge.router.submit(partition.group(), operation.clone(), time_left(deadline)).await {
                 Reply::Restore(status) if status.progress.is_loading(id) => return Ok(()),
                 Reply::Restore(_) => return Err(conflict()),
                 Reply::Refused(Refusal::Busy) if Instant::now() + BUSY_DELAY < deadline => sleep(BUSY_DELAY).await,
@@ -189,7 +167,7 @@ pub(super) async fn finish<R: Router>(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let deadline = deadline(edge, query)?;
-    let FinishBody { id, highest_version } = read_json(edge, body).await?;
+    let RestoreFinish { id, highest_version } = read_json(edge, body).await?;
     if highest_version > MAX_VERSION {
         return Err(Problem::new(Kind::InvalidJson, format!("`highest_version` must be at most {MAX_VERSION}")));
     }

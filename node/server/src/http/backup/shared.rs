@@ -5,18 +5,17 @@ use std::time::Duration;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
-use annulus_http::response::json;
+use annulus_http::Problem;
 use futures_util::StreamExt;
 use futures_util::stream::iter;
 use hyper::body::Incoming;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::http::admin::from_json;
+use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
-use crate::http::problem::Problem;
-use crate::http::{Response, fence, kv, query};
+use crate::http::json::from_json;
+use crate::http::{failure, query};
 use crate::router::Router;
 
 /// Number of partitions that get a request at the same time.
@@ -39,10 +38,6 @@ pub(super) async fn read_json<R: Router, T: DeserializeOwned>(
     from_json(if body.is_empty() { b"{}" } else { &body })
 }
 
-pub(super) fn respond(body: &impl Serialize) -> Response {
-    json(serde_json::to_vec(body).expect("numbers and strings always serialise"))
-}
-
 /// Sends an operation to every partition, and returns the replies in the order of the partitions.
 pub(super) async fn to_all<R: Router>(
     edge: &Edge<R>,
@@ -50,13 +45,13 @@ pub(super) async fn to_all<R: Router>(
     operation: impl Fn(PartitionId) -> Operation,
 ) -> Result<Vec<Reply>, Problem> {
     let submit =
-        |partition: PartitionId| edge.router.submit(partition.group(), operation(partition), fence::left(deadline));
+        |partition: PartitionId| edge.router.submit(partition.group(), operation(partition), time_left(deadline));
     Ok(iter((0..edge.map()?.partitions()).map(PartitionId)).map(submit).buffered(CONCURRENCY).collect().await)
 }
 
 /// Returns the problem for a reply that is not the expected one.
 pub(super) fn problem_of(reply: &Reply) -> Problem {
-    kv::partition_problem(reply, "request", "repeat the request")
+    failure::partition_problem(reply, "request", "repeat the request")
 }
 
 /// Returns the admin address of each partition's leader, as far as this member knows it.

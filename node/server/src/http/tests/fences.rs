@@ -5,7 +5,7 @@ use annulus_core::partition::{Consistency, Fence, Outcome};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::super::fence::Lookups;
+use super::super::lock_lookups::Lookups;
 use super::*;
 
 impl Server {

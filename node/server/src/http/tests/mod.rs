@@ -485,7 +485,7 @@ impl RawResponse {
         assert_eq!(self.status, status, "{self:?}");
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
         let json = self.json();
-        assert_eq!(json["type"], format!("{}{slug}", super::problem::TYPE_PREFIX));
+        assert_eq!(json["type"], format!("{}{slug}", annulus_api::problem::TYPE_PREFIX));
         assert_eq!(json["status"], status);
         json
     }

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_access::Can;
+use annulus_api::route::{Right, Route};
 use annulus_core::changes::codec::write_filter;
 use annulus_core::changes::{Filter, Position, Selector, Space};
 use annulus_core::codec::Writer;
 use annulus_core::id::ClusterId;
 use annulus_core::map::policy::Stamp;
 use annulus_core::watch::id_at;
-use annulus_http::route::{Right, Route};
+use annulus_http::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -24,7 +25,6 @@ use tokio::time::Instant;
 
 use crate::http::caller::Caller;
 use crate::http::gate::Gate;
-use crate::http::problem::Problem;
 use crate::security::Security;
 
 /// Credentials are verified again after this time, because they can expire.
@@ -113,7 +113,7 @@ pub(super) fn split_scope(text: &[u8]) -> (&[u8], &[u8]) {
 }
 
 /// Returns the id from which a watch continues a listing of `prefix`, of which the caller saw `visible`.
-pub(in crate::http) fn id_of_listing(
+pub(crate) fn id_of_listing(
     cluster: ClusterId,
     positions: &[Position],
     space: Space,

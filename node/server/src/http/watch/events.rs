@@ -1,15 +1,14 @@
 //! Writes events in the format of server-sent events. JSON has no line breaks, so user data can't end an event.
 
+use annulus_api::key::Item;
+use annulus_api::lock::{LockClient, LockMode};
+use annulus_api::text;
+use annulus_api::watch::{self as api, DeleteEvent, EventName, LockEvent, ProgressEvent, ResetEvent};
 use annulus_core::changes::{Change, Effect, Holder};
 use annulus_core::watch::{Event, EventKind, Published, ResetReason};
-use annulus_http::Quota;
+use annulus_http::{Kind, Problem, Quota};
 use bytes::Bytes;
 use serde::Serialize;
-
-use crate::http::edge::text_or_base64;
-use crate::http::lock_view::{self, ClientJson, NameJson};
-use crate::http::problem::{Kind, Problem};
-use crate::http::scan::KeyJson;
 
 /// The start of a stream: the delay in milliseconds after which an `EventSource` reconnects.
 pub(super) const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
@@ -17,37 +16,6 @@ pub(super) const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
 pub(super) const KEEP_ALIVE: Bytes = Bytes::from_static(b":\n\n");
 /// An event of this size needs a reservation, and is not copied for each watch.
 const LARGE_BYTES: usize = 16 * 1024;
-
-#[derive(Serialize)]
-struct PutJson<'a> {
-    #[serde(flatten)]
-    key: KeyJson<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-}
-
-#[derive(Serialize)]
-struct DeleteJson<'a> {
-    #[serde(flatten)]
-    key: KeyJson<'a>,
-    expired: bool,
-}
-
-#[derive(Serialize)]
-struct HoldersJson<'a> {
-    #[serde(flatten)]
-    name: NameJson<'a>,
-    holders: Vec<HolderJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct HolderJson<'a> {
-    #[serde(flatten)]
-    client: ClientJson<'a>,
-    mode: &'static str,
-}
 
 /// The settings of one watch that affect its text.
 pub(super) struct Encoder<'a> {
@@ -71,9 +39,9 @@ impl Encoder<'_> {
                     },
                 },
                 EventKind::Reset(reason) => {
-                    text.extend(format!("event: reset\ndata: {{\"reason\":\"{}\"}}\n", reason_name(*reason)).bytes());
+                    write_lines(&mut text, EventName::Reset, &ResetEvent { reason: reason_name(*reason).into() });
                 }
-                EventKind::Progress => text.extend_from_slice(b"event: progress\ndata: {}\n"),
+                EventKind::Progress => write_lines(&mut text, EventName::Progress, &ProgressEvent {}),
             }
             self.write_id(&mut text, id);
         }
@@ -84,7 +52,8 @@ impl Encoder<'_> {
 
     /// Returns the event that ends a watch. `last_id` is empty if the client has received no id.
     pub(super) fn error(&self, problem: &Problem, last_id: &[u8]) -> Bytes {
-        let mut text = [b"event: error\ndata: ", &problem.to_json()[..], b"\n"].concat();
+        let mut text = Vec::new();
+        write_lines(&mut text, EventName::Error, &problem.to_value());
         if last_id.is_empty() {
             text.push(b'\n');
         } else {
@@ -125,41 +94,46 @@ impl Encoder<'_> {
 
 /// Returns the lines `event` and `data` of a change.
 fn change_text(change: &Change, values: bool) -> Box<[u8]> {
-    let name = &change.name.bytes;
+    let (mut lines, (key, key_base64)) = (Vec::with_capacity(512), text::encode(&change.name.bytes));
     match &change.effect {
         Effect::Put { version, value, ttl_ms } => {
-            let (value, value_base64) = if values { text_or_base64(value) } else { (None, None) };
-            lines("put", &PutJson { key: KeyJson::new(name, *version, *ttl_ms), value, value_base64 })
+            let (value, value_base64) = if values { text::encode(value) } else { (None, None) };
+            let item = Item { key, key_base64, version: *version, ttl_ms: *ttl_ms, value, value_base64 };
+            write_lines(&mut lines, EventName::Put, &item);
         }
         Effect::Delete { version, is_expired } => {
-            lines("delete", &DeleteJson { key: KeyJson::new(name, *version, None), expired: *is_expired })
+            let event = DeleteEvent { key, key_base64, version: *version, expired: *is_expired };
+            write_lines(&mut lines, EventName::Delete, &event);
         }
         Effect::Holders(holders) => {
-            lines("lock", &HoldersJson { name: NameJson::new(name), holders: holders.iter().map(holder).collect() })
+            let event = LockEvent { name: key, name_base64: key_base64, holders: holders.iter().map(holder).collect() };
+            write_lines(&mut lines, EventName::Lock, &event);
         }
     }
+    lines.into()
 }
 
-fn holder(holder: &Holder) -> HolderJson<'_> {
-    let client = lock_view::client(holder.token, &holder.owner, &holder.description);
-    HolderJson { client, mode: lock_view::mode(holder.mode) }
+fn holder(holder: &Holder) -> api::Holder<'_> {
+    let client = LockClient::new(holder.token, &holder.owner, &holder.description);
+    api::Holder { client, mode: LockMode::from(holder.mode).into() }
 }
 
-fn lines(name: &str, data: &impl Serialize) -> Box<[u8]> {
-    let mut text = Vec::with_capacity(512);
-    text.extend(["event: ", name, "\ndata: "].iter().flat_map(|part| part.bytes()));
-    serde_json::to_writer(&mut text, data).expect("strings and numbers always serialise");
+fn write_lines(text: &mut Vec<u8>, name: EventName, data: &impl Serialize) {
+    for part in ["event: ", name.name(), "\ndata: "] {
+        text.extend_from_slice(part.as_bytes());
+    }
+    serde_json::to_writer(&mut *text, data).expect("strings and numbers always serialise");
     text.push(b'\n');
-    text.into()
 }
 
 /// Returns the name of a reason in events and metrics.
 pub(super) fn reason_name(reason: ResetReason) -> &'static str {
-    match reason {
-        ResetReason::Requested => "requested",
-        ResetReason::ChangesUnavailable => "changes-unavailable",
-        ResetReason::Interrupted => "interrupted",
-        ResetReason::OtherStore => "other-store",
-        ResetReason::AccessChanged => "access-changed",
-    }
+    let reason = match reason {
+        ResetReason::Requested => api::ResetReason::Requested,
+        ResetReason::ChangesUnavailable => api::ResetReason::ChangesUnavailable,
+        ResetReason::Interrupted => api::ResetReason::Interrupted,
+        ResetReason::OtherStore => api::ResetReason::OtherStore,
+        ResetReason::AccessChanged => api::ResetReason::AccessChanged,
+    };
+    reason.name()
 }

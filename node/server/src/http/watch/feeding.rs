@@ -16,7 +16,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hub::{FeedState, SharedFeed, send};
-use crate::http::limits::Resources;
+use crate::http::resources::Resources;
 use crate::router::Router;
 
 /// Interval of the checks for due progress events, stalled partitions and a changed policy.
@@ -48,8 +48,23 @@ struct Feeding<R> {
     shared: Arc<SharedFeed>,
 }
 
+/// Returns the feed. If there is none, starts its tasks on this thread.
+pub(super) fn feed<R: Router>(router: &Rc<R>, resources: &Arc<Resources>, map: &Map) -> Arc<SharedFeed> {
+    let mut active = resources.watches.active.lock().unwrap_or_else(PoisonError::into_inner);
+    Arc::clone(active.get_or_insert_with(|| {
+        let shared = Arc::new(SharedFeed::new(map, router.status().id, resources.limits.watches.recent_bytes));
+        tokio::task::spawn_local(run(Rc::clone(router), Arc::clone(resources), Arc::clone(&shared)));
+        shared
+    }))
+}
+
+/// Whether this member is about to stop, or was removed from its store.
+pub(super) fn is_leaving(shared: &SharedFeed, resources: &Resources, map: &Map) -> bool {
+    resources.is_leaving() || map.member(shared.member).is_none()
+}
+
 /// Serves the feed until it has had no watches for a while.
-pub(super) async fn run<R: Router>(router: Rc<R>, resources: Arc<Resources>, shared: Arc<SharedFeed>) {
+async fn run<R: Router>(router: Rc<R>, resources: Arc<Resources>, shared: Arc<SharedFeed>) {
     let feeding = Feeding { router, resources, shared };
     tokio::select! {
         () = feeding.tick_until_idle() => {}
@@ -161,7 +176,7 @@ impl<R: Router> Feeding<R> {
             if all_are_due {
                 announced = (entries, now);
             }
-            self.wake_due(all_are_due, policy != previous || self.shared.is_leaving(&self.resources, &self.map()));
+            self.wake_due(all_are_due, policy != previous || is_leaving(&self.shared, &self.resources, &self.map()));
             let mut active = self.resources.watches.active.lock().unwrap_or_else(PoisonError::into_inner);
             // The hub and this task have the only other references.
             idle_ticks = if Arc::strong_count(&self.shared) > 2 { 0 } else { idle_ticks + 1 };

@@ -1,6 +1,5 @@
 //! The state that the watches of all I/O threads share: their quotas, and the member's feed.
 
-use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,16 +8,14 @@ use annulus_core::id::{MemberId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
 use annulus_core::watch::{Call, Feed, FeedLimits, Watch};
-use annulus_http::Quota;
+use annulus_http::{Kind, Problem, Quota};
 use futures_util::{StreamExt, stream};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::feeding;
-use crate::http::kv;
-use crate::http::limits::{Limits, ReplyMemory, Resources};
-use crate::http::problem::{Kind, Problem};
+use crate::http::failure;
+use crate::http::limits::{Limits, ReplyMemory};
 use crate::metrics::Metrics;
 use crate::router::Router;
 use crate::runtime::Clock;
@@ -30,7 +27,7 @@ const CONCURRENCY: usize = 128;
 
 /// The watches of a member.
 #[derive(Debug)]
-pub(in crate::http) struct Hub {
+pub(crate) struct Hub {
     pub(super) open: Quota,
     /// HTTP/1 connections that serve a watch.
     pub(super) connections: Quota,
@@ -75,7 +72,7 @@ pub(super) struct Sleeper {
 }
 
 impl Hub {
-    pub(in crate::http) fn new(limits: &Limits, metrics: &Metrics) -> Self {
+    pub(crate) fn new(limits: &Limits, metrics: &Metrics) -> Self {
         let memory = 4 * limits.watches.recent_bytes;
         Self {
             open: Quota::new(limits.watches.max_open, metrics.watches.open.clone()),
@@ -85,26 +82,6 @@ impl Hub {
             active: Mutex::default(),
             positions: tokio::sync::Mutex::default(),
         }
-    }
-
-    /// Returns the feed. If there is none, starts its tasks on this thread.
-    pub(super) fn feed<R: Router>(&self, router: &Rc<R>, resources: &Arc<Resources>, map: &Map) -> Arc<SharedFeed> {
-        let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(active.get_or_insert_with(|| {
-            let (member, clock) = (router.status().id, Clock::default());
-            let limits = FeedLimits { recent_bytes: resources.limits.watches.recent_bytes, batch_bytes: BATCH_BYTES };
-            let feed = Feed::new(map, member, limits, clock.now());
-            let shared = Arc::new(SharedFeed {
-                state: Mutex::new(FeedState { feed, sleepers: Vec::new(), stalled: Vec::new() }),
-                member,
-                clock,
-                is_ready: watch::Sender::new(false),
-                filter_changed: Notify::new(),
-                bookmark_due: Notify::new(),
-            });
-            tokio::task::spawn_local(feeding::run(Rc::clone(router), Arc::clone(resources), Arc::clone(&shared)));
-            shared
-        }))
     }
 
     /// Reads the positions of a filter's partitions from their leaders. Watches that start together share the requests.
@@ -148,7 +125,7 @@ async fn read_positions(
     while let Some((partition, reply)) = replies.next().await {
         match reply {
             Reply::Watch(Response::Current { batch, .. }) => positions[partition.0 as usize] = batch.reached,
-            reply => return Err(kv::partition_problem(&reply, "watched keys", "start the watch again")),
+            reply => return Err(failure::partition_problem(&reply, "watched keys", "start the watch again")),
         }
     }
     Ok(positions)
@@ -165,13 +142,21 @@ pub(super) async fn send(router: &impl Router, call: &Call, timeout: Duration) -
 }
 
 impl SharedFeed {
-    pub(super) fn lock(&self) -> MutexGuard<'_, FeedState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn new(map: &Map, member: MemberId, recent_bytes: usize) -> Self {
+        let clock = Clock::default();
+        let feed = Feed::new(map, member, FeedLimits { recent_bytes, batch_bytes: BATCH_BYTES }, clock.now());
+        Self {
+            state: Mutex::new(FeedState { feed, sleepers: Vec::new(), stalled: Vec::new() }),
+            member,
+            clock,
+            is_ready: watch::Sender::new(false),
+            filter_changed: Notify::new(),
+            bookmark_due: Notify::new(),
+        }
     }
 
-    /// Whether this member is about to stop, or was removed from its store.
-    pub(super) fn is_leaving(&self, resources: &Resources, map: &Map) -> bool {
-        resources.is_leaving() || map.member(self.member).is_none()
+    pub(super) fn lock(&self) -> MutexGuard<'_, FeedState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `change`, and restarts the polls if it has changed the feed's filter.

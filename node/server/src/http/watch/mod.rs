@@ -12,10 +12,10 @@
 //! - A request with an id does not wait for a leader. An `EventSource` would give up after a 503, but reconnects after an
 //!   `error` event.
 
-mod access;
+pub(super) mod access;
 mod events;
 mod feeding;
-mod hub;
+pub(super) mod hub;
 mod request;
 mod session;
 
@@ -25,26 +25,18 @@ use std::sync::Arc;
 use annulus_core::changes::WATCH_LEVEL;
 use annulus_core::watch::{ResetReason, Start};
 use annulus_http::response::content;
-use annulus_http::{Connection, Quota, Reservation, Sink};
+use annulus_http::{Connection, Kind, Problem, Quota, Reservation, Response, Sink};
 use http::Version;
 use http::header::HeaderValue;
 use http::request::Parts;
 
 use self::access::Access;
-pub(super) use self::access::id_of_listing;
-pub(super) use self::hub::Hub;
 use self::request::WatchRequest;
 use self::session::Session;
-
-use super::Response;
 use super::caller::Caller;
 use super::edge::Edge;
 use super::gate::Gate;
-use super::problem::{Kind, Problem};
 use crate::router::Router;
-
-/// Maximum number of watches of one HTTP/2 connection. The connection's other streams stay free for requests.
-pub(super) const MAX_PER_CONNECTION: usize = 200;
 
 /// Starts a watch.
 pub(super) async fn handle<R: Router>(
@@ -71,7 +63,7 @@ pub(super) async fn handle<R: Router>(
         None => Start::At(hub.positions(&*edge.router, &map, access.filter(), request.timeout).await?),
     };
     let (sink, body) = Sink::new();
-    let feed = hub.feed(&edge.router, &edge.resources, &map);
+    let feed = feeding::feed(&edge.router, &edge.resources, &map);
     let (router, resources) = (Rc::clone(&edge.router), Arc::clone(&edge.resources));
     let session = Session::new((router, resources), feed, access, start, request.progress, sink);
     tokio::task::spawn_local(session.run(edge.shutdown(), places));

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use annulus_api::header::LAST_EVENT_ID;
 use annulus_core::changes::{Filter, Selector, Space};
 use annulus_core::partition::lock::Name;
 use annulus_core::partition::{Key, MAX_KEY_BYTES};
 use annulus_core::watch::Id;
+use annulus_http::{Kind, Problem};
 use bytes::Bytes;
 use http::request::Parts;
 
 use super::access::split_scope;
 use crate::http::edge::Edge;
-use crate::http::problem::{Kind, Problem};
-use crate::http::{lock, query};
+use crate::http::query;
 use crate::router::Router;
 
 /// The parameters that select names. They can be repeated.
@@ -23,7 +24,6 @@ const DEFAULT_PROGRESS: Duration = Duration::from_secs(45);
 const MIN_PROGRESS: Duration = Duration::from_secs(1);
 /// Below the idle timeout of connections.
 const MAX_PROGRESS: Duration = Duration::from_secs(60);
-const LAST_EVENT_ID: &str = "last-event-id";
 
 /// The parsed parameters of a watch.
 pub(super) struct WatchRequest {
@@ -69,7 +69,7 @@ fn selector(parameter: &'static str, value: &str) -> Result<Selector, Problem> {
     let bytes = Bytes::from(query::bytes(parameter, value)?);
     Ok(match parameter {
         "key" => Selector::exact(Space::Keys, Key::new(bytes).map_err(query::invalid_key)?.bytes().clone()),
-        "locks" => Selector::exact(Space::Locks, Name::new(bytes).map_err(lock::invalid_name)?.bytes().clone()),
+        "locks" => Selector::exact(Space::Locks, Name::new(bytes).map_err(query::invalid_lock_name)?.bytes().clone()),
         _ if bytes.len() > MAX_KEY_BYTES => {
             let fault = format_args!("a prefix has at most {MAX_KEY_BYTES} bytes");
             return Err(query::invalid(parameter, fault).with("limit", MAX_KEY_BYTES));
@@ -92,7 +92,7 @@ fn start_id(parts: &Parts, from: Option<&str>) -> Result<Option<(Id, String)>, P
     };
     let remedy = "send the whole id unchanged, or start without one";
     let invalid_header = |fault: &dyn std::fmt::Display| {
-        Problem::new(Kind::InvalidHeader, format!("`Last-Event-ID`: {fault}")).with("header", LAST_EVENT_ID)
+        Problem::new(Kind::InvalidHeader, format!("`Last-Event-ID`: {fault}")).with("header", LAST_EVENT_ID.as_str())
     };
     let mut headers = parts.headers.get_all(LAST_EVENT_ID).iter().filter(|value| !value.is_empty());
     match (headers.next(), headers.next(), from) {

@@ -7,18 +7,16 @@ use std::time::Duration;
 
 use annulus_core::map::Map;
 use annulus_core::watch::{Call, Event, EventKind, Next, ResetReason, Start, Watch};
-use annulus_http::{Reservation, Sink};
+use annulus_http::{Kind, Problem, Reservation, Sink};
 use bytes::Bytes;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::access::Access;
 use super::events::{Encoder, KEEP_ALIVE, OPENING, reason_name};
-use super::feeding::{STALLED_AFTER_POLLS, TICK};
+use super::feeding::{STALLED_AFTER_POLLS, TICK, is_leaving};
 use super::hub::{BATCH_BYTES, FeedState, SharedFeed, Sleeper, send};
-
-use crate::http::limits::Resources;
-use crate::http::problem::{Kind, Problem};
+use crate::http::resources::Resources;
 use crate::router::Router;
 
 /// Pause after a failed request.
@@ -160,7 +158,7 @@ impl<R: Router> Session<R> {
             let (shared, start) = (Arc::clone(&self.subscription.shared), Start::Reset(ResetReason::AccessChanged));
             (self.subscription, self.last_id) = (Subscription::new(shared, &map, &self.access, start), Bytes::new());
         }
-        let mut end = self.subscription.shared.is_leaving(&self.resources, &map).then(stopping);
+        let mut end = is_leaving(&self.subscription.shared, &self.resources, &map).then(stopping);
         let Subscription { shared, watch, .. } = &mut self.subscription;
         let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
         // A new watch also gets this time, because its other partitions may work.

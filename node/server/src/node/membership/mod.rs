@@ -26,7 +26,7 @@ use std::time::Duration;
 use annulus_core::frame::{Advertised, FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::map::Map;
-use annulus_core::recovery::Phase;
+use annulus_core::recovery::{Phase, Rejection};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -34,7 +34,7 @@ use super::disk_space::disk_space;
 use super::map_file;
 use crate::config::Config;
 use crate::router::{BootstrapError, DiskSpace, NodeStatus};
-use crate::runtime::{Clock, LaneGauges, LaneHandle, LaneInput, Links, Shared};
+use crate::runtime::{Clock, LaneGauges, LaneHandle, LaneInput, Links, RecoveryStep, Shared};
 use crate::storage::{Disk, IdentityFile};
 
 /// Retry interval when the inbox of a lane is full.
@@ -400,7 +400,7 @@ impl Membership {
             shared.gauges.iter().map(|gauges| of(gauges).load(Ordering::Relaxed)).sum::<usize>()
         };
         let (replicas, settled) = (sum(|gauges| &gauges.replicas), sum(|gauges| &gauges.settled));
-        let reason = recovery::why_not_ready(shared.phase())
+        let reason = phase_obstacle(shared.phase())
             .or_else(|| why_not_ready(map.as_deref(), shared.member, replicas, settled, links));
         let mut not_ready: Vec<String> = reason.into_iter().collect();
         if inner.stopping.load(Ordering::Relaxed) {
@@ -427,6 +427,58 @@ impl Membership {
             evicted: inner.eviction.load(Ordering::Relaxed) != 0,
             uptime: clock.uptime(),
         }
+    }
+
+    /// Whether this member may follow a newer map. Stops it permanently if the store was recovered without it.
+    async fn may_follow(&self, known: &Map, received: &Map) -> bool {
+        let shared = &self.inner.shared;
+        let phase = shared.phase().after_map(shared.member, known, received);
+        if phase != shared.phase() {
+            tracing::error!(epoch = received.epoch, "{}", Rejection::GivenUp);
+            // The lanes stop first, because they must not serve even if the disk is full.
+            shared.set_phase(phase);
+            if let Err(error) = self.step_lanes(RecoveryStep::Pause).await.and(self.store_phase(phase).await) {
+                tracing::error!(error, "the volume can't be marked as removed by a recovery");
+            }
+        }
+        phase == Phase::Normal
+    }
+
+    async fn store_phase(&self, phase: Phase) -> Result<(), String> {
+        let disk = Arc::clone(&self.inner.disk);
+        let written = tokio::task::spawn_blocking(move || map_file::write_phase(&*disk, phase)).await;
+        written.map_err(|error| error.to_string())?.map_err(|error| with_causes(&error))?;
+        self.inner.shared.set_phase(phase);
+        Ok(())
+    }
+
+    async fn step_lanes(&self, step: RecoveryStep) -> Result<(), String> {
+        self.query_lanes(|done| LaneInput::Recovery(step.clone(), done)).await.map(drop)
+    }
+
+    async fn query_lanes<T>(&self, input: impl Fn(oneshot::Sender<T>) -> LaneInput) -> Result<Vec<T>, String> {
+        let mut replies = Vec::new();
+        for lane in &self.inner.lanes {
+            replies.push(loop {
+                let (sender, reply) = oneshot::channel();
+                match lane.send(input(sender)) {
+                    Ok(()) => break reply,
+                    Err(_) => sleep(BUSY_PAUSE).await,
+                }
+            });
+        }
+        futures_util::future::try_join_all(replies).await.map_err(|_| "this member is stopping".to_owned())
+    }
+}
+
+/// Returns the reason why a member in this phase of a recovery is not ready.
+fn phase_obstacle(phase: Phase) -> Option<String> {
+    match phase {
+        Phase::Normal => None,
+        Phase::Paused(_) => {
+            Some("this member is paused for a recovery; if that was interrupted, run it again".to_owned())
+        }
+        Phase::GivenUp => Some(Rejection::GivenUp.to_string()),
     }
 }
 
