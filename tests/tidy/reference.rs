@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use annulus_api::problem::Kind;
 use annulus_crds::storage_cluster::Settings;
-use annulus_http::problem::Kind;
 use annulus_node::config::{self, Config, Partial, SETTINGS};
 use annulus_operator::plan::Gate;
 use kube::CustomResourceExt;

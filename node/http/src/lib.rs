@@ -34,7 +34,6 @@ mod tls;
 mod unread_parts;
 pub mod upload;
 
-pub use annulus_api::{BoundedList, route};
 pub use body::Body;
 pub use connection::{Connection, Stream, Timeouts};
 pub use exchange::Exchange;

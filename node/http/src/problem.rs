@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use annulus_api::problem;
-pub use annulus_api::problem::{Kind, TYPE_PREFIX};
+pub use annulus_api::problem::Kind;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

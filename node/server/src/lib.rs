@@ -21,7 +21,5 @@ pub mod runtime;
 pub mod security;
 pub mod transactions;
 
-/// The limit on open files, for commands that open many connections.
-pub use annulus_net::open_files;
 /// The on-disk storage of a member.
 pub use annulus_storage as storage;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use annulus_api::route::{Port, Route};
 use annulus_crds::inject::DEFAULT_STATUS_PORT;
-use annulus_http::route::{Port, Route};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 

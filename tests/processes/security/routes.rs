@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use annulus_access::{Can, Grant};
+use annulus_api::route::{Operation, Port, Route};
 use annulus_harness::problem;
-use annulus_http::route::{Operation, Port, Route};
 use serde_json::{Value, json};
 
 use super::connection::Connection;
