@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use annulus_api::route::Route;
 use annulus_crds::backup::{ENCRYPTION_KEY, Location};
 use annulus_crds::storage_cluster::PullPolicy;
 use annulus_crds::{annotations, labels, security};
@@ -125,8 +126,8 @@ impl Task {
             "terminationMessagePolicy": "FallbackToLogsOnError",
         });
         if self == Self::Archive {
-            container["readinessProbe"] =
-                json!({"httpGet": {"path": "/readyz", "port": PROBE_PORT}, "periodSeconds": 5, "timeoutSeconds": 3});
+            let request = json!({"path": Route::Ready.path(), "port": PROBE_PORT});
+            container["readinessProbe"] = json!({"httpGet": request, "periodSeconds": 5, "timeoutSeconds": 3});
         }
         let admin = has_token.then(|| security::admin_service_account(&store.name));
         let template = &store.template;

@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use annulus_api::route::Route;
 use annulus_crds::storage_cluster::PullPolicy;
 use annulus_crds::{annotations, security};
 use k8s_openapi::api::core::v1::{
@@ -108,10 +109,10 @@ fn container(facts: &Facts, member: &MemberName) -> Container {
         resources: facts.spec.resources.clone(),
         volume_mounts: Some(mounts(facts)),
         // A starting member accepts connections but does not respond, so each attempt lasts until its timeout.
-        startup_probe: Some(probe("/healthz", 2, 2, START_SECONDS / 2)),
+        startup_probe: Some(probe(Route::Health.path(), 2, 2, START_SECONDS / 2)),
         // Allow a minute without a response, because a restart makes a slow member slower.
-        liveness_probe: Some(probe("/healthz", 10, 5, 6)),
-        readiness_probe: Some(probe("/readyz", 2, 2, 2)),
+        liveness_probe: Some(probe(Route::Health.path(), 10, 5, 6)),
+        readiness_probe: Some(probe(Route::Ready.path(), 2, 2, 2)),
         lifecycle: Some(Lifecycle {
             pre_stop: Some(LifecycleHandler {
                 sleep: Some(SleepAction { seconds: STOP_DELAY_SECONDS }),
