@@ -144,6 +144,20 @@ pub(crate) const STEPS: &[Step] = &[
     // `--all-targets` leaves out the programs with `test = false`.
     Step { name: "clippy-long", command: "cargo clippy --test * -- -D warnings", needs: &[Tool::Clippy], ..CHECK },
     Step {
+        name: "client-api",
+        command: "python3 tests/compatibility/public_api.py",
+        needs: &[Tool::Python],
+        inputs: Some(Inputs { package: "annulus-client", paths: &["tests/compatibility"] }),
+        ..CHECK
+    },
+    Step {
+        name: "client-api-tests",
+        command: "python3 tests/compatibility/public_api_test.py",
+        needs: &[Tool::Python],
+        inputs: Some(Inputs { package: "annulus-check", paths: &["tests/compatibility"] }),
+        ..CHECK
+    },
+    Step {
         name: "deny",
         // Advisories are checked separately: they need network access, and can change without any change to the code.
         command: "cargo deny check bans licenses sources",
@@ -251,7 +265,21 @@ mod tests {
         let clients = ["mypy-client", "eslint", "gofmt", "go-vet", "staticcheck"];
         assert_eq!(
             quick,
-            [&["fmt", "deny", "charts", "shellcheck", "ruff", "ruff-format", "mypy"][..], &clients].concat()
+            [
+                &[
+                    "fmt",
+                    "client-api",
+                    "client-api-tests",
+                    "deny",
+                    "charts",
+                    "shellcheck",
+                    "ruff",
+                    "ruff-format",
+                    "mypy"
+                ][..],
+                &clients
+            ]
+            .concat()
         );
     }
 
