@@ -12,6 +12,7 @@ use crate::access::put_secret;
 use crate::member_security::Files;
 use crate::nodes::NAMESPACE;
 use crate::scene::{OPERATOR_NAMESPACE, Scene};
+use crate::share;
 
 const CA_SECRET: &str = "annulus-ca.demo.default";
 const MEMBER_NAME: &str = "demo-members.default.svc";
@@ -77,7 +78,7 @@ async fn a_certificate_is_renewed_after_two_thirds_and_for_new_names() {
 #[tokio::test]
 async fn a_rotation_keeps_trust_when_the_operator_stops_after_any_write() {
     let mut scene = Scene::secured(json!({})).await;
-    for writes in 1..=36 {
+    for writes in (1..=36).filter(|writes| share::includes(writes + 13, 16)) {
         scene.annotate(annotations::ROTATE_CA, &writes.to_string());
         scene.session.cut_after(writes);
         rotate(&mut scene).await;

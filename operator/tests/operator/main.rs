@@ -1,7 +1,7 @@
 //! Operator tests that need no Kubernetes cluster. They share one binary, because linking takes minutes.
 //!
 //! ```text
-//!  planner ────▶ world ──▶ store        plans against a simulated store, with faults
+//!  planner ────▶ world ──▶ nodes ─▶ store   single plans, each checked by plan_safety, with faults
 //!  reconciler ─▶ scene ──▶ nodes ─▶ store   whole rounds against a simulated API server, with a crash after every write
 //!  objects ────▶ scene                  the same, while users edit or delete the cluster's own objects
 //!  watching ───▶ nodes                  the whole process, while its watches break
@@ -12,7 +12,8 @@
 //!  settings                             the command line and its variables
 //! ```
 //!
-//! `cargo test -p annulus-operator --test operator planner` runs one of them.
+//! `cargo test -p annulus-operator --test operator planner` runs one of them. The exhaustive tests run a share of their
+//! cases, and all of them if `ANNULUS_SEEDS` is set.
 
 mod access;
 mod adopting;
@@ -23,12 +24,14 @@ mod injecting;
 mod member_security;
 mod nodes;
 mod objects;
+mod plan_safety;
 mod planner;
 mod reconciler;
 mod released_secrets;
 mod restoring;
 mod scene;
 mod settings;
+mod share;
 mod store;
 mod tls_steps;
 mod transport;

@@ -1,6 +1,7 @@
 //! The policy of the simulated store, and the certificate files of its members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use annulus_access::{MemberSecurity, MemberTlsStep, Policy, Tls, VersionedPolicy};
 use annulus_fake_kubernetes::Cluster;
@@ -10,6 +11,7 @@ use annulus_tls::Certificate;
 use annulus_tls::issue::Pair;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
+use serde_json::Value;
 
 use crate::nodes::NAMESPACE;
 
@@ -27,6 +29,10 @@ pub struct Security {
     /// The last credentials of the operator.
     pub credentials: Credentials,
     pods: BTreeMap<String, Pod>,
+    /// The objects that `pods` was parsed from.
+    listed: Vec<Arc<Value>>,
+    /// The content of the Secret whose key was last checked.
+    matching: Option<Files>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -67,9 +73,14 @@ pub fn initial(pod: &Pod) -> Policy {
 impl Security {
     /// New pods get the Secret. One other pod gets its new content, so members differ for a while.
     pub fn update(&mut self, cluster: &Cluster) {
-        self.pods = cluster.list::<Pod>(Some(NAMESPACE)).into_iter().map(|pod| (pod.name_any(), pod)).collect();
+        let listed = cluster.list_json("pods", Some(NAMESPACE));
+        if !listed.iter().map(Arc::as_ptr).eq(self.listed.iter().map(Arc::as_ptr)) {
+            self.pods = cluster.list::<Pod>(Some(NAMESPACE)).into_iter().map(|pod| (pod.name_any(), pod)).collect();
+            self.listed = listed;
+        }
         self.files.retain(|name, _| self.pods.get(name).is_some_and(mounts_certificate));
-        let Some(current) = Files::read(cluster).filter(|files| files.pair.is_matching()) else { return };
+        self.matching = Files::read(cluster).filter(|it| Some(it) == self.matching.as_ref() || it.pair.is_matching());
+        let Some(current) = self.matching.clone() else { return };
         for (name, _) in self.pods.iter().filter(|(_, pod)| mounts_certificate(pod)) {
             self.files.entry(name.clone()).or_insert_with(|| current.clone());
         }

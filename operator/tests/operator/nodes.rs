@@ -12,7 +12,6 @@ use annulus_operator::model::StoreView;
 use annulus_operator::stores::{self, NodeAddress, Stores};
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
 use serde_json::json;
 
 use crate::member_security::Security;
@@ -27,12 +26,20 @@ pub struct Nodes {
     security: Mutex<Security>,
 }
 
+/// The disk usage that members report.
+#[derive(Clone, Default)]
+pub struct Usage {
+    /// Total and free bytes by member name. The empty name is the default.
+    pub disks: BTreeMap<String, (u64, u64)>,
+    pub data_bytes: Option<u64>,
+}
+
 #[derive(Default)]
 struct Inner {
     store: Option<Store>,
     /// Member id and whether it has joined, by the id of a volume's data.
     disks: BTreeMap<String, (MemberId, bool)>,
-    last_id: u64,
+    usage: Usage,
     /// Number of status and map requests.
     request_count: u64,
     /// Number of member lists that will arrive after a change of the map.
@@ -66,28 +73,31 @@ impl Nodes {
         self.lock().late_lists = count;
     }
 
-    /// Members that run, by the names of their pods.
-    fn running(&self) -> BTreeMap<String, (MemberId, bool)> {
-        let mut inner = self.lock();
-        let mut running = BTreeMap::new();
-        for name in self.cluster.names::<Pod>(NAMESPACE) {
-            let Some(volume) = self.cluster.volume(NAMESPACE, &name) else { continue };
-            if self.cluster.is_running(NAMESPACE, &name) {
-                inner.last_id += 1;
-                let id = MemberId::new(1000 + inner.last_id).unwrap();
-                running.insert(name, *inner.disks.entry(volume).or_insert((id, false)));
-            }
-        }
-        running
+    /// Sets the disk usage that members report.
+    pub fn set_usage(&self, usage: Usage) {
+        self.lock().usage = usage;
+    }
+
+    /// Reads or changes the store. Returns `None` before its bootstrap.
+    pub fn with_store<T>(&self, action: impl FnOnce(&mut Store) -> T) -> Option<T> {
+        self.lock().store.as_mut().map(action)
+    }
+
+    /// Returns the id of the member that runs in a pod, and whether it has joined.
+    pub fn process(&self, pod: &str) -> Option<(MemberId, bool)> {
+        let volume = self.cluster.volume(NAMESPACE, pod).filter(|_| self.cluster.is_running(NAMESPACE, pod))?;
+        let disks = &mut self.lock().disks;
+        let id = MemberId::new(1001 + disks.len() as u64).unwrap();
+        Some(*disks.entry(volume).or_insert((id, false)))
     }
 
     fn up(&self) -> BTreeSet<MemberId> {
-        self.running().into_values().map(|(id, _)| id).collect()
+        self.cluster.names::<Pod>(NAMESPACE).iter().filter_map(|pod| self.process(pod)).map(|(id, _)| id).collect()
     }
 
     /// Whether a pod is in the ring.
     pub fn is_ready(&self, pod: &str) -> bool {
-        let Some((id, is_member)) = self.running().get(pod).copied() else { return false };
+        let Some((id, is_member)) = self.process(pod) else { return false };
         is_member && self.lock().store.as_ref().is_some_and(|store| store.map.member(id).is_some())
     }
 
@@ -115,6 +125,13 @@ impl Nodes {
         let inner = self.lock();
         let id = inner.disks.get(volume).map(|(id, _)| *id);
         id.is_some_and(|id| inner.store.as_ref().is_some_and(|store| store.holds(id)))
+    }
+
+    /// Returns whether the member on this volume is in the map, or has been.
+    pub fn has_joined(&self, volume: &str) -> bool {
+        let inner = self.lock();
+        let is_in_map = |id| inner.store.as_ref().is_some_and(|store| store.map.member(id).is_some());
+        inner.disks.get(volume).is_some_and(|(id, is_member)| *is_member || is_in_map(*id))
     }
 
     fn change(&self, change: impl FnOnce(&mut Store) -> Result<(), stores::Error>) -> Result<(), stores::Error> {
@@ -150,19 +167,21 @@ impl Stores for Nodes {
         self.lock().request_count += 1;
         Box::pin(async move {
             let ip = address.split(':').next().unwrap_or_default();
-            let pods = self.cluster.list::<Pod>(Some(NAMESPACE)).into_iter();
-            let mut named =
-                pods.filter(|pod| pod.status.as_ref().and_then(|status| status.pod_ip.as_deref()) == Some(ip));
-            let name = named.next().map(|pod| pod.name_any()).unwrap_or_default();
-            let (id, is_member) =
-                self.running().get(&name).copied().ok_or_else(|| stores::Error::Unreachable(address.clone()))?;
+            let pods = self.cluster.list_json("pods", Some(NAMESPACE));
+            let pod = pods.iter().find(|pod| pod["status"]["podIP"] == ip);
+            let name = pod.and_then(|pod| pod["metadata"]["name"].as_str()).unwrap_or_default().to_owned();
+            let (id, is_member) = self.process(&name).ok_or_else(|| stores::Error::Unreachable(address.clone()))?;
             if self.security().frozen.contains(&name) {
                 std::future::pending::<()>().await;
             }
             let security = self.security().report(&name);
             let cluster = self.lock().store.as_ref().map(|store| store.map.cluster.to_string()).filter(|_| is_member);
-            let status =
-                json!({"id": id.to_string(), "name": name, "cluster": cluster, "version": "1", "security": security});
+            let Usage { disks, data_bytes } = &self.lock().usage;
+            let (total, free) = disks.get(&name).or(disks.get("")).copied().unzip();
+            let status = json!({
+                "id": id.to_string(), "name": name, "cluster": cluster, "version": "1", "security": security,
+                "disk_bytes_total": total, "disk_bytes_free": free, "data_bytes": data_bytes,
+            });
             Ok(serde_json::from_value(status).unwrap())
         })
     }

@@ -1,16 +1,18 @@
 //! Tests that the planner converges without losing data, for any sequence of spec changes and faults.
 //!
-//! `ANNULUS_PLANNER_CASES` sets the number of property test cases (default 60).
+//! `ANNULUS_PLANNER_CASES` sets the number of property test cases (default 4, or 60 with `ANNULUS_SEEDS`).
 
 use std::collections::BTreeSet;
 
 use annulus_client::MemberState;
-use annulus_operator::model::Member;
+use annulus_client::admin::PlannedMember;
+use annulus_operator::model::{Member, START_SECONDS};
 use annulus_operator::plan::{Action, Gate, Step, at_risk, plan};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use serde_json::json;
 
+use crate::share;
 use crate::world::World;
 
 fn running_world(spec: serde_json::Value) -> World {
@@ -162,7 +164,8 @@ fn replacement_lost_while_joining_is_replaced() {
     for _ in 0..2 {
         let joining = |world: &World| {
             let observed = world.observe();
-            let members = &observed.store_view().unwrap().plan.members;
+            // The lost member may have led the map.
+            let members = &observed.store_view()?.plan.members;
             let joins = members.iter().find(|it| it.state == MemberState::Joining && !before.contains(&it.name));
             joins.map(|member| member.name.clone()).filter(|name| world.has_volume(name))
         };
@@ -328,7 +331,7 @@ fn resize(world: &mut World, replicas: i32, factor: i32) -> Vec<&'static str> {
     world.log.clear();
     (world.spec.replicas, world.spec.replication_factor) = (replicas, factor);
     world.settle(300);
-    let map = &world.store.as_ref().unwrap().map;
+    let map = world.map();
     assert_eq!(map.members.len(), usize::try_from(replicas).unwrap());
     assert!(map.assignments.iter().all(|it| it.replicas.len() == usize::try_from(factor).unwrap()));
     let steps = ["SetMembers", "SetReplicationFactor"];
@@ -365,18 +368,18 @@ fn higher_factor_waits_for_members_and_disk_space() {
     let wait = world.rounds(5).wait.unwrap();
     assert_eq!((wait.gate, wait.member.as_ref()), (Gate::DrainRefused, Some(&drained)), "{}", wait.message);
     world.drain.clear();
-    world.disks.insert(String::new(), (100 * GIB, 20 * GIB));
+    world.usage.disks.insert(String::new(), (100 * GIB, 20 * GIB));
     let wait = world.rounds(30).wait.unwrap();
     assert!(wait.gate == Gate::DiskSpace && wait.message.contains("5 replicas of each key"), "{}", wait.message);
-    world.disks.clear();
+    world.usage.disks.clear();
     world.settle(300);
-    assert_eq!(world.store.as_ref().unwrap().map.replication_factor, 5);
+    assert_eq!(world.map().replication_factor, 5);
 }
 
 #[test]
 fn factor_change_waits_for_the_format_level() {
     let mut world = running_world(json!({"partitions": 8, "replicas": 5}));
-    world.store.as_mut().unwrap().map.level = 1;
+    world.set_format_level(1);
     world.spec.replication_factor = 5;
     let wait = world.rounds(5).wait.unwrap();
     assert_eq!((wait.gate, wait.member), (Gate::StoreRefuses, None));
@@ -385,9 +388,9 @@ fn factor_change_waits_for_the_format_level() {
     world.template = "t2".to_owned();
     world.rounds(100);
     assert!(world.log.iter().any(|line| line.contains("Roll ")), "{}", world.log.join("\n"));
-    world.store.as_mut().unwrap().map.level = 2;
+    world.set_format_level(2);
     world.settle(300);
-    assert_eq!(world.store.as_ref().unwrap().map.replication_factor, 5);
+    assert_eq!(world.map().replication_factor, 5);
 }
 
 const GIB: u64 = 1 << 30;
@@ -396,7 +399,7 @@ const GIB: u64 = 1 << 30;
 fn scale_down_waits_for_disk_space_and_counts_shared_disks_once() {
     // Members report no data size, so all used space counts as data.
     let mut world = running_world(json!({"partitions": 8, "replicas": 4}));
-    world.disks.insert(String::new(), (100 * GIB, 5 * GIB));
+    world.usage.disks.insert(String::new(), (100 * GIB, 5 * GIB));
     world.spec.replicas = 3;
     assert_eq!(world.rounds(5).wait.unwrap().gate, Gate::DiskSpace);
     assert_eq!(world.members().len(), 4);
@@ -408,14 +411,14 @@ fn scale_down_waits_for_disk_space_and_counts_shared_disks_once() {
     let Some(Step::SetMembers { change, .. }) = plan(&world.observe()).step else { panic!("expected a removal") };
     let leaves = change.strip_prefix("removing ").unwrap().to_owned();
     // The three remaining members share 69 GiB.
-    world.disks.insert(String::new(), (100 * GIB, 70 * GIB));
-    world.disks.insert(leaves, (200 * GIB, 50 * GIB));
+    world.usage.disks.insert(String::new(), (100 * GIB, 70 * GIB));
+    world.usage.disks.insert(leaves, (200 * GIB, 50 * GIB));
     let wait = world.rounds(5).wait.unwrap();
     assert_eq!(wait.gate, Gate::DiskSpace);
     assert!(wait.message.contains("share a disk of node node-0, which is counted once"), "{}", wait.message);
     let (status, reason, _) = world.condition("ScaleDownBlocked");
     assert_eq!((status.as_str(), reason.as_str()), ("True", "DiskSpace"));
-    world.disks.clear();
+    world.usage.disks.clear();
     world.settle(300);
     assert_eq!(world.members().len(), 3);
 }
@@ -425,7 +428,7 @@ fn disk_pressure_starts_at_80_percent_and_ends_below_75() {
     let mut world = running_world(json!({"partitions": 8}));
     let member = world.members()[1].clone();
     let mut pressure = |total, free| {
-        world.disks.insert(member.clone(), (total, free));
+        world.usage.disks.insert(member.clone(), (total, free));
         world.rounds(1);
         world.condition("DiskPressure")
     };
@@ -447,8 +450,8 @@ fn unrelated_files_on_a_disk_do_not_block_scale_down() {
     let mut world = running_world(json!({"partitions": 8, "replicas": 4}));
     world.gather(0);
     world.settle(300);
-    world.disks.insert(String::new(), (250 * GIB, 20 * GIB));
-    world.data_bytes = Some(GIB);
+    world.usage.disks.insert(String::new(), (250 * GIB, 20 * GIB));
+    world.usage.data_bytes = Some(GIB);
     world.spec.replicas = 3;
     world.settle(300);
     assert_eq!(world.members().len(), 3);
@@ -458,7 +461,7 @@ fn unrelated_files_on_a_disk_do_not_block_scale_down() {
 fn blocked_removal_does_not_delay_joins() {
     let mut world = running_world(json!({"partitions": 8}));
     let before = world.members();
-    world.disks.insert(String::new(), (100 * GIB, 5 * GIB));
+    world.usage.disks.insert(String::new(), (100 * GIB, 5 * GIB));
     world.delete_claim(&before[0]);
     let planned = world.rounds(30);
     assert_eq!(planned.wait.unwrap().gate, Gate::DiskSpace);
@@ -468,7 +471,7 @@ fn blocked_removal_does_not_delay_joins() {
         "one member has joined, and none has left: {members:?}"
     );
     assert_eq!(world.condition("ScaleDownBlocked").0, "True");
-    world.disks.insert(String::new(), (100 * GIB, 95 * GIB));
+    world.usage.disks.insert(String::new(), (100 * GIB, 95 * GIB));
     world.settle(300);
     assert!(!world.members().contains(&before[0]));
 }
@@ -547,6 +550,8 @@ fn last_ordinal_is_recovered_from_the_map() {
 #[test]
 fn unreachable_store_reports_members_without_pod_or_claim() {
     let mut world = running_world(json!({"partitions": 8}));
+    // The planner first waits for members that have just started.
+    world.skip(START_SECONDS);
     world.rounds(1);
     let names = world.names();
     world.lose_volume(&names[0]);
@@ -579,7 +584,7 @@ fn annotation_drains_and_undrains_a_member() {
 fn deletion_stops_pods_and_follows_the_retention_policy() {
     for (policy, left) in [("Retain", 3), ("Delete", 0)] {
         let mut world = running_world(json!({"partitions": 8, "volumeRetention": {"whenDeleted": policy}}));
-        world.deleting = true;
+        world.delete();
         world.spec.deletion_protection = true;
         world.round();
         assert_eq!(world.operate().wait.unwrap().gate, Gate::DeletionProtected);
@@ -589,7 +594,7 @@ fn deletion_stops_pods_and_follows_the_retention_policy() {
             world.round();
             world.operate();
         }
-        assert!(world.is_gone, "{}", world.log.join("\n"));
+        assert!(world.is_gone(), "{}", world.log.join("\n"));
         assert_eq!(world.names().len(), left, "{policy}");
     }
 }
@@ -653,7 +658,8 @@ impl World {
     /// Returns whether the store can survive another fault: all members are ready, and no replica is moving.
     fn is_healthy(&self) -> bool {
         let observed = self.observe();
-        observed.store_view().is_some_and(|view| view.plan.settled)
+        let exists = |member: &PlannedMember| observed.members.contains_key(&member.name);
+        observed.store_view().is_some_and(|view| view.plan.settled && view.plan.members.iter().all(exists))
             && observed.members.values().all(|it| it.pod.as_ref().is_some_and(|pod| pod.is_ready) || it.is_retired())
     }
 
@@ -672,7 +678,7 @@ impl World {
             Act::Drain(_, false) => self.drain.clear(),
             // Three replicas tolerate only one fault at a time.
             Act::Down(at) if self.is_healthy() => self.set_down(&pick(at), true),
-            Act::Back => names.iter().for_each(|name| self.set_down(name, false)),
+            Act::Back => self.restore_all_nodes(),
             Act::LosePod(at) if self.is_healthy() => self.lose_pod(&pick(at)),
             Act::Wipe(at) if self.is_healthy() => self.wipe(&pick(at)),
             Act::LoseVolume(at) if self.is_healthy() => self.lose_volume(&pick(at)),
@@ -690,8 +696,9 @@ impl World {
 }
 
 fn config() -> ProptestConfig {
-    let cases = std::env::var("ANNULUS_PLANNER_CASES")
-        .map_or(60, |cases| cases.parse().expect("ANNULUS_PLANNER_CASES is a number of cases"));
+    let cases = std::env::var("ANNULUS_PLANNER_CASES").map_or(if share::is_complete() { 60 } else { 4 }, |cases| {
+        cases.parse().expect("ANNULUS_PLANNER_CASES is a number of cases")
+    });
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 

@@ -1,14 +1,16 @@
 //! Reconcile rounds against a simulated API server. Each scenario runs without faults, with a crash after each write,
 //! and with API faults.
 
-use crate::nodes::NAMESPACE;
-use crate::scene::{NAME, Scene};
 use annulus_core::map::level::SUPPORTED;
 use annulus_crds::{StorageCluster, annotations, labels};
 use annulus_fake_kubernetes::{Fault, Rule};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::json;
+
+use crate::nodes::NAMESPACE;
+use crate::scene::{NAME, Scene};
+use crate::share;
 
 /// A user action or a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,13 +163,14 @@ async fn every_scenario_converges_and_then_writes_nothing() {
 /// A crash after any write does not change the outcome. Each scenario is a separate test, so that they run in parallel.
 mod crash_after_any_write {
     use super::Scenario;
+    use crate::share;
 
     async fn ends_the_same(scenario: Scenario) {
         let mut scene = scenario.begin(1).await;
         scenario.end(&mut scene).await;
         let (writes, outcome) = (scene.session.changes(), scene.outcome());
         assert!(writes > 0, "{scenario:?}");
-        for crash in 1..=writes {
+        for crash in (1..=writes).filter(|crash| share::includes(crash.abs_diff(writes.div_ceil(2)), 16)) {
             let mut scene = scenario.begin(1).await;
             scene.session.cut_after(crash);
             for _ in 0..300 {
@@ -223,10 +226,10 @@ async fn api_faults_do_not_change_the_outcome() {
         Rule::new(Fault::LoseRequest).one_in(4),
         Rule::new(Fault::LoseAnswer).writes().one_in(3),
     ];
-    for scenario in ALL {
+    for scenario in ALL.into_iter().filter(|scenario| share::includes(*scenario as u64, 4)) {
         let mut baseline = scenario.begin(1).await;
         scenario.end(&mut baseline).await;
-        for (seed, fault) in (2..).zip(&faults) {
+        for (seed, fault) in (2..).zip(&faults).filter(|(seed, _)| share::includes(seed + scenario as u64 / 4, 4)) {
             let mut scene = scenario.begin(seed).await;
             let rule = scene.cluster.inject(fault.clone());
             for _ in 0..120 {
@@ -242,7 +245,7 @@ async fn api_faults_do_not_change_the_outcome() {
 
 #[tokio::test]
 async fn stale_caches_do_not_change_the_outcome() {
-    for scenario in ALL {
+    for scenario in ALL.into_iter().filter(|scenario| share::includes(*scenario as u64 + 1, 6)) {
         let mut baseline = scenario.begin(1).await;
         scenario.end(&mut baseline).await;
         let mut scene = scenario.begin(1).await;

@@ -12,7 +12,7 @@ use annulus_operator::metrics::Metrics;
 use annulus_operator::observe::Defaults;
 use annulus_operator::reconcile::{Error, Round, reconcile};
 use annulus_operator::security::{self, discovery};
-use annulus_operator::snapshot;
+use annulus_operator::snapshot::Snapshots;
 use annulus_operator::stores::Stores;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -39,6 +39,7 @@ pub struct Scene {
     /// Whether each round has a new operator that crashes after its first write.
     pub crashes: bool,
     pub metrics: Arc<Metrics>,
+    snapshots: Snapshots,
     past: Vec<Caches>,
     /// The resource as it was first created.
     pub created: StorageCluster,
@@ -64,6 +65,7 @@ impl Scene {
             security: None,
             crashes: false,
             metrics: Arc::default(),
+            snapshots: Snapshots::default(),
             past: Vec::new(),
             created,
         }
@@ -183,7 +185,7 @@ impl Scene {
     }
 
     fn caches(&mut self) -> Caches {
-        let now = snapshot::caches(NAMESPACE, &|plural, namespace| self.cluster.list_json(plural, namespace));
+        let now = self.snapshots.take(NAMESPACE, &|plural, namespace| self.cluster.list_json(plural, namespace));
         self.past.push(now);
         let excess = self.past.len().saturating_sub(self.lag + 1);
         self.past.drain(..excess);
@@ -231,17 +233,19 @@ impl Scene {
     }
 
     fn volumes(&self) -> Vec<String> {
-        let claims = self.cluster.list::<PersistentVolumeClaim>(Some(NAMESPACE));
-        claims
-            .iter()
-            .filter(|claim| claim.metadata.deletion_timestamp.is_none())
-            .map(|claim| claim.name_any())
-            .collect()
+        self.lasting("persistentvolumeclaims")
+    }
+
+    /// Returns the names of the objects of a resource that are not being deleted.
+    fn lasting(&self, plural: &str) -> Vec<String> {
+        let objects = self.cluster.list_json(plural, Some(NAMESPACE));
+        let lasting = objects.iter().map(|it| &it["metadata"]).filter(|it| it["deletionTimestamp"].is_null());
+        lasting.map(|it| it["name"].as_str().unwrap().to_owned()).collect()
     }
 
     /// Asserts that no volume that the store needs was deleted, unless the cluster is being deleted.
     fn nothing_is_lost(&self, before: &[String]) {
-        if self.resource().is_none_or(|resource| resource.metadata.deletion_timestamp.is_some()) {
+        if !self.lasting("storageclusters").iter().any(|name| name == NAME) {
             return;
         }
         let now = self.volumes();

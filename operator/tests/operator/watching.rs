@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::access::{grant, phase};
 use crate::nodes::{NAMESPACE, Nodes};
+use crate::share;
 use annulus_crds::{StorageAccess, StorageCluster, StorageClusterStatus};
 use annulus_fake_kubernetes::{Cluster, Fault, Rule, Verb, WatchDelay, WatchEnd};
 use annulus_operator::operate::{self, Settings};
@@ -177,7 +178,7 @@ impl Scene {
 
 #[tokio::test(start_paused = true)]
 async fn watch_failures_do_not_change_the_outcome() {
-    for (seed, trouble) in (1..).zip(ALL) {
+    for (seed, trouble) in (1..).zip(ALL).filter(|(seed, _)| share::includes(seed + 1, 4)) {
         let scene = Scene::new(seed);
         let body = async {
             scene.settle("at first").await;

@@ -1,290 +1,177 @@
-//! A model of a cluster without an API server: pods and claims as plain values, a simulated store, and an executor for
-//! plans.
+//! Fixture that observes, plans and applies against the fake Kubernetes. Unlike a whole round, it returns each plan, and
+//! checks its safety before it is applied. The spec and the status are fields, which tests read and change directly.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use annulus_client::admin::Members;
-use annulus_client::node::{Bootstrap, Status};
-use annulus_client::{ClusterId, MemberId};
-use annulus_core::id::GroupId;
-use annulus_crds::storage_cluster::WhenScaled;
-use annulus_crds::{StorageClusterSpec, StorageClusterStatus};
-use annulus_operator::model::{self, Cluster, Observed};
-use annulus_operator::plan::{Action, Plan, Step, Stop, plan, without};
+use annulus_core::map::Map;
+use annulus_crds::{StorageCluster, StorageClusterSpec, StorageClusterStatus, annotations};
+use annulus_fake_kubernetes::{ClassOptions, Cluster};
+use annulus_operator::apply::{Executor, apply};
+use annulus_operator::caches::Caches;
+use annulus_operator::model::Observed;
+use annulus_operator::observe::{Defaults, Freshness, facts, observe};
+use annulus_operator::plan::{Action, Plan, plan, without};
+use annulus_operator::snapshot::Snapshots;
 use annulus_operator::status::status;
-use annulus_operator::stores::Error;
-use annulus_operator::validate;
-use serde_json::json;
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+use serde_json::{Value, json};
+use tokio::runtime::{Builder, Runtime};
 
-use crate::store::Store;
+use crate::nodes::{NAMESPACE, Nodes, Usage};
+use crate::plan_safety::Safety;
+use crate::scene::{NAME, OPERATOR_NAMESPACE};
 
-pub const UID: &str = "8b6f0a3e-5c1d-4e2f-9a7b-0c1d2e3f4a5b";
-const ZONES: [&str; 3] = ["a", "b", "c"];
-const GIB: u64 = 1 << 30;
+/// Enough for each pod to have its own node, so that a node fails for only one member.
+const NODES: usize = 18;
+const FENCE: u64 = 7;
 
-/// Content of a volume.
-#[derive(Debug, Clone, Copy)]
-struct Data {
-    id: MemberId,
-    /// Whether it belongs to the store.
-    is_member: bool,
-}
-
-#[derive(Debug, Clone)]
-struct Claim {
-    uid: String,
-    data: Option<Data>,
-    bytes: u64,
-    is_retired: bool,
-    is_retained: bool,
-    mark: Option<MemberId>,
-    /// Kubernetes keeps it until its pod is gone.
-    is_deleting: bool,
-}
-
-#[derive(Debug, Clone)]
-struct Pod {
-    uid: String,
-    template: String,
-    age: u32,
-    zone: usize,
-    /// Its node is down, or it is cut off.
-    is_down: bool,
-    is_deleting: bool,
-    /// Rounds for which a deleted pod keeps running and stays ready.
-    rounds_left: u32,
-}
-
-#[derive(Debug, Clone, Default)]
-struct Place {
-    ordinal: u64,
-    claim: Option<Claim>,
-    pod: Option<Pod>,
-}
-
-/// The modelled cluster. Asserts that each executed step is safe.
+/// A cluster, its members, and the inputs of the operator.
 pub struct World {
     pub spec: StorageClusterSpec,
+    /// Another text changes the template of the pods.
     pub template: String,
     pub drain: BTreeSet<String>,
     pub remove: Vec<String>,
-    pub deleting: bool,
-    pub store: Option<Store>,
-    pub is_gone: bool,
-    places: BTreeMap<String, Place>,
-    /// The last status that the operator wrote.
+    pub usage: Usage,
+    /// The last status that the operator computed.
     pub status: StorageClusterStatus,
-    now_s: i64,
-    last_id: u64,
-    names: BTreeSet<String>,
-    /// Names of all current and former members of the map.
-    joined: BTreeSet<String>,
-    fence: u64,
-    /// Total and free bytes by member name. The empty name is the default.
-    pub disks: BTreeMap<String, (u64, u64)>,
-    /// Data size that each member reports.
-    pub data_bytes: Option<u64>,
     /// History for failure messages.
     pub log: Vec<String>,
+    cluster: Cluster,
+    nodes: Arc<Nodes>,
+    safety: Safety,
+    snapshots: RefCell<Snapshots>,
+    client: kube::Client,
+    runtime: Runtime,
 }
 
 impl World {
-    pub fn new(spec: serde_json::Value) -> Self {
-        let spec = serde_json::from_value(spec).expect("a spec");
+    pub fn new(spec: Value) -> Self {
+        let cluster = Cluster::new(1);
+        for number in 0..NODES {
+            cluster.add_node(&node(number), ["a", "b", "c"][number % 3]);
+            cluster
+                .patch_status::<Node>("", &node(number), &json!({"status": {"allocatable": {"pods": "1"}}}))
+                .unwrap();
+        }
+        cluster.add_storage_class("zonal", &ClassOptions { is_default: true, can_grow: true, by_zone: true });
+        // The planner must not count on a pod that is deleted and still ready.
+        cluster.set_stop_steps(2);
+        let resource = cluster.create(&StorageCluster::new(NAME, serde_json::from_value(spec).unwrap())).unwrap();
+        let nodes = Nodes::new(&cluster);
+        let runtime = Builder::new_current_thread().enable_time().build().unwrap();
         Self {
-            spec,
+            spec: resource.spec,
             template: "t1".to_owned(),
             drain: BTreeSet::new(),
             remove: Vec::new(),
-            deleting: false,
-            store: None,
-            is_gone: false,
-            places: BTreeMap::new(),
+            usage: Usage::default(),
             status: StorageClusterStatus::default(),
-            now_s: 1_000_000,
-            last_id: 0,
-            names: BTreeSet::new(),
-            joined: BTreeSet::new(),
-            fence: 7,
-            disks: BTreeMap::new(),
-            data_bytes: None,
             log: Vec::new(),
+            safety: Safety::new(&cluster, &nodes),
+            snapshots: RefCell::default(),
+            client: runtime.block_on(async { cluster.client() }),
+            cluster,
+            nodes,
+            runtime,
         }
     }
 
+    /// Returns the names of all pods and claims.
     pub fn names(&self) -> Vec<String> {
-        self.places.keys().cloned().collect()
+        let mut names = BTreeSet::from_iter(self.cluster.names::<Pod>(NAMESPACE));
+        names.extend(self.cluster.names::<PersistentVolumeClaim>(NAMESPACE));
+        Vec::from_iter(names)
     }
 
     pub fn has_volume(&self, name: &str) -> bool {
-        self.places.get(name).is_some_and(|place| place.claim.is_some())
+        self.cluster.names::<PersistentVolumeClaim>(NAMESPACE).iter().any(|claim| claim == name)
     }
 
-    fn unique(&mut self) -> u64 {
-        self.last_id += 1;
-        self.last_id
+    pub fn map(&self) -> Map {
+        self.nodes.with_store(|store| store.map.clone()).expect("there is a store")
     }
 
-    /// Returns the ids of running, reachable processes.
-    pub fn up(&self) -> BTreeSet<MemberId> {
-        let running =
-            self.places.values().filter(|place| place.pod.as_ref().is_some_and(|pod| !pod.is_down && pod.age >= 1));
-        running.filter_map(|place| place.claim.as_ref()?.data.map(|data| data.id)).collect()
+    pub fn set_format_level(&self, level: u16) {
+        self.nodes.with_store(|store| store.map.level = level).expect("there is a store");
     }
 
-    /// Members of the store that run.
-    fn members_up(&self) -> BTreeSet<MemberId> {
-        let Some(store) = &self.store else { return BTreeSet::new() };
-        self.up().into_iter().filter(|id| store.map.member(*id).is_some()).collect()
+    pub fn delete(&self) {
+        self.cluster.delete::<StorageCluster>(NAMESPACE, NAME).unwrap();
+    }
+
+    pub fn is_gone(&self) -> bool {
+        self.cluster.names::<StorageCluster>(NAMESPACE).is_empty()
     }
 
     pub fn observe(&self) -> Observed {
-        let up = self.up();
-        let answers = self.places.iter().map(|(name, place)| (name.clone(), self.member(place, name)));
-        let members: BTreeMap<String, model::Member> = answers.collect();
-        let belongs =
-            members.values().any(|member| member.answer.as_ref().is_some_and(|answer| answer.cluster.is_some()));
-        let store = match &self.store {
-            Some(store) if belongs => match store.view(&up) {
-                Ok(view) => model::Store::Known(Box::new(view)),
-                Err(error) => model::Store::Unreachable { reason: error.to_string() },
-            },
-            _ => model::Store::None,
-        };
-        let mut spec = self.spec.clone();
-        validate::settle(&mut spec, &members, &store);
-        let mut observed = Observed {
-            sidecars: BTreeMap::new(),
-            missing_sidecars: 0,
-            zones: ZONES.iter().map(|zone| (*zone).to_owned()).collect(),
-            is_service_silent: false,
-            cluster: Cluster {
-                namespace: "default".to_owned(),
-                name: "demo".to_owned(),
-                uid: UID.to_owned(),
-                id: cluster_id(),
-                leftovers: model::Leftovers::None,
-                generation: 1,
-                security: None,
-                network: Default::default(),
-                spec,
-                image: "annulus/node:1".to_owned(),
-                template: self.template.clone(),
-                drain: self.drain.clone(),
-                remove: self.remove.clone(),
-                deleting: self.deleting,
-                last_ordinal: 0,
-                was_made: false,
-                known: BTreeMap::new(),
-            },
-            members,
-            taken: BTreeSet::new(),
-            strays: BTreeMap::new(),
-            store,
-            refused: Vec::new(),
-            now_s: self.now_s,
-        };
-        observed.cluster.remember(&self.status);
-        observed
+        self.read().expect("the resource exists").2
     }
 
-    fn member(&self, place: &Place, name: &str) -> model::Member {
-        let claim = place.claim.as_ref();
-        let volume = claim.map(|claim| model::Volume {
-            uid: claim.uid.clone(),
-            is_bound: true,
-            requested_bytes: claim.bytes,
-            capacity_bytes: claim.bytes,
-            is_retired: claim.is_retired,
-            mark: claim.mark.map(|id| id.to_string()),
-            store: Some(cluster_id()),
-            is_retained: claim.is_retained,
-            is_deleting: claim.is_deleting,
-            may_grow: Some(true),
-            ..model::Volume::default()
-        });
-        let pod = place.pod.as_ref().map(|pod| model::Pod {
-            uid: pod.uid.clone(),
-            template: pod.template.clone(),
-            ip: Some("10.0.0.1".to_owned()).filter(|_| pod.age >= 1),
-            node: Some(format!("node-{}", pod.zone)),
-            node_is_down: pod.is_down,
-            zone: Some(ZONES[pod.zone].to_owned()),
-            is_ready: self.is_ready(place),
-            is_deleting: pod.is_deleting,
-            ..model::Pod::default()
-        });
-        let runs = place.pod.as_ref().is_some_and(|pod| !pod.is_down && pod.age >= 1);
-        let data = claim.and_then(|claim| claim.data).filter(|_| runs);
-        let answer = data.map(|data| -> Status {
-            let cluster = data.is_member.then(|| cluster_id().to_string());
-            let disk = self.disks.get(name).or(self.disks.get("")).copied();
-            serde_json::from_value(json!({
-                "id": data.id.to_string(), "name": name, "cluster": cluster, "version": "1",
-                "disk_bytes_total": disk.map(|(total, _)| total), "disk_bytes_free": disk.map(|(_, free)| free),
-                "data_bytes": self.data_bytes,
-            }))
-            .expect("a status")
-        });
-        model::Member { ordinal: place.ordinal, volume, pod, answer }
+    fn read(&self) -> Option<(Caches, StorageCluster, Observed)> {
+        let list = |plural: &str, namespace: Option<&str>| self.cluster.list_json(plural, namespace);
+        let caches = self.snapshots.borrow_mut().take(NAMESPACE, &list);
+        let metadata = caches.clusters.state().first()?.metadata.clone();
+        let mut resource = StorageCluster { metadata, spec: self.spec.clone(), status: Some(self.status.clone()) };
+        resource.annotations_mut().extend([
+            (annotations::RESTARTED_AT.to_owned(), self.template.clone()),
+            (annotations::DRAIN.to_owned(), Vec::from_iter(self.drain.iter().cloned()).join(",")),
+            (annotations::REMOVE.to_owned(), self.remove.join(",")),
+        ]);
+        self.nodes.set_usage(self.usage.clone());
+        let now = Timestamp::from_second(self.cluster.now_seconds()).unwrap();
+        let defaults = Defaults {
+            node_image: "annulus/node:1".to_owned(),
+            operator_namespace: OPERATOR_NAMESPACE.to_owned(),
+            isolates_members: false,
+            clock: Arc::new(move || now),
+        };
+        let observing = observe(&self.client, &caches, &*self.nodes, &defaults, &resource, Freshness::Cached);
+        let (observed, _) = self.runtime.block_on(observing).unwrap();
+        Some((caches, resource, observed))
     }
 
-    fn is_ready(&self, place: &Place) -> bool {
-        let Some(pod) = &place.pod else { return false };
-        let Some(data) = place.claim.as_ref().and_then(|claim| claim.data) else { return false };
-        let in_map = self.store.as_ref().is_some_and(|store| store.map.member(data.id).is_some());
-        pod.age >= 2 && !pod.is_down && in_map && data.is_member
+    /// Advances only the clock.
+    pub fn skip(&self, seconds: i64) {
+        self.cluster.advance(seconds);
     }
 
     /// Advances everything except the operator by one second.
     pub fn round(&mut self) {
-        self.now_s += 1;
-        let mut fresh = Vec::new();
-        for (name, place) in &mut self.places {
-            if let Some(pod) = place.pod.as_mut().filter(|pod| pod.is_deleting && !pod.is_down) {
-                pod.rounds_left -= 1;
-                if pod.rounds_left == 0 {
-                    place.pod = None;
-                }
-            }
-            if let Some(pod) = place.pod.as_mut().filter(|pod| !pod.is_down) {
-                pod.age += 1;
-                if place.claim.as_ref().is_some_and(|claim| claim.data.is_none()) {
-                    fresh.push(name.clone());
-                }
-            }
-        }
-        for name in fresh {
-            let id = MemberId::new(1000 + self.unique()).expect("not 0");
-            let claim = self.places.get_mut(&name).and_then(|place| place.claim.as_mut()).expect("just seen");
-            claim.data = Some(Data { id, is_member: false });
-        }
-        for place in self.places.values_mut().filter(|place| place.pod.is_none()) {
-            place.claim = place.claim.take().filter(|claim| !claim.is_deleting);
-        }
-        self.places.retain(|_, place| place.claim.is_some() || place.pod.is_some());
-        let up = self.members_up();
-        let Some(store) = &mut self.store else { return };
-        store.round(&up);
-        // Running members learn that they are in the map.
-        for data in self.places.values_mut().filter_map(|place| place.claim.as_mut()?.data.as_mut()) {
-            data.is_member |= up.contains(&data.id) && store.map.member(data.id).is_some();
-        }
-        self.joined.extend(store.map.members.iter().map(|member| member.name.clone()));
+        self.cluster.advance(1);
+        self.cluster.step();
+        self.nodes.round();
+        self.safety.note_members();
     }
 
     /// Runs one round of the operator and returns its plan.
     pub fn operate(&mut self) -> Plan {
-        let mut observed = self.observe();
+        let Some((caches, resource, mut observed)) = self.read() else { return Plan::default() };
+        let executor = Executor { client: &self.client, caches: &caches, stores: &*self.nodes, fence: FENCE };
         let mut planned = plan(&observed);
-        for action in &planned.actions {
-            self.act(action);
-        }
-        while let Some(step) = planned.step.clone() {
-            self.log.push(format!("{} {step:?}", self.now_s));
-            let Err(Error::Refused { reason, message }) = self.step(&step) else { break };
-            self.log.push(format!("{} refused: {message}", self.now_s));
-            let Some(rest) = without(&mut observed, &step, &reason, &message) else { break };
+        let mut pending = planned.clone();
+        while !pending.is_empty() {
+            let now_s = observed.now_s;
+            self.log.extend(pending.actions.iter().map(|action| format!("{now_s} {action:?}")));
+            self.log.extend(pending.step.iter().map(|step| format!("{now_s} {step:?}")));
+            self.safety.check(&observed, &pending);
+            let facts = facts(&observed.cluster, &resource);
+            let applied = self.runtime.block_on(apply(&executor, &resource, &facts, &observed, &pending));
+            self.cluster.schedule();
+            let Err(error) = applied else { break };
+            self.log.push(format!("{now_s} rejected: {error}"));
+            let Some(((reason, message), step)) = error.refused_by_store().zip(pending.step.as_ref()) else {
+                // Kubernetes does not resize a claim that has no volume yet.
+                let resizes = pending.actions.iter().any(|action| matches!(action, Action::ResizeVolume { .. }));
+                assert!(resizes && error.is_refusal(), "{error:?}\n{}", self.log.join("\n"));
+                break;
+            };
+            let Some(rest) = without(&mut observed, step, reason, message) else { break };
+            pending = Plan { actions: Vec::new(), ..rest.clone() };
             planned = rest;
         }
         self.status = status(&observed, &planned, &[], None, &self.status);
@@ -294,191 +181,29 @@ impl World {
     /// Clears the status. Names without a pod, claim or map entry may then be reused.
     pub fn lose_status(&mut self) {
         self.status = StorageClusterStatus::default();
-        let in_map = self.store.iter().flat_map(|store| &store.map.members).map(|member| member.name.clone());
-        self.names = self.places.keys().cloned().chain(in_map).collect();
-    }
-
-    pub fn act(&mut self, action: &Action) {
-        self.log.push(format!("{} {action:?}", self.now_s));
-        match action {
-            Action::CreateVolume { member, ordinal, .. } => {
-                assert!(self.names.insert(member.clone()), "{member} was used before");
-                self.status.last_ordinal = self.status.last_ordinal.max(i64::try_from(*ordinal).expect("small"));
-                let uid = format!("v{}", self.unique());
-                let bytes = annulus_crds::quantity::bytes(&self.spec.storage.size).unwrap_or(GIB);
-                let claim = Claim {
-                    uid,
-                    data: None,
-                    bytes,
-                    is_retired: false,
-                    is_retained: false,
-                    mark: None,
-                    is_deleting: false,
-                };
-                self.places.insert(member.clone(), Place { ordinal: *ordinal, claim: Some(claim), pod: None });
-            }
-            Action::CreatePod { member, ordinal, zone } => {
-                let uid = format!("p{}", self.unique());
-                let pinned = zone.as_ref().and_then(|zone| ZONES.iter().position(|it| it == zone));
-                let zone = pinned.unwrap_or(usize::try_from(*ordinal).expect("small") % ZONES.len());
-                let pod = Pod {
-                    uid,
-                    template: self.template.clone(),
-                    age: 0,
-                    zone,
-                    is_down: false,
-                    is_deleting: false,
-                    rounds_left: 3,
-                };
-                let place = self.places.get_mut(member).expect("the claim is created before the pod");
-                assert!(place.pod.is_none() && place.claim.is_some());
-                place.pod = Some(pod);
-            }
-            Action::ClearPod { member, uid } => self.delete_pod(member, uid, false),
-            Action::ResizeVolume { member } => {
-                let bytes = annulus_crds::quantity::bytes(&self.spec.storage.size).expect("it is a size");
-                let claim =
-                    self.places.get_mut(member).and_then(|place| place.claim.as_mut()).expect("a volume to grow");
-                assert!(claim.bytes < bytes, "volumes only grow");
-                claim.bytes = bytes;
-            }
-            Action::MarkVolume { member, id } => {
-                let claim =
-                    self.places.get_mut(member).and_then(|place| place.claim.as_mut()).expect("a volume to mark");
-                claim.mark = Some(*id);
-            }
-            Action::RetireVolume { member } => {
-                let claim =
-                    self.places.get_mut(member).and_then(|place| place.claim.as_mut()).expect("a volume to keep");
-                claim.is_retired = true;
-            }
-            Action::RetainVolume { member } => {
-                assert!(self.deleting, "volumes are kept after a deletion");
-                let place = self.places.get_mut(member).expect("a volume to keep");
-                place.claim.as_mut().expect("a volume to keep").is_retained = true;
-            }
-            Action::IdentifyVolume { .. } => panic!("every volume names its store"),
-            Action::ReclaimVolume { .. } | Action::ReclaimPod { .. } => panic!("this model never removes labels"),
-        }
-    }
-
-    fn delete_pod(&mut self, member: &str, uid: &str, at_once: bool) {
-        let place = self.places.get_mut(member).expect("a pod to delete");
-        let pod = place.pod.as_mut().expect("a pod to delete");
-        assert_eq!(pod.uid, uid);
-        pod.is_deleting = true;
-        if at_once {
-            place.pod = None;
-        }
-    }
-
-    fn step(&mut self, step: &Step) -> Result<(), Error> {
-        match step {
-            Step::Bootstrap { members } => {
-                assert!(self.store.is_none(), "the store is bootstrapped only once");
-                let bootstrap = Bootstrap {
-                    cluster: UID.to_owned(),
-                    partitions: u32::try_from(self.spec.partitions).expect("small"),
-                    replication_factor: u32::try_from(self.spec.replication_factor).expect("small"),
-                    members: members.clone(),
-                };
-                self.store = Some(Store::bootstrap(&bootstrap).expect("the bootstrap is valid"));
-            }
-            Step::SetMembers { epoch, members, .. } => {
-                let request = Members { epoch: Some(*epoch), members: members.clone() };
-                self.store.as_mut().expect("there is a store").set_members(self.fence, &request)?;
-            }
-            Step::SetReplicationFactor { epoch, to, .. } => {
-                self.store.as_mut().expect("there is a store").set_replication_factor(self.fence, *epoch, *to)?;
-            }
-            Step::Drain { member } | Step::Undrain { member } => {
-                let drains = matches!(step, Step::Drain { .. });
-                self.store.as_mut().expect("there is a store").drain(self.fence, member, drains)?;
-            }
-            Step::Roll { member, uid } => self.roll(member, uid),
-            Step::DiscardPod { member, uid, at_once } => {
-                self.assert_holds_nothing(member);
-                self.delete_pod(member, uid, *at_once);
-            }
-            Step::DiscardVolume { member, .. } => {
-                assert!(
-                    self.deleting
-                        || self.spec.volume_retention.when_scaled == WhenScaled::Delete
-                        || !self.joined.contains(member)
-                );
-                self.assert_holds_nothing(member);
-                let place = self.places.get_mut(member).expect("a volume to delete");
-                let is_empty = place.claim.as_ref().and_then(|claim| claim.data).is_none_or(|data| !data.is_member);
-                assert!(place.pod.is_none() || is_empty, "a volume with data is deleted after its pod");
-                place.claim.as_mut().expect("a volume to delete").is_deleting = true;
-                if place.pod.is_none() {
-                    self.places.remove(member);
-                }
-            }
-            Step::StopPods { pods } => {
-                assert!(self.deleting);
-                for Stop { member, uid, at_once } in pods {
-                    self.delete_pod(member, uid, *at_once);
-                }
-            }
-            Step::Finish => {
-                assert!(self.deleting && self.places.values().all(|place| place.pod.is_none()));
-                self.is_gone = true;
-            }
-        }
-        Ok(())
-    }
-
-    /// Members that run, and are not about to stop.
-    fn lasting(&self) -> BTreeSet<MemberId> {
-        let up = self.members_up();
-        let lasting = self.places.values().filter(|place| place.pod.as_ref().is_some_and(|pod| !pod.is_deleting));
-        lasting
-            .filter_map(|place| place.claim.as_ref()?.data.map(|data| data.id))
-            .filter(|id| up.contains(id))
-            .collect()
-    }
-
-    /// Deletes a pod, and asserts that no partition loses its quorum.
-    fn roll(&mut self, member: &str, uid: &str) {
-        let before = self.lasting();
-        self.delete_pod(member, uid, false);
-        let after = self.lasting();
-        let store = self.store.as_ref().expect("there is a store");
-        if store.map.replication_factor == 1 {
-            return;
-        }
-        for group in store.map.groups().filter(|group| *group != GroupId::MAP) {
-            assert!(
-                !store.has_quorum(group, &before) || store.has_quorum(group, &after),
-                "{group} has lost its quorum"
-            );
-        }
-    }
-
-    /// Asserts that a member holds no replica.
-    fn assert_holds_nothing(&self, member: &str) {
-        let data = self.places.get(member).and_then(|place| place.claim.as_ref()?.data);
-        let (Some(data), Some(store)) = (data, &self.store) else { return };
-        assert!(self.deleting || !store.holds(data.id), "{member} still holds replicas");
+        self.safety.forget_names_except(self.names());
     }
 
     /// Fails or restores a member's node.
     pub fn set_down(&mut self, name: &str, is_down: bool) {
-        if let Some(pod) = self.places.get_mut(name).and_then(|place| place.pod.as_mut()) {
-            pod.is_down = is_down;
-            pod.age = 0;
+        let Some(node) = self.cluster.get::<Pod>(NAMESPACE, name).and_then(|pod| pod.spec?.node_name) else { return };
+        if is_down {
+            self.cluster.kill_node(&node);
+        } else {
+            self.cluster.restore_node(&node);
         }
+        self.cluster.step();
+    }
+
+    pub fn restore_all_nodes(&mut self) {
+        (0..NODES).for_each(|number| self.cluster.restore_node(&node(number)));
     }
 
     /// Returns the names of pods that have not joined the map.
     pub fn fresh(&self) -> Vec<String> {
-        let is_in_map = |id| self.store.as_ref().is_some_and(|store| store.map.member(id).is_some());
-        let is_fresh = |place: &Place| {
-            let data = place.claim.as_ref().and_then(|claim| claim.data);
-            place.pod.is_some() && data.is_none_or(|data| !data.is_member && !is_in_map(data.id))
-        };
-        self.places.iter().filter(|(_, place)| is_fresh(place)).map(|(name, _)| name.clone()).collect()
+        let mut pods = self.cluster.names::<Pod>(NAMESPACE);
+        pods.retain(|pod| self.cluster.volume(NAMESPACE, pod).is_none_or(|volume| !self.nodes.has_joined(&volume)));
+        pods
     }
 
     /// The names of the store's members.
@@ -489,36 +214,27 @@ impl World {
     }
 
     /// Moves all pods to one node.
-    pub fn gather(&mut self, node: usize) {
-        for pod in self.places.values_mut().filter_map(|place| place.pod.as_mut()) {
-            pod.zone = node;
+    pub fn gather(&mut self, number: usize) {
+        for pod in self.cluster.names::<Pod>(NAMESPACE) {
+            let to_node = |pod: &mut Pod| pod.spec.as_mut().unwrap().node_name = Some(node(number));
+            self.cluster.edit(NAMESPACE, &pod, to_node).unwrap();
         }
     }
 
-    /// Removes a pod immediately, as after the deletion of its node.
+    /// Removes a pod immediately, as after the deletion of its node. The member may have none.
     pub fn lose_pod(&mut self, name: &str) {
-        if let Some(place) = self.places.get_mut(name) {
-            place.pod = None;
-        }
+        drop(self.cluster.remove::<Pod>(NAMESPACE, name));
     }
 
-    /// Erases a member's volume and restarts its process.
+    /// Erases a member's volume and restarts its process, if it has one.
     pub fn wipe(&mut self, name: &str) {
-        if let Some(place) = self.places.get_mut(name) {
-            if let Some(claim) = &mut place.claim {
-                claim.data = None;
-            }
-            if let Some(pod) = &mut place.pod {
-                pod.age = 0;
-            }
-        }
+        self.cluster.empty_volume(NAMESPACE, name);
+        drop(self.cluster.crash_pod(NAMESPACE, name));
     }
 
-    /// Deletes a claim, which remains until its pod is gone.
+    /// Deletes a claim, which remains until its pod is gone. The member may have none.
     pub fn delete_claim(&mut self, name: &str) {
-        if let Some(claim) = self.places.get_mut(name).and_then(|place| place.claim.as_mut()) {
-            claim.is_deleting = true;
-        }
+        drop(self.cluster.delete::<PersistentVolumeClaim>(NAMESPACE, name));
     }
 
     /// Returns the status, reason and message of a condition.
@@ -544,37 +260,31 @@ impl World {
 
     /// Removes the annotation that marks a claim as retired.
     pub fn unretire(&mut self, name: &str) {
-        if let Some(claim) = self.places.get_mut(name).and_then(|place| place.claim.as_mut()) {
-            claim.is_retired = false;
-        }
+        let patch = json!({"metadata": {"annotations": {annotations::RETIRED: null}}});
+        self.cluster.patch::<PersistentVolumeClaim>(NAMESPACE, name, &patch).unwrap();
     }
 
     /// Removes a member's claim and pod.
     pub fn lose_volume(&mut self, name: &str) {
-        self.places.remove(name);
+        self.lose_pod(name);
+        drop(self.cluster.remove::<PersistentVolumeClaim>(NAMESPACE, name));
     }
 
-    /// Returns whether the cluster matches the spec and the plan is empty.
-    pub fn is_settled(&self) -> bool {
-        let observed = self.observe();
-        let planned = plan(&observed);
-        let Some(view) = observed.store_view() else { return false };
-        let wanted = usize::try_from(observed.cluster.spec.replicas).expect("small");
-        planned.is_empty() && planned.wait.is_none() && view.plan.settled && view.plan.members.len() == wanted
-    }
-
-    /// Runs rounds until the cluster has settled.
+    /// Runs rounds until the cluster matches the spec and the plan is empty.
     pub fn settle(&mut self, max_rounds: usize) {
         for _ in 0..max_rounds {
-            self.round();
-            let planned = self.operate();
-            if self.is_settled() {
-                return;
+            let planned = self.rounds(1);
+            if !planned.is_empty() || planned.wait.is_some() {
+                continue;
             }
             let observed = self.observe();
-            let store_settled = observed.store_view().map(|view| view.plan.settled);
-            let is_explained = !planned.is_empty() || planned.wait.is_some() || store_settled == Some(true);
-            assert!(is_explained, "the plan has neither a change nor a gate: {planned:?}\n{}", self.log.join("\n"));
+            let view = observed.store_view().filter(|view| view.plan.settled).unwrap_or_else(|| {
+                panic!("the plan has neither a change nor a gate: {planned:?}\n{}", self.log.join("\n"))
+            });
+            let (next, wanted) = (plan(&observed), usize::try_from(observed.cluster.spec.replicas).expect("small"));
+            if next.is_empty() && next.wait.is_none() && view.plan.members.len() == wanted {
+                return;
+            }
         }
         let observed = self.observe();
         let planned = plan(&observed);
@@ -586,6 +296,6 @@ impl World {
     }
 }
 
-pub fn cluster_id() -> ClusterId {
-    UID.parse().expect("a UUID")
+fn node(number: usize) -> String {
+    format!("node-{number}")
 }

@@ -121,10 +121,14 @@ impl Error {
     }
 
     /// Returns the `Status` object for the response body.
-    pub(crate) fn status(&self) -> Value {
-        json!({
+    pub fn status(&self) -> Value {
+        let mut status = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
             "message": self.to_string(), "reason": self.reason(), "code": self.code(),
-        })
+        });
+        if let Self::NotFound { resource, name } = self {
+            status["details"] = json!({"name": name, "kind": resource.split('.').next()});
+        }
+        status
     }
 }

@@ -115,6 +115,16 @@ impl Cluster {
         }
     }
 
+    /// Sets the number of steps for which a deleted pod keeps running. The default is 0.
+    pub fn set_stop_steps(&self, steps: u32) {
+        self.lock().machines.stop_steps = steps;
+    }
+
+    /// Runs only the scheduler. The pods start with the next step.
+    pub fn schedule(&self) {
+        self.lock().schedule();
+    }
+
     /// Restarts a pod's first container. The pod is not ready until the next step.
     pub fn crash_pod(&self, namespace: &str, pod: &str) -> Result<(), Error> {
         let key = Key::new(Kind::pods(), namespace, pod);
@@ -179,6 +189,10 @@ impl Server {
     fn sync_nodes(&mut self) {
         for (key, node) in self.store.list(Kind::nodes(), None) {
             let is_healthy = self.machines.node(&key.name) == NodeState::Running;
+            let is_tainted = items(&node["spec"]["taints"]).any(|taint| taint["key"] == UNREACHABLE);
+            if is_healthy && !is_tainted && is_ready(&node) {
+                continue;
+            }
             let others = items(&node["spec"]["taints"]).filter(|taint| taint["key"] != UNREACHABLE).cloned();
             let mut taints: Vec<Value> = others.collect();
             let mut status = node["status"].clone();
@@ -195,9 +209,7 @@ impl Server {
             self.write_own(&key, &json!({"spec": {"taints": taints}, "status": status}), CONTROLLER);
         }
         for (key, pod) in self.store.list(Kind::pods(), None) {
-            let was_ready = items(&pod["status"]["conditions"])
-                .any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
-            if was_ready && self.machines.node(node_of(&pod)) != NodeState::Running {
+            if self.machines.node(node_of(&pod)) != NodeState::Running && is_ready(&pod) {
                 let mut status = pod["status"].clone();
                 self.set_condition(&mut status, json!({"type": "Ready", "status": "False", "reason": "NodeNotReady"}));
                 self.write_own(&key, &json!({"status": status}), CONTROLLER);
@@ -220,7 +232,7 @@ impl Server {
                 continue;
             }
             if is_deleting(&pod) {
-                if !self.machines.stuck.contains(&key.name) {
+                if self.machines.has_stopped(text(&pod, "uid")) && !self.machines.stuck.contains(&key.name) {
                     self.end_pod(&key);
                 }
                 continue;
@@ -229,8 +241,13 @@ impl Server {
                 continue;
             }
             let ready = readiness.get(&key.name).copied().unwrap_or(false);
+            if ready && is_ready(&pod) && runs_its_images(&pod) {
+                continue;
+            }
             let status = self.pod_status(&pod, ready);
-            self.write_own(&key, &json!({"status": status}), KUBELET);
+            if status != pod["status"] {
+                self.write_own(&key, &json!({"status": status}), KUBELET);
+            }
         }
     }
 
@@ -302,13 +319,14 @@ impl Server {
     /// Deletes objects whose owners are all gone.
     fn collect_garbage(&mut self) {
         let alive: BTreeSet<&str> = self.store.all().map(|(_, object)| text(object, "uid")).collect();
-        let owners = |object: &Value| object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
         let is_alive = |owner: &Value| owner["uid"].as_str().is_some_and(|uid| alive.contains(uid));
         let garbage: Vec<Key> = self
             .store
             .all()
-            .filter(|(_, object)| !is_deleting(object) && !owners(object).is_empty())
-            .filter(|(_, object)| !owners(object).iter().any(is_alive))
+            .filter(|(_, object)| {
+                let mut owners = items(&object["metadata"]["ownerReferences"]).peekable();
+                owners.peek().is_some() && !owners.any(is_alive) && !is_deleting(object)
+            })
             .map(|(key, _)| key.clone())
             .collect();
         for key in garbage {
@@ -316,4 +334,17 @@ impl Server {
             let _ = self.store.delete(&key, &Deletion::default());
         }
     }
+}
+
+/// Whether a node or a pod has the condition `Ready`.
+fn is_ready(object: &Value) -> bool {
+    items(&object["status"]["conditions"])
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
+
+/// Whether all containers of a pod are ready, with the images of its spec.
+fn runs_its_images(pod: &Value) -> bool {
+    let mut reported = items(&pod["status"]["containerStatuses"]);
+    items(&pod["spec"]["containers"])
+        .all(|wanted| reported.next().is_some_and(|it| it["ready"] == true && it["image"] == wanted["image"]))
 }

@@ -3,7 +3,7 @@
 //! The operator runs against it through a real `kube::Client`. The server implements the behaviour that controllers
 //! often get wrong: resource versions, conflicts, server-side apply with field ownership, finalizers, interrupted
 //! watches and immutable fields. [`Cluster::step`] simulates the scheduler, volume provisioner, kubelet and garbage
-//! collector. [`Rule`]s inject faults.
+//! collector. [`Rule`]s inject faults. [`Cluster::listen`] serves the cluster to other processes.
 //!
 //! ```text
 //!   kube::Client ── service ── request ──▶ faults ──▶ verbs ── rules, apply ──▶ store ──▶ watch ──▶ kube::Client
@@ -21,6 +21,7 @@ mod error;
 mod faults;
 mod fields;
 mod kubelet;
+mod loopback;
 mod machines;
 mod request;
 mod resources;
@@ -31,6 +32,7 @@ mod service;
 mod session;
 mod store;
 mod typed;
+mod untyped;
 mod verbs;
 mod volumes;
 mod watch;
@@ -41,6 +43,7 @@ mod tests;
 pub use cluster::Cluster;
 pub use error::Error;
 pub use faults::{Fault, Rule, RuleId, WatchDelay, WatchEnd};
+pub use loopback::{Port, Received, Reply};
 pub use machines::NodeState;
 pub use request::Verb;
 pub use resources::{Key, Kind, Resource};

@@ -39,12 +39,23 @@ pub(crate) struct Machines {
     pub(crate) refused: BTreeMap<String, String>,
     /// Pods that never finish terminating.
     pub(crate) stuck: BTreeSet<String>,
+    /// Steps for which a deleted pod keeps running.
+    pub(crate) stop_steps: u32,
+    /// Steps since the deletion of a pod, by its UID.
+    stopping: BTreeMap<String, u32>,
     pub(crate) volumes: BTreeMap<(String, String), Volume>,
     pub(crate) volume_count: u64,
     pub(crate) addresses: u64,
 }
 
 impl Machines {
+    /// Counts one step of a deleted pod, and returns whether its processes have ended.
+    pub(crate) fn has_stopped(&mut self, uid: &str) -> bool {
+        let steps = self.stopping.entry(uid.to_owned()).or_default();
+        *steps += 1;
+        *steps > self.stop_steps
+    }
+
     pub(crate) fn node(&self, name: &str) -> NodeState {
         self.nodes.get(name).copied().unwrap_or_default()
     }

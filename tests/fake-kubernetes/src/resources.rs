@@ -45,7 +45,7 @@ const fn custom(resource: Resource) -> Resource {
     resource
 }
 
-static RESOURCES: [Resource; 21] = [
+static RESOURCES: [Resource; 22] = [
     with_status(plain("", "v1", "nodes", "Node", false)),
     with_status(plain("", "v1", "namespaces", "Namespace", false)),
     with_status(plain("", "v1", "pods", "Pod", true)),
@@ -73,6 +73,7 @@ static RESOURCES: [Resource; 21] = [
     custom(plain("annulus.dev", "v1alpha1", "storagebackups", "StorageBackup", true)),
     custom(plain("annulus.dev", "v1alpha1", "storagebackupschedules", "StorageBackupSchedule", true)),
     with_generation(with_status(plain("batch", "v1", "jobs", "Job", true))),
+    with_generation(with_status(plain("apps", "v1", "deployments", "Deployment", true))),
 ];
 
 /// One of the server's resources.
@@ -88,8 +89,15 @@ impl Kind {
     }
 
     /// The first resource with this name in paths, in any group.
-    pub(crate) fn named(plural: &str) -> Option<Self> {
-        RESOURCES.iter().position(|resource| resource.plural == plural).map(Self)
+    pub(crate) const fn named(plural: &str) -> Option<Self> {
+        let mut index = 0;
+        while index < RESOURCES.len() {
+            if RESOURCES[index].plural.eq_ignore_ascii_case(plural) {
+                return Some(Self(index));
+            }
+            index += 1;
+        }
+        None
     }
 
     /// The resource of a type.
@@ -121,27 +129,27 @@ impl Kind {
     }
 
     pub(crate) fn pods() -> Self {
-        Self::of::<k8s_openapi::api::core::v1::Pod>()
+        const { Self::named("pods").unwrap() }
     }
 
     pub(crate) fn claims() -> Self {
-        Self::of::<k8s_openapi::api::core::v1::PersistentVolumeClaim>()
+        const { Self::named("persistentvolumeclaims").unwrap() }
     }
 
     pub(crate) fn nodes() -> Self {
-        Self::of::<k8s_openapi::api::core::v1::Node>()
+        const { Self::named("nodes").unwrap() }
     }
 
     pub(crate) fn classes() -> Self {
-        Self::of::<k8s_openapi::api::storage::v1::StorageClass>()
+        const { Self::named("storageclasses").unwrap() }
     }
 
     pub(crate) fn budgets() -> Self {
-        Self::of::<k8s_openapi::api::policy::v1::PodDisruptionBudget>()
+        const { Self::named("poddisruptionbudgets").unwrap() }
     }
 
     pub(crate) fn services() -> Self {
-        Self::of::<k8s_openapi::api::core::v1::Service>()
+        const { Self::named("services").unwrap() }
     }
 }
 

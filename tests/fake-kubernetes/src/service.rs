@@ -21,7 +21,7 @@ use crate::server::{Server, Write, lock};
 use crate::verbs::{Deletion, Part, Patch, STATUS, Writer};
 use crate::watch::{WatchBody, metadata_of};
 
-type ApiResponse = Response<Either<Full<Bytes>, WatchBody>>;
+pub(crate) type ApiResponse = Response<Either<Full<Bytes>, WatchBody>>;
 
 /// HTTP service for the client of one session.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ struct Success {
 }
 
 impl ApiService {
-    fn respond(&self, parts: &Parts, body: &Bytes) -> io::Result<ApiResponse> {
+    pub(crate) fn respond(&self, parts: &Parts, body: &Bytes) -> io::Result<ApiResponse> {
         let mut server = lock(&self.server);
         if server.sessions[self.session].is_cut {
             return Err(closed());
@@ -85,21 +85,21 @@ impl ApiService {
         }
         let call = match Call::parse(parts) {
             Ok(call) => call,
-            Err(error) => return Ok(refused(&error)),
+            Err(error) => return Ok(rejected(&error)),
         };
         *server.requests.entry(format!("{:?} {}", call.verb, call.kind.full_name())).or_default() += 1;
         let Server { faults, store, .. } = &mut *server;
         let fault = faults.strike(&call, || store.random());
         match &fault {
             Some(Fault::LoseRequest) => return Err(closed()),
-            Some(Fault::Missing) => return Ok(refused(&Error::NoSuchPath)),
-            Some(Fault::Refuse { code, reason }) => return Ok(refused(&injected(&call, *code, reason))),
+            Some(Fault::Missing) => return Ok(rejected(&Error::NoSuchPath)),
+            Some(Fault::Refuse { code, reason }) => return Ok(rejected(&injected(&call, *code, reason))),
             _ => {}
         }
         if call.verb == Verb::Watch {
             return match WatchBody::new(&self.server, &server, self.session, &call) {
                 Ok(body) => Ok(response(200, "application/json", Either::Right(body))),
-                Err(error) => Ok(refused(&error)),
+                Err(error) => Ok(rejected(&error)),
             };
         }
         let done = if call.verb.is_write() {
@@ -116,7 +116,7 @@ impl ApiService {
                     if call.metadata_only && call.verb != Verb::List { metadata_of(&done.object) } else { done.object };
                 Ok(full(done.code, &object))
             }
-            Err(error) => Ok(refused(&error)),
+            Err(error) => Ok(rejected(&error)),
         }
     }
 
@@ -176,14 +176,17 @@ fn response(code: u16, content_type: &'static str, body: Either<Full<Bytes>, Wat
     response
 }
 
-fn full(code: u16, object: &Value) -> ApiResponse {
+pub(crate) fn full(code: u16, object: &Value) -> ApiResponse {
     response(code, "application/json", Either::Left(Full::new(Bytes::from(object.to_string()))))
 }
 
-fn refused(error: &Error) -> ApiResponse {
+pub(crate) fn plain(code: u16, text: String) -> ApiResponse {
+    response(code, "text/plain; charset=utf-8", Either::Left(Full::new(Bytes::from(text))))
+}
+
+fn rejected(error: &Error) -> ApiResponse {
     if *error == Error::NoSuchPath {
-        let text = Bytes::from_static(b"404 page not found\n");
-        return response(404, "text/plain; charset=utf-8", Either::Left(Full::new(text)));
+        return plain(404, "404 page not found\n".to_owned());
     }
     full(error.code(), &error.status())
 }

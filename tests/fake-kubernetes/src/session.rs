@@ -19,7 +19,11 @@ impl Session {
 
     /// Returns a client for this session. Must be called in a Tokio runtime.
     pub fn client(&self) -> kube::Client {
-        kube::Client::new(ApiService::new(Arc::clone(&self.server), self.number), "default")
+        kube::Client::new(self.service(), "default")
+    }
+
+    pub(crate) fn service(&self) -> ApiService {
+        ApiService::new(Arc::clone(&self.server), self.number)
     }
 
     /// Returns the number used in [`Write::session`](crate::Write::session).

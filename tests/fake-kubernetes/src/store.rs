@@ -83,8 +83,8 @@ impl Store {
     /// The objects of a resource, in all namespaces or in one, by namespace and name.
     pub(crate) fn list(&self, kind: Kind, namespace: Option<&str>) -> Vec<(Key, Arc<Value>)> {
         self.objects
-            .iter()
-            .filter(|(key, _)| is_in(key, kind, namespace))
+            .range(Key::new(kind, namespace.unwrap_or_default(), "")..)
+            .take_while(|(key, _)| is_in(key, kind, namespace))
             .map(|(key, entry)| (key.clone(), Arc::clone(&entry.object)))
             .collect()
     }

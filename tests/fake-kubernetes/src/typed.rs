@@ -1,7 +1,5 @@
 //! Typed, direct access to the cluster for tests. It bypasses faults and is not recorded as client writes.
 
-use std::sync::Arc;
-
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;
 use serde::Serialize;
@@ -84,16 +82,6 @@ impl Cluster {
     pub fn list<K: Resource<DynamicType = ()> + DeserializeOwned>(&self, namespace: Option<&str>) -> Vec<K> {
         let objects = self.lock().store.list(Kind::of::<K>(), namespace);
         objects.iter().map(|(_, object)| typed(object)).collect()
-    }
-
-    /// Like [`Cluster::list`], but returns JSON. `plural` is the name of the resource in paths, such as `pods`.
-    ///
-    /// # Panics
-    ///
-    /// If the server has no such resource.
-    pub fn list_json(&self, plural: &str, namespace: Option<&str>) -> Vec<Arc<Value>> {
-        let kind = Kind::named(plural).unwrap_or_else(|| panic!("the simulated server has no {plural}"));
-        self.lock().store.list(kind, namespace).into_iter().map(|(_, object)| object).collect()
     }
 
     /// Changes an object by a merge patch.

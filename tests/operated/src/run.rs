@@ -13,7 +13,7 @@ use std::time::Duration;
 use annulus_crds::StorageCluster;
 use annulus_fake_kubernetes::Cluster;
 use annulus_operator::caches::Caches;
-use annulus_operator::snapshot;
+use annulus_operator::snapshot::Snapshots;
 use annulus_simulator::admin::AdminResponse;
 use annulus_simulator::error::RunError;
 use annulus_simulator::faults::Counters;
@@ -82,6 +82,7 @@ pub struct Run {
     next_operator: u64,
     fences: u64,
     past: VecDeque<(u64, Caches)>,
+    snapshots: Snapshots,
     shown: u64,
     seconds: u64,
     next_action: u64,
@@ -119,7 +120,8 @@ impl Run {
         let resource: StorageCluster = serde_json::from_value(resource).expect("a resource");
         cluster.create(&resource).expect("the resource does not exist yet");
         let store = Operated::new(seed, rng.fork(), partitions, SLOTS).expect("nothing runs yet");
-        let watches = Arc::new(Watches::new(caches(&cluster)));
+        let mut snapshots = Snapshots::default();
+        let watches = Arc::new(Watches::new(caches(&mut snapshots, &cluster)));
         let queue = Arc::new(RequestQueue::default());
         let operator = Process::start(&cluster, &queue, &watches, 1);
         Self {
@@ -138,6 +140,7 @@ impl Run {
             next_operator: 0,
             fences: 1,
             past: VecDeque::new(),
+            snapshots,
             shown: 0,
             seconds: 0,
             next_action: 0,
@@ -322,7 +325,7 @@ impl Run {
         if now / 1_000_000 > self.seconds {
             self.seconds = now / 1_000_000;
             self.machines.second(&mut self.store)?;
-            self.past.push_back((self.cluster.version(), caches(&self.cluster)));
+            self.past.push_back((self.cluster.version(), caches(&mut self.snapshots, &self.cluster)));
             self.waiting.retain(|_, waiting| !waiting.is_closed());
         }
         self.publish();
@@ -345,7 +348,7 @@ impl Run {
         let excess = self.past.len().saturating_sub(self.lag + 1);
         self.past.drain(..excess);
         let newest = (self.lag == 0 && self.cluster.version() != self.shown)
-            .then(|| (self.cluster.version(), caches(&self.cluster)));
+            .then(|| (self.cluster.version(), caches(&mut self.snapshots, &self.cluster)));
         let Some((version, caches)) = newest.or_else(|| self.past.front().cloned()) else { return };
         // Watches never go back to an older version.
         if version > self.shown {
@@ -418,6 +421,6 @@ impl Run {
 }
 
 /// Returns the operator's caches with the current objects of `cluster`.
-fn caches(cluster: &Cluster) -> Caches {
-    snapshot::caches(NAMESPACE, &|plural, namespace| cluster.list_json(plural, namespace))
+fn caches(snapshots: &mut Snapshots, cluster: &Cluster) -> Caches {
+    snapshots.take(NAMESPACE, &|plural, namespace| cluster.list_json(plural, namespace))
 }

@@ -190,8 +190,13 @@ fn situation() -> impl Strategy<Value = (Option<&'static str>, Found, Missing)> 
     (label, found, select(vec![Missing::Refuse, Missing::Allow]))
 }
 
+/// Number of cases: a share by default, and all if `ANNULUS_SEEDS` is set.
+fn cases() -> u32 {
+    if std::env::var_os("ANNULUS_SEEDS").is_some_and(|seeds| !seeds.is_empty()) { 2000 } else { 250 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn injection_adds_exactly_one_sidecar_and_removes_nothing(
