@@ -4,6 +4,8 @@
 mod fake;
 mod input;
 mod locks;
+#[cfg(feature = "kube")]
+mod plugin;
 mod txns;
 
 use std::io::Write;

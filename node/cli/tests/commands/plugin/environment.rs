@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Fake, clusters};
+use super::fixture::{Fake, with_stores};
 
 /// Requests that a test proxy has received.
 type Received = Arc<Mutex<Vec<String>>>;
@@ -76,7 +76,7 @@ fn write_kubeconfig(fake: &Fake, server: &str, cluster: &str, user: &str) {
 
 #[tokio::test]
 async fn the_proxies_of_the_environment_and_of_the_kubeconfig_are_used() {
-    let fake = Fake::start(clusters(&["demo"])).await;
+    let fake = Fake::start(&with_stores(&["demo"])).await;
     let (address, received) = proxy(Some(fake.address)).await;
     let take = || std::mem::take(&mut *received.lock().unwrap());
     write_kubeconfig(&fake, "http://api.invalid:6443", "", "");
@@ -98,7 +98,7 @@ async fn the_proxies_of_the_environment_and_of_the_kubeconfig_are_used() {
 
 #[tokio::test]
 async fn https_proxy_applies_only_to_remote_tls_servers() {
-    let fake = Fake::start(clusters(&["demo"])).await;
+    let fake = Fake::start(&with_stores(&["demo"])).await;
     let (address, received) = proxy(None).await;
     write_kubeconfig(&fake, "https://api.invalid:6443", "", "");
     let proxy = format!("http://{address}");
@@ -112,7 +112,7 @@ async fn https_proxy_applies_only_to_remote_tls_servers() {
 
 #[tokio::test]
 async fn a_token_file_may_end_with_a_line_break() {
-    let fake = Fake::start(clusters(&["demo"])).await;
+    let fake = Fake::start(&with_stores(&["demo"])).await;
     std::fs::write(fake.path().join("token"), "abc\n").unwrap();
     write_kubeconfig(&fake, &format!("http://{}", fake.address), "", "tokenFile: token");
     let (code, _, stderr) = fake.run(&["status"]).await;
@@ -127,7 +127,7 @@ async fn a_token_file_may_end_with_a_line_break() {
 
 #[tokio::test]
 async fn missing_files_of_kubeconfig_are_skipped_unless_all_are_missing() {
-    let fake = Fake::start(clusters(&["demo"])).await;
+    let fake = Fake::start(&with_stores(&["demo"])).await;
     let config = fake.path().join("config").display().to_string();
     for files in [format!("{config}:/nowhere/second"), format!("/nowhere/first:{config}")] {
         let (code, _, stderr) = fake.run_in(&[("KUBECONFIG", &files)], &["status"]).await;
@@ -139,7 +139,7 @@ async fn missing_files_of_kubeconfig_are_skipped_unless_all_are_missing() {
 
 #[tokio::test]
 async fn a_plugin_of_the_kubeconfig_supplies_credentials() {
-    let fake = Fake::start(clusters(&["demo"])).await;
+    let fake = Fake::start(&with_stores(&["demo"])).await;
     let plugin = fake.path().join("login");
     let script = "#!/bin/sh\necho '{\"apiVersion\": \"client.authentication.k8s.io/v1\", \"kind\": \"ExecCredential\",\
                   \"status\": {\"token\": \"'$TOKEN'\"}}'\n";

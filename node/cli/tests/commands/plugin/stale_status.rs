@@ -2,72 +2,40 @@
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime};
 
-use http::Method;
-use k8s_openapi::jiff::Timestamp;
+use annulus_fake_kubernetes::Cluster;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use super::{Fake, TIMEOUT, clusters, list, refusal};
+use super::fixture::{Fake, TIMEOUT, ago, change_demo, rejection, remove_pods, with_stores};
 
-const DEPLOYMENTS: &str = "/apis/apps/v1/deployments";
-const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/ops/leases/annulus";
-const PODS: &str = "/api/v1/namespaces/shop/pods";
-
-fn ago(seconds: u64) -> String {
-    let time = Timestamp::try_from(SystemTime::now() - Duration::from_secs(seconds)).unwrap();
-    format!("{time:.6}")
+/// A store of four members in which `demo-b` has no pod. Its status still reports it as healthy.
+fn broken(renewed: String, last_checked: Option<String>) -> Cluster {
+    let cluster = with_stores(&["demo"]);
+    let lease = json!({"spec": {"leaseDurationSeconds": 15, "renewTime": renewed}});
+    cluster.patch_json("leases", "ops", "annulus", &lease).unwrap();
+    change_demo(&cluster, &json!({"status": {"lastChecked": last_checked}}));
+    remove_pods(&cluster, &["demo-b"]);
+    cluster
 }
 
-fn deployment(replicas: u32) -> Value {
-    let env = json!([{"name": "ANNULUS_LEASE_NAME", "value": "annulus"}]);
-    json!({"metadata": {"name": "annulus", "namespace": "ops"},
-           "spec": {"replicas": replicas, "selector": {}, "template": {"spec": {"containers": [{"name": "operator", "env": env}]}}}})
-}
-
-fn lease(renewed: &str) -> (u16, Value) {
-    let spec = json!({"holderIdentity": "annulus-1", "leaseDurationSeconds": 15, "renewTime": renewed});
-    (200, json!({"metadata": {"name": "annulus", "namespace": "ops"}, "spec": spec}))
-}
-
-fn pod(name: &str) -> Value {
-    json!({"metadata": {"name": name}, "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}})
-}
-
-/// A store of four members in which `demo-b` has no pod and `demo-c` is behind. Its status still reports it as healthy.
-fn broken(
-    renewed: String,
-    last_checked: Option<String>,
-) -> impl Fn(&Method, &str, &Value) -> (u16, Value) + Send + Sync + 'static {
-    let clusters = clusters(&["demo"]);
-    move |method, path, body| {
-        let of_pod = |name: &str| format!("{PODS}/{name}:7071/proxy/admin/v1/status");
-        match path.split('?').next().unwrap() {
-            DEPLOYMENTS => list(&[deployment(2)]),
-            LEASE => lease(&renewed),
-            PODS => list(&[pod("demo-a"), pod("demo-c"), pod("demo-d")]),
-            path if path == of_pod("demo-c") => {
-                (200, json!({"ready": false, "not_ready": ["3 partitions are behind"]}))
-            }
-            path if path.ends_with("/proxy/admin/v1/status") => {
-                (200, json!({"ready": true, "disk_bytes_free": 38, "disk_bytes_total": 100}))
-            }
-            _ => {
-                let (code, mut answer) = clusters(method, path, body);
-                if let (Some(checked), Some(items)) = (&last_checked, answer["items"].as_array_mut()) {
-                    items[0]["status"]["lastChecked"] = json!(checked);
-                }
-                (code, answer)
-            }
-        }
-    }
+/// Serves a cluster in which `demo-c` is behind, and all other members are ready.
+async fn start(cluster: &Cluster) -> Fake {
+    Fake::intercepting(cluster, |request| {
+        let status = if request.path.strip_suffix(":7071/proxy/admin/v1/status")?.ends_with("/demo-c") {
+            json!({"ready": false, "not_ready": ["3 partitions are behind"]})
+        } else {
+            json!({"ready": true, "disk_bytes_free": 38, "disk_bytes_total": 100})
+        };
+        Some((200, status))
+    })
+    .await
 }
 
 #[tokio::test]
 async fn without_an_operator_the_members_themselves_are_shown_first() {
-    let fake = Fake::start(broken(ago(1000), None)).await;
+    let fake = start(&broken(ago(1000), None)).await;
     let (code, shown, stderr) = fake.run(&["status"]).await;
     assert_eq!((code, stderr.as_str()), (0, ""), "{shown}");
     let lines: Vec<&str> = shown.lines().collect();
@@ -94,12 +62,12 @@ async fn without_an_operator_the_members_themselves_are_shown_first() {
 
 #[tokio::test]
 async fn a_working_operator_that_has_not_noticed_a_change_is_not_reported() {
-    let fake = Fake::start(broken(ago(3), Some(ago(40)))).await;
+    let fake = start(&broken(ago(3), Some(ago(40)))).await;
     let (code, shown, _) = fake.run(&["status"]).await;
     assert!(code == 0 && shown.starts_with("shop/demo: 2 of 4 members are ready\ndemo-b is not ready"), "{shown}");
     assert!(shown.contains("has not noticed") && !shown.contains("no operator"), "{shown}");
     // It holds its Lease, but it no longer checks this store.
-    let fake = Fake::start(broken(ago(3), Some(ago(650)))).await;
+    let fake = start(&broken(ago(3), Some(ago(650)))).await;
     let (_, shown, _) = fake.run(&["status"]).await;
     assert!(shown.contains("The operator last checked the store at ") && shown.contains("(10 min ago)"), "{shown}");
     assert!(shown.contains("The operator is working, but does not check this store"), "{shown}");
@@ -107,12 +75,9 @@ async fn a_working_operator_that_has_not_noticed_a_change_is_not_reported() {
 
 #[tokio::test]
 async fn a_store_without_ready_members_is_unavailable_despite_its_status() {
-    let broken = broken(ago(1000), None);
-    let fake = Fake::start(move |method, path, body| match path.split('?').next().unwrap() {
-        PODS => list(&[]),
-        _ => broken(method, path, body),
-    })
-    .await;
+    let cluster = broken(ago(1000), None);
+    remove_pods(&cluster, &["demo-a", "demo-c", "demo-d"]);
+    let fake = start(&cluster).await;
     let (code, shown, stderr) = fake.run(&["status"]).await;
     assert!(code == 4 && stderr.contains("no member is ready"), "{code} {stderr}");
     assert!(shown.starts_with("shop/demo: 0 of 4 members are ready"), "{shown}");
@@ -120,10 +85,8 @@ async fn a_store_without_ready_members_is_unavailable_despite_its_status() {
 
 #[tokio::test]
 async fn a_check_that_is_forbidden_is_one_line() {
-    let clusters = clusters(&["demo"]);
-    let fake = Fake::start(move |method, path, body| match path {
-        path if path.starts_with("/apis/annulus.dev/") => clusters(method, path, body),
-        _ => refusal(403, "user u cannot list it", None),
+    let fake = Fake::intercepting(&with_stores(&["demo"]), |request| {
+        (!request.path.starts_with("/apis/annulus.dev/")).then(|| rejection(403, "user u cannot list it"))
     })
     .await;
     let (code, shown, _) = fake.run(&["status"]).await;
@@ -135,16 +98,14 @@ async fn a_check_that_is_forbidden_is_one_line() {
 
 #[tokio::test]
 async fn a_watch_without_a_terminal_writes_changes_and_not_every_check() {
-    let (clusters, polls) = (clusters(&["demo"]), AtomicUsize::new(0));
-    let fake = Fake::start(move |method, path, body| {
-        let (code, mut answer) = clusters(method, path, body);
-        if path.ends_with("/demo") {
-            let poll = polls.fetch_add(1, Ordering::Relaxed);
-            answer["metadata"]["resourceVersion"] = json!(poll.to_string());
-            answer["status"]["lastChecked"] = json!(ago(0));
-            answer["status"]["phase"] = json!(if poll < 3 { "Running" } else { "Scaling" });
+    let (cluster, polls) = (with_stores(&["demo"]), AtomicUsize::new(0));
+    let operated = cluster.clone();
+    let fake = Fake::intercepting(&cluster, move |request| {
+        if request.path.ends_with("/demo") {
+            let phase = if polls.fetch_add(1, Ordering::Relaxed) < 3 { "Running" } else { "Scaling" };
+            change_demo(&operated, &json!({"status": {"lastChecked": ago(0), "phase": phase}}));
         }
-        (code, answer)
+        None
     })
     .await;
     let mut command = fake.command(env!("CARGO_BIN_EXE_annulus").into(), &[]);

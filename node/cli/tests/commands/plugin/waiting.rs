@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use annulus_fake_kubernetes::{Cluster, Received, Reply};
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{CLUSTERS, Fake, cluster, list, refusal};
+use super::fixture::{CLUSTERS, Fake, change_demo, rejection, status, with_stores};
 
 /// One state of a store, as reported by the resource's status and by the members.
 #[derive(Clone, Copy)]
@@ -17,25 +18,33 @@ struct Moment {
     settled: bool,
 }
 
-/// Returns a handler that advances to the next state each time the status is read.
-fn moments(
+/// Serves a store whose member `demo-b` has the annotation for a drain.
+async fn start(moments: Vec<Moment>, state: &'static str) -> Fake {
+    let cluster = with_stores(&["demo"]);
+    Fake::intercepting(&cluster, advancing(&cluster, moments, state)).await
+}
+
+/// Returns an interceptor that advances to the next state each time the status is read.
+fn advancing(
+    cluster: &Cluster,
     moments: Vec<Moment>,
     state: &'static str,
-) -> impl Fn(&Method, &str, &Value) -> (u16, Value) + Send + Sync + 'static {
-    let polls = AtomicUsize::new(0);
-    move |method, path, _| {
+) -> impl Fn(&Received) -> Option<Reply> + Send + Sync + use<> {
+    change_demo(cluster, &json!({"metadata": {"annotations": {"annulus.dev/drain": "demo-b"}}}));
+    let (cluster, polls) = (cluster.clone(), AtomicUsize::new(0));
+    move |Received { method, path, .. }| {
         let now = |poll: usize| moments[poll.min(moments.len() - 1)];
-        let path = path.split('?').next().unwrap();
         if path.starts_with(CLUSTERS) {
-            let moment = now(polls.fetch_add(usize::from(method == Method::GET), Ordering::Relaxed));
-            let mut cluster = cluster("demo", "True");
-            cluster["status"]["members"][1]["state"] = json!(moment.state);
-            cluster["status"]["ring"] = json!(moment.ring);
-            cluster["metadata"]["annotations"] = json!({"annulus.dev/drain": "demo-b"});
-            return if path == CLUSTERS { list(&[cluster]) } else { (200, cluster) };
+            if method == Method::GET {
+                let (moment, mut status) = (now(polls.fetch_add(1, Ordering::Relaxed)), status("demo"));
+                status["members"][1]["state"] = json!(moment.state);
+                status["ring"] = json!(moment.ring);
+                change_demo(&cluster, &json!({"status": status}));
+            }
+            return None;
         }
         if !path.ends_with("/proxy/admin/v1/plan") {
-            return refusal(403, "user u may not", None);
+            return Some(rejection(403, "user u may not"));
         }
         let moment = now(polls.load(Ordering::Relaxed) - 1);
         let member = json!({
@@ -46,7 +55,7 @@ fn moments(
             "epoch": 42, "settled": moment.settled, "moves_left": 12, "moves_under_way": 1, "bytes_left": 0, "bytes_per_second": 0,
             "seconds_left": null, "moves": [], "members": [member],
         });
-        (200, plan)
+        Some((200, plan))
     }
 }
 
@@ -57,12 +66,12 @@ async fn an_undrained_member_has_its_replicas_back_when_the_wait_ends() {
     // The status can be from before the change.
     let early = Moment { ring: "Balanced", ..moving };
     let done = Moment { settled: true, ..early };
-    let fake = Fake::start(moments(vec![drained, moving, early, done], "active")).await;
+    let fake = start(vec![drained, moving, early, done], "active").await;
     let (code, _, stderr) = fake.run(&["undrain", "demo-b", "--wait"]).await;
     assert!(code == 0 && stderr.contains("demo-b: active, and all replicas have moved after"), "{code} {stderr}");
     assert!(!stderr.contains("after 0 s") && !stderr.contains("after 1 s"), "{stderr}");
     for last in [moving, early] {
-        let fake = Fake::start(moments(vec![drained, last], "active")).await;
+        let fake = start(vec![drained, last], "active").await;
         let (code, _, stderr) = fake.run(&["undrain", "demo-b", "--wait", "--timeout", "1ms"]).await;
         assert!(code == 4 && stderr.contains("replicas are moving"), "{code} {stderr}");
     }
@@ -74,7 +83,7 @@ async fn a_drained_member_is_empty_when_the_wait_ends() {
     let draining = Moment { state: "Draining", replicas: 7, settled: false, ..done };
     // The status can be from an earlier drain.
     let early = Moment { state: "Drained", ..draining };
-    let fake = Fake::start(moments(vec![early, early, draining, done], "draining")).await;
+    let fake = start(vec![early, early, draining, done], "draining").await;
     let (code, _, stderr) = fake.run(&["drain", "demo-b", "--wait"]).await;
     assert!(code == 0 && stderr.contains("demo-b: drained after"), "{code} {stderr}");
     assert!(!stderr.contains("after 0 s") && !stderr.contains("after 1 s"), "{stderr}");
@@ -83,12 +92,14 @@ async fn a_drained_member_is_empty_when_the_wait_ends() {
 #[tokio::test]
 async fn a_stale_status_does_not_end_the_wait() {
     let done = Moment { state: "Active", ring: "Balanced", replicas: 7, settled: true };
-    let store = moments(vec![done], "active");
-    let fake = Fake::start(move |method, path, body| match path {
-        // No operator is installed any longer, and no member responds.
-        path if path.starts_with("/apis/apps/v1/deployments") => list(&[]),
-        path if path.contains("/proxy/") => refusal(503, "no route to host", None),
-        _ => store(method, path, body),
+    let cluster = with_stores(&["demo"]);
+    let store = advancing(&cluster, vec![done], "active");
+    // No operator is installed any longer, and no member responds.
+    cluster.remove_json("deployments", "ops", "annulus").unwrap();
+    let fake = Fake::intercepting(&cluster, move |request| match &*request.path {
+        "/apis/apps/v1/deployments" => None,
+        path if path.contains("/proxy/") => Some(rejection(503, "no route to host")),
+        _ => store(request),
     })
     .await;
     let (code, _, stderr) = fake.run(&["undrain", "demo-b", "--wait", "--timeout", "1ms"]).await;

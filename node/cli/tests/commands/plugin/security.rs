@@ -1,35 +1,31 @@
 //! Stores with TLS and access rules. Port forwarding itself is tested on Kubernetes.
 
-use std::sync::{Arc, Mutex};
-
+use annulus_fake_kubernetes::{Cluster, Received, Reply};
 use annulus_tls::issue::{Authority, Validity};
 use serde_json::{Value, json};
 
-use super::{CLUSTERS, Fake, cluster, list, refusal};
+use super::fixture::{CLUSTERS, Fake, add_access, change_demo, rejection, with_stores};
 
 const TOKEN: &str = "/api/v1/namespaces/shop/serviceaccounts/demo-admin/token";
 const CA: &str = "/api/v1/namespaces/shop/configmaps/demo-ca";
 
-pub(super) fn access(namespace: &str, name: &str, store: &str, phase: &str) -> Value {
-    json!({"metadata": {"name": name, "namespace": namespace}, "spec": {"cluster": store},
-           "status": {"phase": phase, "message": "it exceeds\u{1b}the limits"}})
+/// Returns a cluster with the store `demo` and this `status.security`.
+fn secured(security: Value) -> Cluster {
+    let cluster = with_stores(&["demo"]);
+    let spec = json!({"access": {"namespaces": ["a", "b"]}, "tls": {"clients": "Optional"}});
+    change_demo(&cluster, &json!({"spec": spec, "status": {"security": security, "observedGeneration": 2}}));
+    cluster
 }
 
-/// Starts an API server with the store `demo` and this `status.security`. Requests that `allowed` does not handle get
-/// 403.
+/// Serves the stores and the paths that end with one of `allowed`. Other requests get the result of `reply`, or 403.
 async fn start(
-    security: Value,
-    allowed: impl Fn(&str, &Value) -> Option<(u16, Value)> + Send + Sync + 'static,
+    cluster: &Cluster,
+    allowed: &'static [&'static str],
+    reply: impl Fn(&Received) -> Option<Reply> + Send + Sync + 'static,
 ) -> Fake {
-    let mut store = cluster("demo", "True");
-    store["spec"]["access"] = json!({"namespaces": ["a", "b"]});
-    store["spec"]["tls"] = json!({"clients": "Optional"});
-    store["status"]["security"] = security;
-    Fake::start(move |_, path, body| {
-        if path.starts_with(CLUSTERS) {
-            return (200, store.clone());
-        }
-        allowed(path.trim_end_matches('?'), body).unwrap_or_else(|| refusal(403, "user u may not", None))
+    Fake::intercepting(cluster, move |request| {
+        let is_allowed = request.path.starts_with(CLUSTERS) || allowed.iter().any(|end| request.path.ends_with(end));
+        (!is_allowed).then(|| reply(request).unwrap_or_else(|| rejection(403, "user u may not")))
     })
     .await
 }
@@ -40,12 +36,11 @@ async fn the_status_warns_about_an_open_store_and_rejected_rules() {
         "clients": "Open", "tlsMembers": "Accept", "policyVersion": 4, "membersBehind": ["demo-c"], "waitsFor": "MembersBehind",
         "message": "demo-c does not respond", "certificateExpires": "2027-01-02T03:04:05Z", "caRotation": "DistributingCA",
     });
-    let fake = start(security, |path, _| match path.split_once("/storageaccesses")?.0.rsplit('/').next()? {
-        "shop" => Some(list(&[access("shop", "valid", "demo", "NotEnforced")])),
-        "a" => Some(list(&[access("a", "wide", "demo.shop", "Rejected"), access("a", "other", "demo", "Rejected")])),
-        _ => None,
-    })
-    .await;
+    let cluster = secured(security);
+    add_access(&cluster, "shop", "valid", "demo", "NotEnforced");
+    add_access(&cluster, "a", "wide", "demo.shop", "Rejected");
+    add_access(&cluster, "a", "other", "demo", "Rejected");
+    let fake = start(&cluster, &["/shop/storageaccesses", "/a/storageaccesses"], |_| None).await;
     let (code, shown, _) = fake.run(&["status", "demo"]).await;
     assert_eq!((code, shown.matches("is rejected").count()), (0, 1), "{shown}");
     for start in [
@@ -65,30 +60,24 @@ async fn the_status_warns_about_an_open_store_and_rejected_rules() {
 #[tokio::test]
 async fn one_token_is_created_and_the_proxy_is_not_used_with_it() {
     let ca = Authority::new("test", Validity::starting(annulus_tls::unix_time(), 3600)).unwrap().0.certificate;
-    let requests = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&requests);
-    let fake = start(json!({"clients": "Authenticated", "tlsMembers": "Required"}), move |path, body| {
-        if path == TOKEN || path.contains("/proxy/") {
-            seen.lock().unwrap().push(body["spec"].clone());
-        }
-        match path {
-            TOKEN => Some((201, json!({"status": {"token": "hunter2"}}))),
-            CA => Some((200, json!({"metadata": {}, "data": {"ca.crt": ca}}))),
-            _ => None,
-        }
-    })
-    .await;
+    let cluster = secured(json!({"clients": "Authenticated", "tlsMembers": "Required"}));
+    let bundle = json!({"metadata": {"name": "demo-ca", "namespace": "shop"}, "data": {"ca.crt": ca}});
+    cluster.create_json("configmaps", bundle).unwrap();
+    let token = |request: &Received| (request.path == TOKEN).then(|| (201, json!({"status": {"token": "hunter2"}})));
+    let fake = start(&cluster, &[CA], token).await;
     let (_, shown, stderr) = fake.run(&["status", "demo"]).await;
     assert!(shown.contains("permission to get and create pods/portforward in namespace `shop`"), "{shown}");
     assert!(!shown.contains("warning") && !shown.contains("hunter2") && stderr.is_empty(), "{shown}{stderr}");
-    assert_eq!(*requests.lock().unwrap(), [json!({"audiences": ["annulus.dev/shop/demo"], "expirationSeconds": 600})]);
+    let requests = fake.received().into_iter().filter(|it| it.path == TOKEN || it.path.contains("/proxy/"));
+    let specs: Vec<Value> = requests.map(|it| it.body["spec"].clone()).collect();
+    assert_eq!(specs, [json!({"audiences": ["annulus.dev/shop/demo"], "expirationSeconds": 600})]);
 }
 
 #[tokio::test]
 async fn missing_permissions_are_named_also_if_the_status_is_old() {
     for security in [json!({"tlsMembers": "Required"}), json!({"tlsMembers": "Connect"}), Value::Null] {
-        let fake =
-            start(security, |path, _| path.contains("/proxy/").then(|| (400, json!({"type": "tls-required"})))).await;
+        let reply = |it: &Received| it.path.contains("/proxy/").then(|| (400, json!({"type": "tls-required"})));
+        let fake = start(&secured(security), &[], reply).await;
         let (code, _, stderr) = fake.run(&["recover", "demo"]).await;
         let permissions = "get the ConfigMap demo-ca and to create serviceaccounts/token for demo-admin";
         assert!(code == 1 && stderr.contains(permissions) && stderr.contains("Nothing was changed"), "{stderr}");
@@ -98,18 +87,22 @@ async fn missing_permissions_are_named_also_if_the_status_is_old() {
 #[tokio::test]
 async fn hidden_locks_are_counted_in_the_store_of_another_namespace() {
     let pod = |name: &str, namespace: &str, volume: &str| {
-        json!({"metadata": {"name": name, "labels": {"annulus.dev/sidecar": "demo", "annulus.dev/cluster-namespace": namespace}},
+        json!({"metadata": {"name": name, "namespace": "a",
+                            "labels": {"annulus.dev/sidecar": "demo", "annulus.dev/cluster-namespace": namespace}},
                "spec": {"containers": [], "volumes": [{"name": volume}]}, "status": {"phase": "Running"}})
     };
     let pods = [pod("new", "shop", "annulus-credentials"), pod("old", "shop", "cache"), pod("foreign", "b", "cache")];
-    let fake = start(json!({"tlsMembers": "Required"}), move |path, _| {
+    let cluster = secured(json!({"tlsMembers": "Required"}));
+    for pod in pods {
+        cluster.create_json("pods", pod).unwrap();
+    }
+    let fake = start(&cluster, &["/a/pods"], |request| {
         let locks = json!([{"holders": [{"owner": "new"}, {"owner": "other"}, {"owner_base64": "/w=="}]}]);
-        Some(match path.strip_prefix("/api/v1/namespaces/")? {
-            "a/pods/new:7071/proxy/sidecar/locks" => (403, json!({"type": "forbidden"})),
-            "a/pods/old:7071/proxy/sidecar/locks" => (200, json!({"locks": []})),
-            "shop/pods/demo-a:7070/proxy/v1/locks?limit=1000" => (200, json!({"items": locks, "cursor": "c"})),
-            "shop/pods/demo-a:7070/proxy/v1/locks?limit=1000&cursor=c" => (200, json!({"items": locks})),
-            path if path.starts_with("a/pods?") => list(&pods),
+        Some(match (request.path.strip_prefix("/api/v1/namespaces/")?, &*request.query) {
+            ("a/pods/new:7071/proxy/sidecar/locks", "") => (403, json!({"type": "forbidden"})),
+            ("a/pods/old:7071/proxy/sidecar/locks", "") => (200, json!({"locks": []})),
+            ("shop/pods/demo-a:7070/proxy/v1/locks", "limit=1000") => (200, json!({"items": locks, "cursor": "c"})),
+            ("shop/pods/demo-a:7070/proxy/v1/locks", "limit=1000&cursor=c") => (200, json!({"items": locks})),
             _ => return None,
         })
     })

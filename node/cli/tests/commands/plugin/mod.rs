@@ -1,0 +1,9 @@
+//! `annulus kube …` and `kubectl annulus …` against the fake Kubernetes on a loopback port.
+
+mod backups;
+mod clusters;
+mod environment;
+mod fixture;
+mod security;
+mod stale_status;
+mod waiting;
