@@ -1,6 +1,6 @@
 //! Volumes written by earlier builds are still readable. There is one fixture for each version in `docs/storage.md`.
 //!
-//! `ANNULUS_WRITE_FIXTURES=1 cargo test -p annulus-storage --test storage_formats` rewrites the fixture of the current
+//! `ANNULUS_WRITE_FIXTURES=1 cargo crate annulus-storage --test storage_formats` rewrites the fixture of the current
 //! version (2). Do that only before the version is released. A later format needs a new version and folder.
 
 use std::collections::BTreeMap;

@@ -74,7 +74,7 @@ fn golden(file: &str, facts: &Facts) {
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         actual == written,
-        "{file} is out of date; run `ANNULUS_REWRITE=1 cargo test -p annulus-operator` and review `git \
+        "{file} is out of date; run `ANNULUS_REWRITE=1 cargo crate annulus-operator` and review `git \
          diff`\n{actual}"
     );
 }

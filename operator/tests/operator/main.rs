@@ -12,8 +12,8 @@
 //!  settings                             the command line and its variables
 //! ```
 //!
-//! `cargo test -p annulus-operator --test operator planner` runs one of them. The exhaustive tests run a share of their
-//! cases, and all of them if `ANNULUS_SEEDS` is set.
+//! `cargo crate annulus-operator --test operator planner` runs one of them. The exhaustive tests run a share of their
+//! cases, and all of them if `ANNULUS_ALL_CASES` is 1.
 
 mod access;
 mod adopting;

@@ -1,6 +1,6 @@
 //! Tests that the planner converges without losing data, for any sequence of spec changes and faults.
 //!
-//! `ANNULUS_PLANNER_CASES` sets the number of property test cases (default 4, or 60 with `ANNULUS_SEEDS`).
+//! `ANNULUS_PLANNER_CASES` sets the number of property test cases (default 4, or 60 with `ANNULUS_ALL_CASES`).
 
 use std::collections::BTreeSet;
 

@@ -214,6 +214,16 @@ pub(crate) const STEPS: &[Step] = &[
         ..CHECK
     },
     Step {
+        name: "operator-cases",
+        // `cargo test` runs only a share of the cases of these tests.
+        command: "cargo test --package annulus-unify --package annulus-operator -- \
+                  after_any_write change_the_outcome planner_converges inject::tests::properties",
+        environment: &[("ANNULUS_ALL_CASES", "1")],
+        kind: Kind::Tests,
+        inputs: Some(Inputs { package: "annulus-operator", paths: &[] }),
+        ..CHECK
+    },
+    Step {
         name: "operated",
         command: "cargo test --test operated-seeds",
         seeds: Some(Seeds { default: 10, ci: 50 }),

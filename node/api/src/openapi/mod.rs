@@ -1,6 +1,6 @@
 //! The description of the API in the format of OpenAPI 3.1.
 //!
-//! `openapi.json` is generated: edit `paths.json` or a body, and run `ANNULUS_REWRITE=1 cargo test -p annulus-api`.
+//! `openapi.json` is generated: edit `paths.json` or a body, and run `ANNULUS_REWRITE=1 cargo crate annulus-api`.
 
 #[cfg(test)]
 mod generate;

@@ -17,7 +17,7 @@ fn the_description_matches_its_sources() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/openapi/openapi.json");
         return std::fs::write(path, generated).unwrap();
     }
-    let remedy = "run `ANNULUS_REWRITE=1 cargo test -p annulus-api` and review `git diff`";
+    let remedy = "run `ANNULUS_REWRITE=1 cargo crate annulus-api` and review `git diff`";
     assert!(generated == DESCRIPTION, "openapi.json is out of date; {remedy}");
 }
 

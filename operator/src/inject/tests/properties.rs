@@ -190,9 +190,9 @@ fn situation() -> impl Strategy<Value = (Option<&'static str>, Found, Missing)> 
     (label, found, select(vec![Missing::Refuse, Missing::Allow]))
 }
 
-/// Number of cases: a share by default, and all if `ANNULUS_SEEDS` is set.
+/// Number of cases: a share by default, and all if `ANNULUS_ALL_CASES` is 1.
 fn cases() -> u32 {
-    if std::env::var_os("ANNULUS_SEEDS").is_some_and(|seeds| !seeds.is_empty()) { 2000 } else { 250 }
+    if std::env::var_os("ANNULUS_ALL_CASES").is_some_and(|value| value == "1") { 2000 } else { 250 }
 }
 
 proptest! {
