@@ -2,8 +2,8 @@
 
 use crate::run::{Outcome, run};
 
-/// The seeds that `operated` runs. `operated-seeds` skips them.
-pub const QUICK_SEEDS: [u64; 2] = [1, 2];
+/// The seeds that `operated` runs, chosen for their short runs. `operated-seeds` skips them.
+pub const QUICK_SEEDS: [u64; 2] = [4, 6];
 
 /// Runs a seed.
 ///

@@ -348,6 +348,8 @@ fn check_fences(lock: usize, history: &History, versions: &BTreeMap<WriteId, u64
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::history::{Change, Fence};
     use crate::locks::plan::{Intent, Plan};
