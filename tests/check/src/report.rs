@@ -58,6 +58,10 @@ pub(crate) struct Report {
 impl Report {
     /// Prints a line.
     pub(crate) fn print(&mut self, line: &str) {
+        // Only `println!` is captured in tests. Their examples of failures must not appear in the output of `cargo test`.
+        if cfg!(test) {
+            return println!("{line}");
+        }
         self.stdout_closed |= writeln!(stdout(), "{line}").is_err();
     }
 
