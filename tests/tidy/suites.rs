@@ -87,7 +87,7 @@ fn features(selection: &[&str]) -> BTreeSet<String> {
         .expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let tree = String::from_utf8(output.stdout).expect("cargo prints text");
-    tree.lines().map(|line| line.trim_end_matches(" (*)").trim().to_owned()).collect()
+    tree.lines().filter(|line| !line.is_empty()).map(|line| line.trim_end_matches(" (*)").trim().to_owned()).collect()
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::repository::{files, text};
 use crate::rust::{is_test_only, parsed};
 
 /// Number of matches that remain in the repository. It may only decrease. All of them are in released names.
-const ALLOWED_MATCHES: usize = 7;
+const ALLOWED_MATCHES: usize = 6;
 
 #[test]
 fn the_number_of_discouraged_phrases_only_decreases() {

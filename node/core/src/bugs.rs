@@ -139,7 +139,7 @@ pub const ALL: [(&str, Bug); 41] = [
     ("queue-skips-waiter", Bug::QueueSkipsWaiter),
     ("fence-only-in-memory", Bug::FenceOnlyInMemory),
     ("lock-expired-by-local-clock", Bug::LockExpiredByLocalClock),
-    ("token-counted-anew", Bug::TokenCountedAnew),
+    ("token-counter-reset", Bug::TokenCountedAnew),
     ("prepare-not-durable", Bug::PrepareNotDurable),
     ("committed-without-all-prepares", Bug::CommittedWithoutAllPrepares),
     ("recovery-aborts-committed", Bug::RecoveryAbortsCommitted),
