@@ -80,11 +80,15 @@ pub(crate) fn run(jobs: &[Job], logs: &Path, mut report: impl FnMut(JobResult) -
             let queue = if lane == Lane::Foreground { &foreground } else { &background };
             let (sender, running, whole_foreground) = (sender.clone(), &running, &whole_foreground);
             scope.spawn(move || {
-                // The closure unlocks the queue before the job runs.
-                let next = || lock(queue).pop_front();
-                while let Some(job) = next() {
-                    let _alone = (job.lane == Lane::WholeForeground).then(|| whole_foreground.write());
-                    let _shared = (job.lane == Lane::Foreground).then(|| whole_foreground.read());
+                // The queue stays locked until the job can start, so that no later job overtakes it.
+                let next = || {
+                    let mut queue = lock(queue);
+                    let job = queue.pop_front()?;
+                    let alone = (job.lane == Lane::WholeForeground).then(|| whole_foreground.write());
+                    let shared = (job.lane == Lane::Foreground).then(|| whole_foreground.read());
+                    Some((job, (alone, shared)))
+                };
+                while let Some((job, _turn)) = next() {
                     let name = job.name.clone();
                     lock(running).insert(name.clone());
                     let result = run_one(job, logs, has_nice && lane == Lane::Background);
