@@ -8,15 +8,23 @@ use syn::{Item, ItemMod, ItemUse, UseTree};
 
 use crate::assert_none;
 use crate::repository::root;
-use crate::rust::{is_test_only, parsed};
+use crate::rust::is_test_only;
+use crate::syntax::{Trees, with_trees};
 
 /// A module as a path from the crate's root.
 type Module = Vec<String>;
 
 #[test]
 fn files_do_not_import_each_other_in_a_cycle() {
-    let mut crates: BTreeMap<PathBuf, BTreeMap<Module, syn::File>> = BTreeMap::new();
-    for (file, syntax) in parsed() {
+    assert_none(
+        "import cycles; move what both files need into a third one below them",
+        with_trees(cycles_of_all_crates),
+    );
+}
+
+fn cycles_of_all_crates(trees: &Trees) -> Vec<String> {
+    let mut crates: BTreeMap<PathBuf, BTreeMap<Module, &syn::File>> = BTreeMap::new();
+    for (file, syntax) in trees {
         let Some(root) = file.ancestors().filter(|folder| folder.ends_with("src")).last() else { continue };
         let below_root = file.strip_prefix(root).expect("the root is an ancestor");
         // A binary next to a library is a crate of its own, with one file.
@@ -39,7 +47,7 @@ fn files_do_not_import_each_other_in_a_cycle() {
         });
         found.extend(cycles(&imports.collect()).iter().map(|cycle| format!("{}: {cycle}", root.display())));
     }
-    assert_none("import cycles; move what both files need into a third one below them", found);
+    found
 }
 
 fn has_library(folder: &Path) -> bool {
@@ -47,7 +55,7 @@ fn has_library(folder: &Path) -> bool {
 }
 
 /// The modules that are declared with `#[cfg(test)]`.
-fn test_modules(files: &BTreeMap<Module, syn::File>) -> Vec<Module> {
+fn test_modules(files: &BTreeMap<Module, &syn::File>) -> Vec<Module> {
     let mut found = Vec::new();
     for (parent, syntax) in files {
         for item in &syntax.items {

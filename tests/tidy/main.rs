@@ -13,6 +13,7 @@ mod reference;
 mod repository;
 mod rust;
 mod suites;
+mod syntax;
 mod wording;
 
 /// Fails with the whole list unless it is empty.

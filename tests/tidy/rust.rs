@@ -1,6 +1,6 @@
 //! Rules about Rust files: size limits, unused files, and unfinished code.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,7 @@ use syn::visit::{self, Visit};
 use syn::{Attribute, Item, ItemMod, Meta};
 
 use crate::repository::{files_with_extension, normalize, root, text};
+use crate::syntax::{Trees, with_trees};
 use crate::{assert_none, manifests};
 
 /// STYLE.md, "Size".
@@ -18,23 +19,31 @@ const FUNCTION_LINES: usize = 70;
 
 #[test]
 fn a_file_has_at_most_800_lines_before_its_tests() {
+    assert_none("files that are too long; split them by topic", with_trees(long_files));
+}
+
+fn long_files(trees: &Trees) -> Vec<String> {
     let mut found = Vec::new();
-    for (file, syntax) in parsed() {
-        let total = text(&file).expect("a parsed file is text").lines().count();
-        let lines = tests_at_the_end(&syntax).map_or(total, |first_line| first_line - 1);
+    for (file, syntax) in trees {
+        let total = text(file).expect("a parsed file is text").lines().count();
+        let lines = tests_at_the_end(syntax).map_or(total, |first_line| first_line - 1);
         if lines > FILE_LINES {
             found.push(format!("{}: {lines} lines", file.display()));
         }
     }
-    assert_none("files that are too long; split them by topic", found);
+    found
 }
 
 #[test]
 fn a_function_has_at_most_70_lines() {
+    assert_none("functions that are too long; extract a part", with_trees(long_functions));
+}
+
+fn long_functions(trees: &Trees) -> Vec<String> {
     let mut found = Vec::new();
-    for (file, syntax) in parsed() {
+    for (file, syntax) in trees {
         let mut functions = Functions::default();
-        functions.visit_file(&syntax);
+        functions.visit_file(syntax);
         for (name, first, last) in functions.0 {
             let lines = last - first + 1;
             if lines > FUNCTION_LINES {
@@ -42,7 +51,7 @@ fn a_function_has_at_most_70_lines() {
             }
         }
     }
-    assert_none("functions that are too long; extract a part", found);
+    found
 }
 
 #[test]
@@ -74,25 +83,20 @@ fn nothing_is_left_unfinished_or_unrun() {
     assert_none("leftovers of work in progress", found);
 }
 
-/// Parses every Rust file of the repository.
-pub(crate) fn parsed() -> BTreeMap<PathBuf, syn::File> {
-    files_with_extension("rs").into_iter().map(|file| (file.clone(), parse(&file))).collect()
-}
-
-fn parse(file: &Path) -> syn::File {
-    let text = text(file).expect("a Rust file is text");
-    syn::parse_file(&text).unwrap_or_else(|error| panic!("{}:{}: {error}", file.display(), error.span().start().line))
-}
-
 /// Returns the root file of a target, and all files that its modules declare.
 pub(crate) fn files_of_target(root_file: &Path) -> BTreeSet<PathBuf> {
-    let (mut reached, mut pending) = (BTreeSet::new(), vec![root_file.to_path_buf()]);
-    while let Some(file) = pending.pop() {
-        if reached.insert(file.clone()) && root().join(&file).exists() {
-            pending.extend(children(&file, &child_folder(&file, file == root_file), &parse(&file).items));
+    let root_file = root_file.to_path_buf();
+    with_trees(move |trees| {
+        let (mut reached, mut pending) = (BTreeSet::new(), vec![root_file.clone()]);
+        while let Some(file) = pending.pop() {
+            if reached.insert(file.clone())
+                && let Some(syntax) = trees.get(&file)
+            {
+                pending.extend(children(&file, &child_folder(&file, file == root_file), &syntax.items));
+            }
         }
-    }
-    reached
+        reached
+    })
 }
 
 /// Returns true for `#[cfg(test)]`.

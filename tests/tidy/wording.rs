@@ -8,7 +8,8 @@ use syn::{Attribute, Ident, ImplItem, Item, Visibility};
 use crate::assert_none;
 use crate::markdown::{code_spans, page, table_rows};
 use crate::repository::{files, text};
-use crate::rust::{is_test_only, parsed};
+use crate::rust::is_test_only;
+use crate::syntax::{Trees, with_trees};
 
 /// Number of matches that remain in the repository. It may only decrease. All of them are in released names.
 const ALLOWED_MATCHES: usize = 6;
@@ -35,16 +36,20 @@ fn the_number_of_discouraged_phrases_only_decreases() {
 
 #[test]
 fn files_and_public_items_have_doc_comments() {
+    assert_none("missing doc comments", with_trees(missing_comments));
+}
+
+fn missing_comments(trees: &Trees) -> Vec<String> {
     let mut found = Vec::new();
-    for (file, syntax) in parsed() {
+    for (file, syntax) in trees {
         if !has_doc(&syntax.attrs) {
             found.push(format!("{}:1: the file", file.display()));
         }
         if file.iter().any(|folder| folder == "src") {
-            found.extend(undocumented(&syntax).iter().map(|item| format!("{}:{item}", file.display())));
+            found.extend(undocumented(syntax).iter().map(|item| format!("{}:{item}", file.display())));
         }
     }
-    assert_none("missing doc comments", found);
+    found
 }
 
 /// Returns the line and pattern of each match. Matches whole words, also across lines and in snake_case names.
