@@ -82,7 +82,7 @@ async fn each_kind_of_error_has_its_exit_code() {
         assert_eq!((exit, stdout.as_str()), (code, ""), "{turn:?} {stderr}");
         assert!(stderr.contains(words), "{turn:?} {stderr}");
     }
-    let (exit, _, stderr) = run("127.0.0.1:1", &["get", "k"]).await;
+    let (exit, _, stderr) = run("127.0.0.1:1", &["get", "k", "--timeout", "2s"]).await;
     assert_eq!(exit, 4);
     assert!(stderr.contains("127.0.0.1:1") && stderr.contains("annulus dev"), "{stderr}");
 }

@@ -200,13 +200,12 @@ async fn a_call_without_a_leader_names_the_members_that_do_not_respond() {
     let silent = "no response from node-2 (127.0.0.1:1), node-3 (127.0.0.1:2)";
     let key = format!("partition 0 has no leader: only 1 of its 3 members responds, and it needs 2; {silent}");
     let scan = format!("1 of 1 partitions have no leader; {silent}");
-    let lock = client.lock("l").acquire();
-    for (error, text) in [
-        (client.get("k").await.unwrap_err(), &key),
-        (client.put("k", "v").await.unwrap_err(), &key),
-        (client.scan(&Scan::default()).await.unwrap_err(), &scan),
-        (lock.await.unwrap_err(), &key),
-    ] {
+    let all_keys = Scan::default();
+    let (get, put, page, lock) =
+        tokio::join!(client.get("k"), client.put("k", "v"), client.scan(&all_keys), client.lock("l").acquire());
+    for (error, text) in
+        [(get.unwrap_err(), &key), (put.unwrap_err(), &key), (page.unwrap_err(), &scan), (lock.unwrap_err(), &key)]
+    {
         assert_eq!(error.kind(), "unavailable");
         assert!(error.has_no_leader() && error.to_string().ends_with(text), "{error}");
     }
@@ -461,7 +460,7 @@ async fn endpoints_of_two_clusters_are_refused_and_both_are_named() {
 
 #[tokio::test]
 async fn store_is_unavailable_if_no_endpoint_responds() {
-    let client = Client::builder(["127.0.0.1:1", "127.0.0.1:2"]).build().unwrap();
+    let client = Client::builder(["127.0.0.1:1", "127.0.0.1:2"]).deadline(Duration::from_secs(2)).build().unwrap();
     let text = client.get("k").await.unwrap_err().to_string();
     assert!(text.contains("127.0.0.1:1: no connection (Connection refused"), "{text}");
     assert!(text.contains("127.0.0.1:2"), "{text}");
@@ -472,7 +471,8 @@ async fn proxy_error_is_not_reported_as_a_wrong_port() {
     let fake = Fake::start([]).await;
     for (status, is_wrong_port) in [(404, true), (502, false), (503, false)] {
         fake.refuse_ring(answer(status));
-        let error = client(&[&fake]).get("k").await.unwrap_err();
+        let client = Client::builder([fake.address.clone()]).deadline(Duration::from_secs(1)).build().unwrap();
+        let error = client.get("k").await.unwrap_err();
         assert_eq!((error.kind(), error.is_wrong_port()), ("unavailable", is_wrong_port), "{error}");
     }
 }
