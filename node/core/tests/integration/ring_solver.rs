@@ -3,12 +3,13 @@
 //! `ANNULUS_RING_CASES` sets the number of random rings per property (default 200).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use annulus_core::id::MemberId;
 use annulus_core::ring::solver::{Candidate, Placement, place};
 use proptest::prelude::*;
 use proptest::sample::Index;
+use rustix::time::{ClockId, clock_gettime};
 
 const ZONES: u64 = 5;
 
@@ -361,12 +362,16 @@ fn each_zone_keeps_one_replica_when_members_leave_and_rejoin() {
     }
 }
 
-/// Prints the duration of `work`, and fails if it exceeds `limit`. With debug assertions, the limit is 2 s.
-#[allow(clippy::disallowed_methods, reason = "only the test reads the clock, not the core")]
+/// Returns the CPU time of this thread. Unlike wall time, it does not grow while other programs use the cores.
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("CPU time is not negative")
+}
+
+/// Prints the CPU time of `work`, and fails if it exceeds `limit`. With debug assertions, the limit is 2 s.
 fn timed_within(limit: Duration, what: &str, work: impl FnOnce() -> Placement) -> Placement {
-    let start = Instant::now();
+    let start = cpu_time();
     let placement = work();
-    let elapsed = start.elapsed();
+    let elapsed = cpu_time() - start;
     println!("{what}: {elapsed:?}");
     let limit = if cfg!(debug_assertions) { Duration::from_secs(2) } else { limit };
     assert!(elapsed < limit, "{what} took {elapsed:?}");

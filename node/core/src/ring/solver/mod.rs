@@ -27,8 +27,8 @@
 //! The path with the fewest displacements does not always move the fewest replicas. A short path can displace a kept
 //! replica that a longer path would leave in place (13 moves instead of 12, when one member of a small ring changes its
 //! zone). So `fill` minimizes moves first, as a min-cost flow. For the given quotas, no assignment moves less.
-//! `tests/ring_solver.rs` checks this against an independent solver. Placing 4,096 partitions with 3 replicas on 1,000
-//! members in 10 zones takes about 20 ms in the dev profile.
+//! `tests/integration/ring_solver.rs` checks this against an independent solver. It also limits the time to place
+//! 4,096 partitions on 1,000 members.
 
 mod fill;
 mod keep;
