@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use crate::members;
 use crate::process::output;
 
 /// Every suite depends on the versions of dependencies, on the profiles, and on this program.
@@ -34,8 +35,7 @@ impl Inputs {
 
 /// Returns the folders of the workspace's packages in the output of `cargo tree`, relative to the root.
 fn package_folders<'a>(tree: &'a str, root: &Path) -> Vec<&'a str> {
-    let start = format!(" ({}/", root.display());
-    tree.lines().filter_map(|line| line.split_once(&start)?.1.split(')').next()).collect()
+    members::parse(tree, root).iter().map(|member| member.folder).collect()
 }
 
 /// Lists the files below these paths with their hashes, or returns `None` if one has changed since the last commit.

@@ -1,4 +1,4 @@
-//! `cargo xtest`: runs every check that needs no cluster.
+//! `cargo xtest`: runs every check that needs no cluster. The same program also runs `cargo crate`.
 //!
 //! ```text
 //!   fmt ─▶ cargo test ─▶ build of the long suites ─▶ every other step, in parallel (`lanes`)
@@ -22,6 +22,8 @@
 
 mod inputs;
 mod lanes;
+mod members;
+mod one_crate;
 mod process;
 mod programs;
 mod report;
@@ -46,11 +48,15 @@ const SEEDS: &str = "ANNULUS_SEEDS";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args_os().skip(1).map(|name| name.to_string_lossy().into_owned()).collect();
+    let root = workspace_root();
+    if arguments.first().is_some_and(|first| first == "crate") {
+        eprintln!("{}", one_crate::test(&root, &arguments[1..]));
+        return ExitCode::from(2);
+    }
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         println!("{}", selection::help());
         return ExitCode::SUCCESS;
     }
-    let root = workspace_root();
     let selection = match Selection::of(&arguments).and_then(|selection| check_seeds().map(|()| selection)) {
         Ok(selection) => selection,
         Err(message) => {

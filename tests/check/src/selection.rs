@@ -36,7 +36,7 @@ impl Selection {
 
 fn step_name(name: &str) -> Result<&'static str, String> {
     let step = STEPS.iter().find(|step| step.name == name);
-    step.map(|step| step.name).ok_or_else(|| format!("there is no step or option `{name}`\n\n{}", help()))
+    step.map(|step| step.name).ok_or_else(|| format!("{}\n\nthere is no step or option `{name}`", help()))
 }
 
 /// Returns the usage text, with a list of all steps.
@@ -50,7 +50,7 @@ pub(crate) fn help() -> String {
     for step in STEPS {
         let folder = if step.folder.is_empty() { String::new() } else { format!(" (in {})", step.folder) };
         let long = if step.inputs.is_some() { '*' } else { ' ' };
-        text.push_str(&format!("{long} {:20} {}{folder}\n", step.name, step.command));
+        text.push_str(&format!("{long} {:20} {}{folder}\n", step.name, step.command.replace(" * ", " '*' ")));
     }
     text.push_str(
         "\nWith CI=true, a missing tool is a failure, and simulations run more seeds. ANNULUS_SEEDS sets their number.",
@@ -89,7 +89,7 @@ mod tests {
     fn an_unknown_name_is_rejected_with_the_list_of_steps() {
         for unknown in ["clipy", "", "tests/processes", "--all"] {
             let error = select(&["fmt", unknown]).unwrap_err();
-            assert!(error.starts_with(&format!("there is no step or option `{unknown}`\n")), "{error}");
+            assert!(error.ends_with(&format!("\nthere is no step or option `{unknown}`")), "{error}");
             assert!(error.contains("cargo clippy"), "{error}");
         }
     }

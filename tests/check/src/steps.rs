@@ -95,6 +95,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "fmt", command: "cargo fmt --all --check", needs: &[Tool::Rustfmt], lane: Lane::First, ..CHECK },
     // The README's second command.
     Step { name: "test", command: "cargo test --no-fail-fast", kind: Kind::Tests, lane: Lane::First, ..CHECK },
+    Step { name: "reuse", command: "cargo test --test reuse", kind: Kind::Tests, lane: Lane::First, ..CHECK },
     Step {
         name: "processes",
         // The harness limits the number of stores. A thread also waits while another test runs alone.
