@@ -74,3 +74,22 @@ pub struct KeptLock<'a> {
     /// A [`KeptState`].
     pub state: Cow<'a, str>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lock::LockWish;
+
+    #[test]
+    fn a_sidecar_accepts_every_field_of_a_lock_request() {
+        let wish = LockWish {
+            owner: "me".into(),
+            ttl_ms: 1000_u64.into(),
+            wait_ms: Some(1_u64.into()),
+            mode: Some("shared".into()),
+            description: Some("nightly report".into()),
+            renewal: Some("pod".into()),
+        };
+        serde_json::from_value::<PodLockWish>(serde_json::to_value(wish).unwrap()).unwrap();
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use annulus_api::header::FENCE;
 use annulus_api::route::{Port, Route};
 use annulus_api::sidecar::Renewal;
 use annulus_http::response::Response;
@@ -97,7 +98,8 @@ fn extend(description: &mut Value, timeout_by_default: Duration) {
 fn offer_lock(operation: &mut Value) {
     let Some(parameters) = operation.get_mut("parameters").and_then(Value::as_array_mut) else { return };
     let is_fence = |parameter: &Value| {
-        parameter["name"] == "Annulus-Fence" || parameter["$ref"] == "#/components/parameters/Fence"
+        parameter["name"].as_str().is_some_and(|name| FENCE == name)
+            || parameter["$ref"] == "#/components/parameters/Fence"
     };
     if parameters.iter().any(is_fence) {
         parameters.push(json!({

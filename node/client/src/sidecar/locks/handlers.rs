@@ -86,7 +86,7 @@ impl Drop for PendingLock<'_> {
 impl LockParams {
     /// Returns `None` for an invalid request. The store will reject it with the reason.
     fn read(parts: &Parts, body: &[u8], owner: &str) -> Option<Self> {
-        let PodLockWish { owner: requested_owner, ttl_ms, wait_ms, mode, description, .. } =
+        let PodLockWish { owner: requested_owner, ttl_ms, wait_ms, mode, description, renewal: _ } =
             serde_json::from_slice(body).ok()?;
         let names_no_owner = requested_owner.is_none();
         let owner = requested_owner.unwrap_or_else(|| owner.to_owned());
