@@ -19,7 +19,7 @@ const START_TARGET: Duration = Duration::from_secs(1);
 const START_BOUND: Duration = Duration::from_secs(15);
 /// The Secret of the webhook's certificate.
 const SECRET: &str = "annulus-operator-webhook";
-/// Number of pods to create during certificate rotation.
+/// Number of pods to admit with the new certificate.
 const PODS: usize = 12;
 
 #[tokio::test]
@@ -189,30 +189,31 @@ async fn reject_invalid_pods(store: &Cluster<'_>) {
     }
 }
 
-/// Every pod that is created during the rotation gets its sidecar.
+/// Every pod gets its sidecar during the rotation, and with the new certificate.
 async fn rotate_certificate(store: &Cluster<'_>) {
     let scenario = store.scenario;
     let began = Instant::now();
     let secret = format!("/api/v1/namespaces/{SYSTEM}/secrets/{SECRET}");
-    let before =
-        scenario.kubernetes.get(&secret).await.expect("the certificate is in a Secret")["metadata"]["uid"].take();
-    for at in 0..PODS {
-        if at == PODS / 4 {
-            scenario.kubernetes.kubectl(&["delete", "secret", SECRET, "--namespace", SYSTEM], "").await;
-        }
-        let name = format!("during-{at}");
-        scenario.create(&pod(&name, &["--times", "1"], &inject("demo"))).await;
-        let created = scenario.get(&format!("pods/{name}")).await.expect("the pod exists");
-        assert!(has_sidecar(&created), "{name} has no sidecar");
-        if at == PODS / 2 {
-            until("there is another certificate", WAIT_LIMIT, async || {
-                let now = scenario.kubernetes.get(&secret).await?;
-                ensure(now["metadata"]["uid"] != before, || "the Secret is unchanged".to_owned())
-            })
-            .await;
-        }
+    let before = scenario.kubernetes.get(&secret).await.expect("the certificate is in a Secret");
+    scenario.kubernetes.kubectl(&["delete", "secret", SECRET, "--namespace", SYSTEM], "").await;
+    until("there is another certificate", WAIT_LIMIT, async || {
+        assert_admitted_with_sidecar(scenario).await;
+        let now = scenario.kubernetes.get(&secret).await?;
+        let is_new = ![text(&before, "/data/tls.crt"), ""].contains(&text(&now, "/data/tls.crt"));
+        ensure(is_new, || "the Secret has no new certificate".to_owned())
+    })
+    .await;
+    for _ in 0..PODS {
+        assert_admitted_with_sidecar(scenario).await;
     }
-    scenario.log_elapsed("the certificate was rotated while pods were created", began);
+    scenario.log_elapsed("the certificate was rotated while pods were admitted", began);
+}
+
+/// Uses a dry run. Starting many pods can slow down the API server of a small machine until the webhook times out.
+async fn assert_admitted_with_sidecar(scenario: &Scenario) {
+    let args = ["create", "--dry-run=server", "--output=json", "--namespace", &scenario.namespace, "-f", "-"];
+    let admitted = scenario.kubernetes.kubectl(&args, &pod("during", &[], &inject("demo")).to_string()).await;
+    assert!(has_sidecar(&serde_json::from_str(&admitted).expect("kubectl prints JSON")), "no sidecar: {admitted}");
 }
 
 /// By default, pods start without a sidecar while the operator is down. When it returns, it counts them.
