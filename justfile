@@ -8,9 +8,9 @@ default:
 all:
     cargo xtest
 
-# Check formatting, lints, dependencies and documentation.
+# Check the formatting, lints, dependencies and documentation of all languages.
 check:
-    cargo xtest fmt clippy clippy-long deny doc shellcheck ruff mypy
+    cargo xtest fmt clippy clippy-long deny doc shellcheck ruff ruff-format mypy mypy-client eslint gofmt go-vet staticcheck
 
 # Run the quick tests: of all crates, or of one with `just test annulus-core`.
 test crate="":
