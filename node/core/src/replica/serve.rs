@@ -234,10 +234,6 @@ impl Replica {
             }
             (Operation::ChangeMap(intent), _) => self.take_command(id, request.deadline, intent, round),
             (Operation::ReplacePolicy(replace), _) => self.propose_policy(now, id, request.deadline, replace, round),
-            (Operation::ReadPlan, _) => {
-                let refused = Reply::Refused(Refusal::NoReplica);
-                round.replies.push((id, self.plan(now).map_or(refused, Reply::Plan)));
-            }
             (operation, Some(Consistency::Linearizable)) if self.may_read(now) => {
                 let reply = self.read(now, &operation, state, &mut round.pace)?;
                 round.replies.push((id, reply));
@@ -673,6 +669,9 @@ impl Replica {
                 Some(map) => Reply::Map(map.encode()),
                 None => Reply::Refused(Refusal::NoReplica),
             },
+            (Machine::Map(_), Operation::ReadPlan) => {
+                self.plan(now).map_or(Reply::Refused(Refusal::NoReplica), Reply::Plan)
+            }
             (Machine::Map(_), Operation::ReadHistory { epoch }) => self.read_history(*epoch, state)?,
             (Machine::Map(machine), Operation::ReadPolicy { known }) => {
                 Reply::Policy((machine.policy().stamp() != *known).then(|| machine.policy().clone()))
