@@ -60,6 +60,9 @@ pub struct Status<Security = Value> {
     pub uptime_seconds: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
+    /// Checks and damage of the member's data. Older releases omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub integrity: Option<crate::check::Integrity>,
 }
 
 /// The first configuration of a store.

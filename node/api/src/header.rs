@@ -28,5 +28,7 @@ pub const LEADER: HeaderName = HeaderName::from_static("annulus-leader");
 pub const TTL: HeaderName = HeaderName::from_static("annulus-ttl");
 /// Response: the `from` parameter of the next page of records. The last page does not have it.
 pub const NEXT: HeaderName = HeaderName::from_static("annulus-next");
+/// Response: the number and the hash of all records of a partition in a moment. Only the last page has it.
+pub const TALLY: HeaderName = HeaderName::from_static("annulus-tally");
 /// Response: a sidecar that uses TLS adds it to the ring. Its clients lack its credentials, so they send all requests through it.
 pub const RELAY: HeaderName = HeaderName::from_static("annulus-relay");

@@ -257,6 +257,11 @@ routes! {
         name: "admin_history", path: "/admin/v1/history", ports: ADMIN, relay: Relay::None,
         operations: const { &[operation("GET", Right::Admin)] },
     }
+    /// The check of all replicas.
+    AdminCheck {
+        name: "admin_check", path: "/admin/v1/check", ports: ADMIN, relay: Relay::None,
+        operations: const { &[operation("GET", Right::Admin), operation("POST", Right::Admin)] },
+    }
     /// Whether the member may lead partitions.
     AdminEvict {
         name: "admin_evict", path: "/admin/v1/leaders/evict", ports: ADMIN, relay: Relay::None,

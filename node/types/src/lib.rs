@@ -9,6 +9,7 @@ pub mod member;
 pub mod quantity;
 pub mod record;
 pub mod ring;
+pub mod tally;
 pub mod txn;
 mod unknown;
 

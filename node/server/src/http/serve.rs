@@ -249,6 +249,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminDrain => members::drain(self, parts, headers).await,
             Route::AdminReplicationFactor => members::put_replication_factor(self, parts, headers, body).await,
             Route::AdminHistory => history::handle(self, parts.uri.query()).await,
+            Route::AdminCheck => Err(Problem::new(Kind::FormatLevel, "checks need format level 8")),
             Route::AdminEvict => evict::handle(self, parts).await,
             Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
             Route::AdminRecovery => recovery::get(self, parts).await,

@@ -1,0 +1,85 @@
+//! Checks of the replicas, and the damage that members have found.
+
+use annulus_types::id::MemberId;
+use serde::{Deserialize, Serialize};
+
+use crate::Id;
+
+/// Maximum number of entries in each list of this module.
+pub const MAX_LISTED: usize = 64;
+
+/// The condition of one member's data.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Integrity {
+    /// Time of the last complete check, in milliseconds since 1970: the oldest such time of the member's partitions. Null
+    /// if one of them has had no complete check yet.
+    pub checked_ms: Option<u64>,
+    /// Number of replicas that are damaged now. They neither serve nor vote until they are copied again.
+    pub damaged: u32,
+    /// The latest damage of each replica. Damage that is not repaired comes first, then the newest. At most 64.
+    pub damage: Vec<Damage>,
+    /// Partitions whose replicas differed at their last check, without a majority that agreed. At most 64.
+    pub disputed: Vec<u32>,
+    /// The last damage for which this member has set its whole volume aside. Null once that folder is deleted.
+    pub quarantine: Option<Quarantine>,
+}
+
+/// Damage of one replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Damage {
+    /// Null for the replica of the map.
+    pub partition: Option<u32>,
+    /// Describes the damage, for example with the file and the offset.
+    pub reason: String,
+    /// Time at which it was found, in milliseconds since 1970.
+    pub found_ms: u64,
+    /// Whether the replica was copied again.
+    pub repaired: bool,
+}
+
+/// A volume that was set aside.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Quarantine {
+    /// The folder that has the damaged files.
+    pub folder: String,
+    pub reason: String,
+    /// Time at which the damage was found, in milliseconds since 1970.
+    pub found_ms: u64,
+    /// Whether the store adds this member in place of its predecessor without a command.
+    pub rejoins: bool,
+}
+
+/// The progress of the current check, and the results of the last one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Check {
+    /// Number of partitions of the store.
+    pub partitions: u32,
+    /// Number of partitions whose check is requested or running.
+    pub pending: u32,
+    /// Size of the keys and values of the partitions that responded.
+    pub bytes: u64,
+    /// The part of `bytes` that belongs to pending partitions.
+    pub pending_bytes: u64,
+    /// Partitions that did not respond, because they have no leader. At most 64.
+    pub unavailable: Vec<u32>,
+    /// Partitions whose last check lacked a replica. At most 64.
+    pub incomplete: Vec<Incomplete>,
+    /// Partitions whose replicas differed at their last check, without a majority that agreed. At most 64.
+    pub disputed: Vec<u32>,
+    /// Time of the last complete check, in milliseconds since 1970: the oldest such time of all partitions. Null if one of
+    /// them did not respond, or has had no complete check yet.
+    pub checked_ms: Option<u64>,
+}
+
+/// A check in which some replicas did not take part.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Incomplete {
+    pub partition: u32,
+    /// The members that did not respond.
+    pub missing: Vec<Id<MemberId>>,
+}
