@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use crate::check::Check;
 use crate::client::Client;
 use crate::error::{Error, Result, invalid, unexpected_read};
 use crate::node::MemberSpec;
@@ -38,6 +39,8 @@ use crate::wire;
 const ROUND_WAIT: Duration = Duration::from_millis(50);
 /// A retryable attempt times out after the call's timeout divided by this number.
 const ATTEMPT_DIVISOR: u32 = 4;
+/// Maximum time for which a member waits for the leaders of a check.
+const MAX_CHECK_WAIT: Duration = Duration::from_secs(5);
 /// A rejected change is not retried with less time left. The response would come too late, and the outcome would be unknown.
 const MIN_RETRY_TIME: Duration = Duration::from_millis(250);
 
@@ -448,6 +451,33 @@ impl Admin {
     /// Returns the ring as it was at `epoch`.
     pub async fn ring_at(&self, epoch: u64) -> Result<Ring> {
         self.get_json(&format!("{}?epoch={epoch}", Route::AdminHistory.path())).await
+    }
+
+    /// Requests a check of all replicas of every partition, and returns without waiting for it. The call is safe to repeat. It does not
+    /// reach the partitions in [`Check::unavailable`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Conflict`] if some members may run a release without checks (`update-unfinished`). [`Error::Refused`] with status 404 if the
+    /// responding member does.
+    pub async fn start_check(&self) -> Result<Check> {
+        let message = self.message(Method::POST, &self.check_path(), Bytes::new())?;
+        read(&self.run(message, Safety::Idempotent).await?).map(Check::from_body)
+    }
+
+    /// Returns the progress of the current check, and the results of the last one.
+    ///
+    /// # Errors
+    ///
+    /// As [`Admin::start_check`].
+    pub async fn check(&self) -> Result<Check> {
+        self.get_json(&self.check_path()).await.map(Check::from_body)
+    }
+
+    /// The member must stop waiting for partitions without a leader before the attempt times out.
+    fn check_path(&self) -> String {
+        let wait = (self.deadline / (ATTEMPT_DIVISOR + 1)).min(MAX_CHECK_WAIT);
+        format!("{}?timeout={}ms", Route::AdminCheck.path(), wait.as_millis().max(1))
     }
 
     /// Lists the lost members and the copies that are left. Needs no quorum, and changes nothing.

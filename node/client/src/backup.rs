@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use annulus_api::backup::{self as api, Keep, MomentList, RestoreBegin, RestoreFinish};
-use annulus_api::header::NEXT;
+use annulus_api::header::{NEXT, TALLY};
 use annulus_api::route::Route;
 use annulus_types::id::{ClusterId, MomentId};
 use annulus_types::record::{self, Record};
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header};
 use serde::de::DeserializeOwned;
@@ -159,6 +160,25 @@ impl Admin {
 
     /// Returns a page, which can be empty, and the request for the next one.
     pub async fn records(&self, request: RecordsRequest) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
+        self.page(request).await.map(|(records, next, _)| (records, next))
+    }
+
+    /// Like [`Admin::records`], but proves that the pages of a whole partition are complete. Pass the same `found`, at first
+    /// empty, with each page. The last one fails if the sum differs from the tally that the store has replicated.
+    pub async fn verified_records(
+        &self,
+        request: RecordsRequest,
+        found: &mut Tally,
+    ) -> Result<(Vec<Record>, Option<RecordsRequest>)> {
+        let partition = request.partition;
+        let (records, next, expected) = self.page(request).await?;
+        *found += Tally::of_records(&records);
+        let verified = expected.map_or(Ok(()), |expected| found.verify(expected));
+        verified.map_err(|error| unexpected(format!("partition {partition}: {error}")))?;
+        Ok((records, next))
+    }
+
+    async fn page(&self, request: RecordsRequest) -> Result<(Vec<Record>, Option<RecordsRequest>, Option<Tally>)> {
         let RecordsRequest { moment, since, partition, from } = &request;
         let since = since.map(|since| format!("&since={since}")).unwrap_or_default();
         let path = Route::AdminRecords.path_with(moment);
@@ -166,7 +186,8 @@ impl Admin {
         let reply = self.run(self.message(Method::GET, &path, Bytes::new())?, Safety::Read).await?;
         let next = reply.headers.get(NEXT).map(HeaderValue::to_str).transpose().map_err(unexpected)?;
         let next = next.map(|from| RecordsRequest { from: from.to_owned(), ..request });
-        Ok((record::decode(reply.body).map_err(unexpected)?, next))
+        let tally = reply.headers.get(TALLY).map(|tally| tally.to_str().unwrap_or_default().parse::<Tally>());
+        Ok((record::decode(reply.body).map_err(unexpected)?, next, tally.transpose().map_err(unexpected)?))
     }
 
     /// Lets the member at `address` write one part of a backup. The request is sent once, and can take up to `timeout`.

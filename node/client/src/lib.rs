@@ -16,6 +16,7 @@
 //! - [`watch`] receives every change of some keys or locks.
 //! - [`Moment`] reads all keys as they were at one time.
 //! - [`Admin`](admin::Admin) changes the members of a store. [`Nodes`](node::Nodes) queries individual nodes.
+//! - [`check`] describes the checks of the replicas, and the damage that members have found.
 //! - [`Sidecar`](sidecar::Sidecar) serves the store on localhost, for applications without a client library.
 //!
 //! # Invariants
@@ -50,6 +51,8 @@ pub mod backup;
 pub mod blocking;
 mod bulk;
 mod call;
+#[cfg(feature = "admin")]
+pub mod check;
 mod client;
 mod connection;
 mod directory;
@@ -97,6 +100,7 @@ pub use annulus_types::key::{Consistency, MAX_TTL_MS};
 pub use annulus_types::member::MemberState;
 pub use annulus_types::record;
 pub use annulus_types::ring::partition_of;
+pub use annulus_types::tally::Tally;
 pub use bulk::Touched;
 pub use client::{Builder, Client};
 pub use error::{Error, Result};

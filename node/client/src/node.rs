@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::check::Integrity;
 use crate::client::Client;
 use crate::connection::Failure;
 use crate::error::{Error, Result};
@@ -85,6 +86,11 @@ impl Status {
     /// Returns the security settings and certificates of the node, or `None` if its release does not report them.
     pub fn security(&self) -> Option<MemberSecurity> {
         MemberSecurity::deserialize(self.other.get("security")?).ok()
+    }
+
+    /// Returns the checks and the damage of the node's data, or `None` if its release does not report them.
+    pub fn integrity(&self) -> Option<Integrity> {
+        annulus_api::check::Integrity::deserialize(self.other.get("integrity")?).ok().map(Integrity::from_body)
     }
 }
 

@@ -22,9 +22,27 @@ pub struct Tally {
 /// The text is not a tally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected a count and a hexadecimal hash, separated by a colon")]
-pub struct ParseError;
+#[non_exhaustive]
+pub struct ParseTallyError;
+
+/// A copy does not have the records of its original.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the copy has {} keys with the hash {:016x}, but must have {} with the hash {:016x}; run `annulus check`, and then \
+     repeat the backup",
+    .found.count, .found.hash, .expected.count, .expected.hash
+)]
+pub struct Mismatch {
+    found: Tally,
+    expected: Tally,
+}
 
 impl Tally {
+    /// Compares the tally of a copy with that of its original.
+    pub fn verify(self, expected: Self) -> Result<(), Mismatch> {
+        if self == expected { Ok(()) } else { Err(Mismatch { found: self, expected }) }
+    }
+
     /// Creates a tally from its stored parts.
     pub fn new(count: u64, hash: u64) -> Self {
         Self { count, hash }
@@ -73,12 +91,12 @@ impl fmt::Display for Tally {
 }
 
 impl FromStr for Tally {
-    type Err = ParseError;
+    type Err = ParseTallyError;
 
-    fn from_str(text: &str) -> Result<Self, ParseError> {
-        let (count, hash) = text.split_once(':').ok_or(ParseError)?;
-        let hash = u64::from_str_radix(hash, 16).map_err(|_| ParseError)?;
-        Ok(Self { count: count.parse().map_err(|_| ParseError)?, hash })
+    fn from_str(text: &str) -> Result<Self, ParseTallyError> {
+        let (count, hash) = text.split_once(':').ok_or(ParseTallyError)?;
+        let hash = u64::from_str_radix(hash, 16).map_err(|_| ParseTallyError)?;
+        Ok(Self { count: count.parse().map_err(|_| ParseTallyError)?, hash })
     }
 }
 
@@ -113,6 +131,6 @@ mod tests {
         let tally = Tally::of_value(b"key", 7, Some(9), b"value");
         assert_eq!(tally.to_string(), "1:1e7ebd7bc24e4e78");
         assert_eq!(tally.to_string().parse(), Ok(tally));
-        assert_eq!("1".parse::<Tally>(), Err(ParseError));
+        assert_eq!("1".parse::<Tally>(), Err(ParseTallyError));
     }
 }

@@ -191,3 +191,32 @@ async fn status_is_parsed_with_and_without_optional_fields() {
     let older = nodes.status(&fake.address).await.unwrap();
     assert_eq!((older.weight, older.moves_in, older.cluster.unwrap().to_string().as_str()), (None, None, CLUSTER));
 }
+
+#[tokio::test]
+async fn a_check_is_requested_again_after_a_lost_response() {
+    let body = json!({
+        "partitions": 8, "pending": 3, "bytes": 100, "pending_bytes": 40, "unavailable": [1], "disputed": [2],
+        "incomplete": [{"partition": 4, "missing": [ID]}], "checked_ms": 7,
+    });
+    let fake = Fake::start([Turn::Break, Turn::Json(200, body.clone()), Turn::Json(200, body.clone())]).await;
+    let admin = admin(&[&fake]);
+    assert_eq!(json!(admin.start_check().await.unwrap()), body);
+    assert_eq!(json!(admin.check().await.unwrap()), body);
+    let seen = fake.seen();
+    assert_eq!(seen.iter().map(|seen| seen.method.as_str()).collect::<Vec<_>>(), ["POST", "POST", "GET"]);
+    assert_eq!((seen[2].path.as_str(), seen[2].timeout.as_deref()), ("/admin/v1/check", Some("1000ms")));
+}
+
+#[tokio::test]
+async fn a_status_has_an_integrity_unless_its_release_is_older() {
+    let integrity = json!({
+        "checked_ms": 7, "damaged": 1, "disputed": [2],
+        "damage": [{"partition": null, "reason": "a page", "found_ms": 5, "repaired": false}],
+        "quarantine": {"folder": "quarantine-1", "reason": "the WAL", "found_ms": 3, "rejoins": true},
+    });
+    let fake = Fake::start([]).await;
+    fake.set_statuses([json!({"id": ID, "name": "a", "integrity": integrity}), json!({"id": ID, "name": "a"})]);
+    let nodes = Client::builder([fake.address.as_str()]).build().unwrap().nodes();
+    assert_eq!(json!(nodes.status(&fake.address).await.unwrap().integrity()), integrity);
+    assert_eq!(nodes.status(&fake.address).await.unwrap().integrity(), None);
+}

@@ -96,6 +96,8 @@ struct Shared {
     ring_requests: usize,
     /// Successive responses of `/admin/v1/plan`. The last one repeats. If empty, the script is used.
     plans: VecDeque<serde_json::Value>,
+    /// The same for `/admin/v1/status`.
+    statuses: VecDeque<serde_json::Value>,
 }
 
 /// A fake node; ends when dropped.
@@ -118,6 +120,7 @@ impl Fake {
             refusal: None,
             ring_requests: 0,
             plans: VecDeque::new(),
+            statuses: VecDeque::new(),
         }));
         let serving = tokio::spawn(serve(listener, Arc::clone(&shared)));
         Self { address, shared, serving }
@@ -136,6 +139,11 @@ impl Fake {
     /// Sets the plans to return, in order. The last one repeats.
     pub(crate) fn set_plans(&self, plans: impl IntoIterator<Item = serde_json::Value>) {
         self.shared.lock().unwrap().plans = plans.into_iter().collect();
+    }
+
+    /// Sets the statuses to return, in order. The last one repeats.
+    pub(crate) fn set_statuses(&self, statuses: impl IntoIterator<Item = serde_json::Value>) {
+        self.shared.lock().unwrap().statuses = statuses.into_iter().collect();
     }
 
     /// Returns the requests that the script has handled so far.
@@ -223,12 +231,16 @@ async fn respond(shared: Arc<Mutex<Shared>>, request: Request<Incoming>) -> Resu
         if is_ring && shared.refusal.is_none() {
             return Ok(Response::new(whole(shared.ring.clone())));
         }
-        if parts.uri.path() == "/admin/v1/plan" && !shared.plans.is_empty() {
-            let plan = shared.plans[0].to_string();
-            if shared.plans.len() > 1 {
-                shared.plans.pop_front();
+        let bodies = match parts.uri.path() {
+            "/admin/v1/plan" => &mut shared.plans,
+            "/admin/v1/status" => &mut shared.statuses,
+            _ => &mut VecDeque::new(),
+        };
+        if let Some(body) = bodies.front().map(ToString::to_string) {
+            if bodies.len() > 1 {
+                bodies.pop_front();
             }
-            return Ok(Response::new(whole(plan)));
+            return Ok(Response::new(whole(body)));
         }
         // `annulus status` sends this together with its probes, so it must not take their turns.
         if parts.uri.path() == "/admin/v1/status" && !matches!(shared.script.front(), Some(Turn::Json(..))) {
