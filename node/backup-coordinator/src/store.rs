@@ -8,7 +8,7 @@ use annulus_client::admin::Admin;
 use annulus_client::backup::{Moment, RecordsRequest};
 use annulus_client::node::Nodes;
 use annulus_client::record::Record;
-use annulus_client::{Client, Error};
+use annulus_client::{Client, Error, Tally};
 use futures_util::stream::{Stream, try_unfold};
 
 /// Time for which the store keeps a moment without a renewal. An interrupted backup can be resumed within it.
@@ -53,10 +53,10 @@ impl Store {
         let admin = self.admin.preferring(&moment.partitions[partition as usize].leader);
         let since = since.map(|since| since.id);
         let first = RecordsRequest { moment: moment.id, since, partition, from: String::new() };
-        try_unfold((admin, Some(first)), async |(admin, request)| {
+        try_unfold((admin, Some(first), Tally::default()), async |(admin, request, mut found)| {
             let Some(request) = request else { return Ok(None) };
-            let (records, next) = admin.records(request).await?;
-            Ok(Some((records, (admin, next))))
+            let (records, next) = admin.verified_records(request, &mut found).await?;
+            Ok(Some((records, (admin, next, found))))
         })
     }
 

@@ -112,10 +112,18 @@ pub enum Bug {
     MomentMissesPrepared,
     /// A moment includes a transaction that some partitions prepared only after their marks.
     MomentIncludesUnprepared,
+    /// A page from the disk is used although it does not have its checksum.
+    PagesNotVerified,
+    /// Damage to the last records of a WAL always counts as an interrupted write.
+    WalTailTrusted,
+    /// A snapshot is installed although its records do not match its tally.
+    SnapshotNotVerified,
+    /// A check accepts a replica whose records differ from those of the majority.
+    DifferenceIgnored,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 41] = [
+pub const ALL: [(&str, Bug); 45] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -157,6 +165,10 @@ pub const ALL: [(&str, Bug); 41] = [
     ("mark-after-writes", Bug::MarkAfterWrites),
     ("moment-misses-prepared", Bug::MomentMissesPrepared),
     ("moment-includes-unprepared", Bug::MomentIncludesUnprepared),
+    ("pages-not-verified", Bug::PagesNotVerified),
+    ("wal-tail-trusted", Bug::WalTailTrusted),
+    ("snapshot-not-verified", Bug::SnapshotNotVerified),
+    ("difference-ignored", Bug::DifferenceIgnored),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -3,13 +3,16 @@
 //!
 //! ```text
 //! message := group:u32 body
-//! body    := 1 raft | 3 chunk_ack | 4 report | 5 chunk | 6 position        (2: a chunk whose `last` had no epoch; read, not written)
+//! body    := 1 raft | 3 chunk_ack | 4 report | 5 chunk | 6 position | 7 index:u64 check
+//!            (2: a chunk whose `last` had no epoch; read, not written)
 //! raft    := kind:u8 term:u64 present:u16 numbers:u64* entries:list<entry>? context:bytes?
 //!            (bits of `present` from the lowest: log_term index commit commit_term request_snapshot reject_hint priority
 //!            stamp; then reject, entries, context)
 //!            `priority` of a heartbeat response: -1 the sender takes no leadership, 1 its disk is nearly full, 2 its disk is full
 //!            `index` of a heartbeat, from format level 2: the partition's clock in milliseconds
 //!            `index` of a heartbeat response, from format level 6: 1 if the sender is watched
+//!            `request_snapshot` of an append response: the sender is damaged, and its log ends at `reject_hint`
+//! check   := 1 (wanted) | 2 (reading) | 3 count:u64 hash:u64 is_consistent:bool | 4 (unavailable) | 5 (snapshot rejected)
 //! chunk   := stream number:u32 records last:option<configuration>
 //! chunk_ack := stream next:u32
 //! stream  := term:u64 position attempt:u32
@@ -26,12 +29,36 @@ use crate::group::{
     write_configuration, write_position,
 };
 use crate::map::report::{Report, read_report, write_report};
+use crate::partition::check;
 
 /// A message between two replicas of a group. The link identifies the sender.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PeerMessage {
     pub group: GroupId,
     pub body: Body,
+}
+
+impl PeerMessage {
+    /// Whether this is an append of a leader, with or without entries.
+    pub fn is_append(&self) -> bool {
+        matches!(&self.body, Body::Raft { message, .. } if message.get_msg_type() == MessageType::MsgAppend)
+    }
+
+    /// Copies entries and records that take less than half of their frame. A log or an overlay would otherwise keep the whole frame in
+    /// memory, and count only these parts.
+    pub fn detach(&mut self, frame_bytes: usize) {
+        let copy = |bytes: &mut Bytes| *bytes = Bytes::copy_from_slice(bytes);
+        match &mut self.body {
+            Body::Raft { message, .. } => {
+                let small = message.entries.iter_mut().filter(|entry| entry.data.len() < frame_bytes / 2);
+                small.for_each(|entry| copy(&mut entry.data));
+            }
+            Body::Chunk(chunk) if chunk.bytes() < frame_bytes / 2 => {
+                chunk.records.iter_mut().flat_map(|(key, value)| [key, value]).for_each(copy);
+            }
+            _ => {}
+        }
+    }
 }
 
 /// The content of a [`PeerMessage`].
@@ -55,6 +82,11 @@ pub enum Body {
     Report(Report),
     /// The last entry that the leader has applied. Only for followers that have reported that they are watched.
     Applied(LogPosition),
+    /// A message about the check or the snapshot at this index. Only from format level 8.
+    Check {
+        index: u64,
+        report: check::Report,
+    },
 }
 
 /// Identifies one transfer of a snapshot.
@@ -93,6 +125,7 @@ const CHUNK_ACK: u8 = 3;
 const REPORT: u8 = 4;
 const CHUNK: u8 = 5;
 const APPLIED: u8 = 6;
+const CHECK: u8 = 7;
 
 /// Writes a message.
 pub fn write_message(writer: &mut Writer, message: &PeerMessage) {
@@ -122,6 +155,11 @@ pub fn write_message(writer: &mut Writer, message: &PeerMessage) {
             writer.u8(APPLIED);
             write_position(writer, *position);
         }
+        Body::Check { index, report } => {
+            writer.u8(CHECK);
+            writer.u64(*index);
+            check::codec::write_report(writer, *report);
+        }
     }
 }
 
@@ -138,6 +176,7 @@ pub fn read_message(reader: &mut Reader) -> Result<PeerMessage> {
         CHUNK_ACK => Body::ChunkAck { stream: read_stream(reader)?, next: reader.u32()? },
         REPORT => Body::Report(read_report(reader)?),
         APPLIED => Body::Applied(read_position(reader)?),
+        CHECK => Body::Check { index: reader.u64()?, report: check::codec::read_report(reader)? },
         id => return Err(reader.unknown(id)),
     };
     Ok(PeerMessage { group, body })

@@ -22,9 +22,16 @@ pub struct TableId {
 impl TableId {
     /// The lane's metadata table, with one [`GroupRecord`](crate::replica::GroupRecord) per group.
     pub const GROUPS: Self = Self { group: GroupId(u32::MAX), generation: 0 };
+    /// The lane's table with the latest [`Damage`](crate::replica::Damage) of each group.
+    pub const DAMAGE: Self = Self { group: GroupId(u32::MAX), generation: 1 };
+
+    /// Whether the table belongs to the lane, and not to a group.
+    pub fn is_of_lane(self) -> bool {
+        self.group == Self::GROUPS.group
+    }
 }
 
-/// A failed read. It stops the lane, which must not continue with an unreadable state.
+/// A failed read. If [`State::damage`] explains it, only the replica stops. Otherwise the lane does.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("state of {group} cannot be read: {reason}")]
 pub struct Error {
@@ -49,6 +56,18 @@ pub trait State {
     fn clear(&mut self, table: TableId);
     /// Returns a point-in-time view of the table.
     fn view(&self, table: TableId) -> Result<Box<dyn View>, Error>;
+    /// Like [`State::view`], but reads from the disk instead of caches.
+    fn disk_view(&self, table: TableId) -> Result<Box<dyn View>, Error> {
+        self.view(table)
+    }
+    /// Describes the damage that was found in a table. Such a table is useless until it is cleared.
+    fn damage(&self, _table: TableId) -> Option<&str> {
+        None
+    }
+    /// Like [`State::clear`], but may keep the records on the disk as evidence.
+    fn set_aside(&mut self, table: TableId) {
+        self.clear(table);
+    }
 }
 
 /// An immutable view of a table, from which a snapshot is streamed.
@@ -61,11 +80,24 @@ pub trait View: Send {
 #[derive(Debug, Default, Clone)]
 pub struct MemoryState {
     tables: BTreeMap<TableId, BTreeMap<Bytes, Bytes>>,
+    damaged: Vec<TableId>,
+}
+
+impl MemoryState {
+    /// Makes all reads of a table fail until it is cleared.
+    pub fn damage_table(&mut self, table: TableId) {
+        self.damaged.push(table);
+    }
+
+    fn records(&self, table: TableId) -> Result<Option<&BTreeMap<Bytes, Bytes>>, Error> {
+        let error = |reason: &str| Err(Error { group: table.group, reason: reason.to_owned() });
+        self.damage(table).map_or_else(|| Ok(self.tables.get(&table)), error)
+    }
 }
 
 impl State for MemoryState {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        Ok(self.tables.get(&table).and_then(|records| records.get(key)).cloned())
+        Ok(self.records(table)?.and_then(|records| records.get(key)).cloned())
     }
 
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
@@ -79,7 +111,7 @@ impl State for MemoryState {
     }
 
     fn range(&self, table: TableId, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Error> {
-        if let Some(records) = self.tables.get(&table) {
+        if let Some(records) = self.records(table)? {
             visit_all(records, from, to, visit);
         }
         Ok(())
@@ -87,6 +119,11 @@ impl State for MemoryState {
 
     fn clear(&mut self, table: TableId) {
         self.tables.remove(&table);
+        self.damaged.retain(|damaged| *damaged != table);
+    }
+
+    fn damage(&self, table: TableId) -> Option<&str> {
+        self.damaged.contains(&table).then_some("a test has damaged it")
     }
 
     fn view(&self, table: TableId) -> Result<Box<dyn View>, Error> {

@@ -269,6 +269,8 @@ where
     let mut http = http1::Builder::new();
     // The stream has a timeout for heads. hyper's would also close idle connections.
     http.max_header_size(MAX_HEAD_BYTES).timer(TokioTimer::new()).header_read_timeout(None);
+    // A connection keeps the buffer that a large body has grown, and no budget counts it.
+    http.max_buf_size(2 * MAX_HEAD_BYTES);
     let mut serving = std::pin::pin!(http.serve_connection(stream, service));
     let mut is_stopping = false;
     loop {

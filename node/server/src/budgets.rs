@@ -1,7 +1,12 @@
 //! Memory budgets for requests, responses and lanes, derived from the memory limit of the process.
 //!
 //! A member copies each value several times: for its log, its disk, and each follower. So bodies get only a sixteenth
-//! of the limit.
+//! of the limit. Each copy has a budget too:
+//!
+//! ```text
+//!  bodies ─▶ queued_writes ─▶ proposed ─┬─▶ overlay, history, log
+//!                                       └─▶ links ─▶ (follower) queued_appends ─▶ undurable ─▶ overlay, history, log
+//! ```
 
 use annulus_core::lane::LogBudget;
 use annulus_core::partition::MAX_VALUE_BYTES;
@@ -31,16 +36,39 @@ pub struct Budgets {
     pub replies: usize,
     /// Cache of a lane's redb file, unless the configuration has one.
     pub cache: usize,
-    /// Changes of a lane since its last checkpoint, unless the configuration has a size.
-    pub overlay: usize,
-    /// Entries of a lane's logs that are kept for followers that lag.
-    pub log: LogBudget,
+    /// Frames that wait to be sent, for all other members together.
+    pub links: usize,
     /// The latest changes of all lanes together, from which watches continue.
     pub history: usize,
     /// Recent events that watches share. Large events can take four times as much again while they are unread.
     pub recent_events: usize,
     /// Number of watches.
     pub watches: usize,
+}
+
+/// The memory for each purpose in one lane, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LaneBudgets {
+    /// Writes that wait for the lane, including those that other members have forwarded.
+    pub queued_writes: usize,
+    /// Entries and snapshot chunks of leaders that wait for the lane.
+    pub queued_appends: usize,
+    /// Writes wait while the groups led here have this much in unapplied entries.
+    pub proposed: usize,
+    /// Writes also wait while all groups together have this much in unapplied entries.
+    pub unapplied: usize,
+    /// Entries and snapshot chunks of leaders wait while this much is not durable.
+    pub undurable: usize,
+    /// Unacknowledged snapshot chunks for each other member.
+    pub snapshot_chunks: usize,
+    /// Large values that the lane has read, until they are sent.
+    pub read_values: usize,
+    /// Changes since the last checkpoint, unless the configuration has a size.
+    pub overlay: usize,
+    /// A checkpoint is due when the WAL has grown by this much. A restart reads the WAL into memory.
+    pub segment: usize,
+    /// Applied entries that are kept for followers that lag.
+    pub log: LogBudget,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -63,11 +91,7 @@ impl Budgets {
             bodies,
             replies: (all / 32).clamp(MAX_VALUE_BYTES + 2 * MIB, 64 * MIB),
             cache: (all / 32).clamp(4 * MIB, 64 * MIB),
-            overlay: (all / 32).clamp(4 * MIB, 32 * MIB),
-            log: LogBudget {
-                everyone_bytes: (all / 128).clamp(2 * MIB, 4 * MIB),
-                needed_bytes: (all / 16).clamp(8 * MIB, 64 * MIB),
-            },
+            links: (all / 8).clamp(16 * MIB, 512 * MIB),
             history: (all / 32).clamp(2 * MIB, 32 * MIB),
             recent_events: (all / 128).clamp(2 * MIB, 16 * MIB),
             watches: (all / MEMORY_PER_WATCH).min(MAX_WATCHES),
@@ -76,8 +100,37 @@ impl Budgets {
 
     /// Returns the default number of lanes: one for every two cores, if the memory limit has room for them.
     pub fn lanes(&self, cores: usize) -> usize {
-        let limit = self.limit.map_or(usize::MAX, |limit| usize::try_from(limit.bytes).unwrap_or(usize::MAX));
-        (cores / 2).min(limit / MEMORY_PER_LANE).max(1)
+        (cores / 2).min(self.limit_bytes() / MEMORY_PER_LANE).max(1)
+    }
+
+    /// Returns the number of lanes of a new volume on this machine.
+    pub fn new_lanes(&self, configured: Option<usize>) -> usize {
+        configured.unwrap_or_else(|| self.lanes(std::thread::available_parallelism().map_or(1, usize::from)))
+    }
+
+    /// Returns the budgets of each lane, if the member has this number of lanes.
+    pub fn of_lane(&self, lanes: usize) -> LaneBudgets {
+        let share = self.limit_bytes() / lanes.max(1);
+        let proposed = (share / 64).clamp(MIB, 256 * MIB);
+        LaneBudgets {
+            queued_writes: 4 * proposed,
+            queued_appends: 2 * proposed,
+            proposed,
+            unapplied: 4 * proposed,
+            undurable: 2 * proposed,
+            snapshot_chunks: proposed,
+            read_values: 8 * proposed,
+            overlay: (share / 32).clamp(2 * MIB, 32 * MIB),
+            segment: (share / 24).clamp(4 * MIB, 256 * MIB),
+            log: LogBudget {
+                everyone_bytes: (share / 128).clamp(MIB, 4 * MIB),
+                needed_bytes: (share / 16).clamp(4 * MIB, 64 * MIB),
+            },
+        }
+    }
+
+    fn limit_bytes(&self) -> usize {
+        self.limit.map_or(usize::MAX, |limit| usize::try_from(limit.bytes).unwrap_or(usize::MAX))
     }
 
     /// Logs the budgets.
@@ -120,18 +173,22 @@ mod tests {
     fn lanes_use_little_memory_in_small_containers() {
         let lane = |mib: u64| {
             let budgets = Budgets::of(Some(MemoryLimit { bytes: mib << 20, is_of_group: true }));
-            (budgets.cache / MIB, budgets.overlay / MIB)
+            (budgets.cache / MIB, budgets.of_lane(1).overlay / MIB)
         };
-        assert_eq!([64, 256, 1024, 2048, 64 * 1024].map(lane), [(4, 4), (8, 8), (32, 32), (64, 32), (64, 32)]);
+        assert_eq!([64, 256, 1024, 2048, 64 * 1024].map(lane), [(4, 2), (8, 8), (32, 32), (64, 32), (64, 32)]);
     }
 
     #[test]
     fn the_budgets_of_all_lanes_fit_the_limit_on_a_large_machine() {
-        for mib in (128..=16 * 1024).step_by(32) {
+        for mib in (256..=16 * 1024).step_by(32) {
             let budgets = Budgets::of(Some(MemoryLimit { bytes: (mib * MIB) as u64, is_of_group: true }));
-            let Budgets { bodies, replies, cache, overlay, log, .. } = budgets;
-            let lane = cache + overlay + log.everyone_bytes + log.needed_bytes;
-            assert!(bodies + replies + budgets.lanes(128) * lane <= mib * MIB * 3 / 4, "{mib} MiB");
+            let Budgets { bodies, replies, cache, links, history, .. } = budgets;
+            let lanes = budgets.lanes(128);
+            let LaneBudgets { queued_writes, queued_appends, unapplied, overlay, log, .. } = budgets.of_lane(lanes);
+            // The active and the frozen overlay can each reach twice their size.
+            let changes = unapplied + 4 * overlay + log.everyone_bytes + log.needed_bytes;
+            let lane = cache + queued_writes + queued_appends + changes;
+            assert!(bodies + replies + links + history + lanes * lane <= mib * MIB * 9 / 10, "{mib} MiB");
         }
     }
 

@@ -94,10 +94,12 @@ pub enum LogFormat {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OnDamage {
     /// The member does not start.
-    #[default]
     Stop,
     /// The next start moves the data aside, and the member starts empty with a new id.
     Quarantine,
+    /// Like `Quarantine`, but the member restarts by itself, and the store adds it. Like `Stop` if it has the only copies.
+    #[default]
+    Repair,
 }
 
 /// Maximum size of the configuration file.
@@ -124,6 +126,10 @@ pub type OverlayAge = Span<100, DAY_MS>;
 pub type CacheSize = Size<MIB, { 1024 * GIB }>;
 /// Bytes per second.
 pub type MoveRate = Size<MIB, { 4 * GIB }>;
+/// Time between two checks of a partition.
+pub type CheckInterval = Span<0, { 365 * DAY_MS }>;
+/// Bytes per second that checks read.
+pub type CheckRate = Size<{ MIB / 4 }, { 4 * GIB }>;
 /// Time without a leader before a follower starts an election.
 pub type ElectionTimeout = Span<100, 60_000>;
 /// Time for which a member keeps serving after the stop signal.
@@ -164,6 +170,10 @@ pub struct Config {
     /// Maximum bytes per second of replica data that each lane sends to other members. The lane sends less while moves
     /// delay the writes of clients.
     pub max_move_rate: MoveRate,
+    /// Time between two checks of a partition. Zero turns regular checks off.
+    pub check_interval: CheckInterval,
+    /// Bytes per second that each lane reads for regular checks.
+    pub check_rate: CheckRate,
     pub election_timeout: ElectionTimeout,
     /// Time for which a stopping member still accepts requests although it is no longer ready. Service discovery
     /// notices the change with a delay.
@@ -235,6 +245,8 @@ settings! {
     on_damage: OnDamage = "on_damage" "ANNULUS_ON_DAMAGE";
     cache_bytes: CacheSize = "cache_bytes" "ANNULUS_CACHE_BYTES";
     max_move_rate: MoveRate = "max_move_rate" "ANNULUS_MAX_MOVE_RATE";
+    check_interval: CheckInterval = "check_interval" "ANNULUS_CHECK_INTERVAL";
+    check_rate: CheckRate = "check_rate" "ANNULUS_CHECK_RATE";
     election_timeout: ElectionTimeout = "election_timeout" "ANNULUS_ELECTION_TIMEOUT";
     stop_delay: StopDelay = "stop_delay" "ANNULUS_STOP_DELAY";
     await_restore: bool = "await_restore" "ANNULUS_AWAIT_RESTORE";
@@ -272,6 +284,8 @@ pub struct Partial {
     pub on_damage: Option<OnDamage>,
     pub cache_bytes: Option<CacheSize>,
     pub max_move_rate: Option<MoveRate>,
+    pub check_interval: Option<CheckInterval>,
+    pub check_rate: Option<CheckRate>,
     pub election_timeout: Option<ElectionTimeout>,
     pub stop_delay: Option<StopDelay>,
     pub await_restore: Option<bool>,
@@ -352,8 +366,9 @@ impl Partial {
         let peer_listen = self.peer_listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7270)));
         let name = self.name.filter(|name| !name.is_empty());
         let budgets = Budgets::of_process();
+        let lane = budgets.of_lane(budgets.new_lanes(self.lanes.map(|lanes| lanes.as_usize())));
         let overlay = Overlay {
-            max_bytes: self.overlay.max_bytes.unwrap_or(Size(budgets.overlay as u64)),
+            max_bytes: self.overlay.max_bytes.unwrap_or(Size(lane.overlay as u64)),
             max_age: self.overlay.max_age.unwrap_or(Span(5000)),
         };
         let clients = self.clients.unwrap_or_default();
@@ -377,6 +392,8 @@ impl Partial {
             on_damage: self.on_damage.unwrap_or_default(),
             cache_bytes: self.cache_bytes.unwrap_or(Size(budgets.cache as u64)),
             max_move_rate: self.max_move_rate.unwrap_or(Size(4 * GIB)),
+            check_interval: self.check_interval.unwrap_or(Span(DAY_MS)),
+            check_rate: self.check_rate.unwrap_or(Size(4 * MIB)),
             election_timeout: self.election_timeout.unwrap_or(Span(500)),
             stop_delay: self.stop_delay.unwrap_or(Span(0)),
             await_restore: self.await_restore.unwrap_or_default(),
@@ -558,7 +575,8 @@ impl FromStr for OnDamage {
         match text {
             "stop" => Ok(Self::Stop),
             "quarantine" => Ok(Self::Quarantine),
-            _ => Err(format!("`{text}` is not an action for a damaged volume; use stop or quarantine")),
+            "repair" => Ok(Self::Repair),
+            _ => Err(format!("`{text}` is not an action for a damaged volume; use repair, stop or quarantine")),
         }
     }
 }
@@ -633,6 +651,7 @@ impl fmt::Display for OnDamage {
         f.write_str(match self {
             Self::Stop => "stop",
             Self::Quarantine => "quarantine",
+            Self::Repair => "repair",
         })
     }
 }

@@ -9,6 +9,7 @@
 //! The core makes the decisions, and this crate executes them. It contains no Raft logic.
 
 pub mod budgets;
+mod causes;
 pub mod config;
 pub mod http;
 pub mod logging;

@@ -26,14 +26,15 @@
 
 use std::sync::Arc;
 
-use annulus_core::state::TableId;
-use redb::{Database, TableDefinition};
+use redb::Database;
 
 use super::checkpoint_stages::{Checkpointed, Frozen, Segment};
+use super::commit::Commit;
 use super::disk::Disk;
 use super::error::{Error, Result};
-use super::overlay::{Overlay, OverlayTable};
-use super::store::{self, Metadata, PacingBypass, StoreFile, Tables};
+use super::store::Metadata;
+use super::store_file::{PacingBypass, StoreFile};
+use super::tables::{Damages, Tables};
 use super::volume::{LaneSpace, Volume};
 
 /// Writes a lane's checkpoints.
@@ -41,8 +42,7 @@ use super::volume::{LaneSpace, Volume};
 pub struct Checkpointer {
     pub(super) database: Arc<Database>,
     pub(super) store: Arc<StoreFile>,
-    /// Path of the redb file, for error messages.
-    pub(super) file: String,
+    pub(super) damages: Damages,
     pub(super) metadata: Metadata,
     pub(super) pacing_bypass: PacingBypass,
     pub(super) volume: Volume,
@@ -80,13 +80,16 @@ impl Checkpointer {
             sequence: segment.sequence,
             ..self.metadata
         };
-        self.commit(&frozen.overlay, metadata).map_err(|source| Error::store("checkpoint", &self.file, source))?;
+        let is_short_of_space = self.volume.is_short_of_space();
+        let commit =
+            Commit { database: &self.database, store: &self.store, damages: &mut self.damages, is_short_of_space };
+        commit.run(&frozen.overlay, metadata).map_err(|source| Error::store("checkpoint", &self.store.path, source))?;
         self.metadata = metadata;
         if self.reusable > 0 || self.volume.is_short_of_space() {
             // The checkpoint is durable without this. The next one tries again.
             let _ = self.release_unused();
         }
-        let tables = Tables::open(&self.database, &self.store, &self.file)?;
+        let tables = Tables::open(&self.database, &self.store, &mut self.damages)?;
         Ok(Checkpointed { tables, segment, number: metadata.checkpoint })
     }
 
@@ -94,43 +97,8 @@ impl Checkpointer {
     /// the lane still reads from the previous checkpoint.
     pub(super) fn release_unused(&mut self) -> Result<()> {
         let kept = self.store.release_unused();
-        let kept = kept.map_err(|source| Error::io("release unused pages of", &self.file, source))?;
+        let kept = kept.map_err(|source| Error::io("release unused pages of", &self.store.path, source))?;
         self.volume.set_reusable(std::mem::replace(&mut self.reusable, kept), kept);
         Ok(())
     }
-
-    fn commit(&self, overlay: &Overlay, metadata: Metadata) -> std::result::Result<(), redb::Error> {
-        let mut transaction = self.database.begin_write()?;
-        // Also makes the commit two-phase, without which a flipped bit could roll back to the commit before.
-        transaction.set_quick_repair(true);
-        for (table, changes) in &overlay.tables {
-            write_table(&transaction, *table, changes)?;
-        }
-        metadata.write(&transaction)?;
-        Ok(transaction.commit()?)
-    }
-}
-
-fn write_table(
-    transaction: &redb::WriteTransaction,
-    table: TableId,
-    changes: &OverlayTable,
-) -> std::result::Result<(), redb::Error> {
-    let name = store::table_name(table);
-    let definition: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new(&name);
-    if changes.cleared {
-        transaction.delete_table(definition)?;
-    }
-    if changes.records.is_empty() {
-        return Ok(());
-    }
-    let mut records = transaction.open_table(definition)?;
-    for (key, value) in &changes.records {
-        let key = key.bytes();
-        match value {
-            Some(value) => drop(records.insert(&key[..], store::seal(key, value).as_slice())?),
-            None => drop(records.remove(&key[..])?),
-        }
-    }
-    Ok(())
 }

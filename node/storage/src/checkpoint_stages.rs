@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::overlay::Overlay;
-use super::store::Tables;
+use super::tables::Tables;
 
 /// An immutable overlay that is waiting for its checkpoint.
 #[derive(Debug)]

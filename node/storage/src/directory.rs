@@ -176,6 +176,13 @@ impl DiskFile for OpenFile {
         }
     }
 
+    #[cfg(target_os = "linux")]
+    fn uncache(&self, bytes: Range<u64>) {
+        let length = std::num::NonZero::new(bytes.end - bytes.start);
+        // If this fails, the cache serves the read, as it would serve a client's.
+        let _ = rustix::fs::fadvise(&self.0, bytes.start, length, rustix::fs::Advice::DontNeed);
+    }
+
     fn stored_len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.blocks() * BLOCK_BYTES)
     }

@@ -1,4 +1,4 @@
-//! Storage errors, with their remedies.
+//! Storage errors. The remedy for damage depends on the other members, so the server adds it.
 
 use std::io;
 
@@ -25,17 +25,11 @@ pub enum Error {
     /// An earlier sync failed. Its data may be lost, so all further writes are rejected.
     #[error("`{file}` no longer accepts writes, because an earlier sync failed")]
     Poisoned { file: String },
-    /// Bytes on the disk are not what was written.
-    #[error(
-        "`{file}` is damaged at byte {offset}: {reason}. Do not edit it: keep a copy, and let this member rejoin with an \
-         empty volume"
-    )]
+    /// Bytes on the disk are not what was written. `offset` is 0 if the place is unknown, or part of the reason.
+    #[error("`{file}` is damaged{}: {reason}", place(*offset))]
     Corrupt { file: String, offset: u64, reason: String },
     /// The volume lost state that it had acknowledged. Its member must not vote.
-    #[error(
-        "lane {lane} lost acknowledged state: {reason}. This member must not vote again: let it rejoin with an empty \
-         volume"
-    )]
+    #[error("lane {lane} lost acknowledged state: {reason}")]
     LostState { lane: u32, reason: String },
     /// The volume was written by a newer version.
     #[error("`{file}` has format version {found}, and this version reads up to {known}; start a newer node on it")]
@@ -85,6 +79,10 @@ impl Error {
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::DiskFull { .. })
     }
+}
+
+fn place(offset: u64) -> String {
+    if offset == 0 { String::new() } else { format!(" at byte {offset}") }
 }
 
 /// Whether an operation failed because the disk is full.

@@ -18,7 +18,7 @@ use super::disk::Disk;
 use super::error::{Error, Result};
 use super::volume::LANE_PREFIX;
 
-const FILE: &str = "identity";
+pub(super) const FILE: &str = "identity";
 const UNFINISHED: &str = "identity.new";
 const MAGIC: &[u8; 8] = b"ANNULUS\0";
 const VERSION: u16 = 1;

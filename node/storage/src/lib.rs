@@ -17,9 +17,14 @@
 //!
 //! - Only checkpoints write to a redb file after it was created.
 //! - No WAL segment is deleted before its checkpoint is durable.
+//! - No byte from the disk is used before it was verified.
 
 mod checkpoint;
 mod checkpoint_stages;
+mod checksums;
+mod commit;
+#[cfg(test)]
+mod damage_tests;
 mod directory;
 mod disk;
 mod error;
@@ -30,10 +35,14 @@ mod memory_disk;
 mod options;
 mod overlay;
 mod overlay_key;
+mod page;
 mod state;
 mod store;
+mod store_file;
+mod tables;
 #[cfg(test)]
 mod tests;
+mod tree;
 mod volume;
 mod wal;
 
@@ -50,12 +59,14 @@ pub use self::identity::{Identity, IdentityFile, Mark};
 pub use self::options::Options;
 pub use self::state::LaneState;
 #[doc(hidden)]
-pub use self::store::PacingBypass as Haste;
-pub use self::store::PacingBypass;
+pub use self::store_file::PacingBypass as Haste;
+pub use self::store_file::PacingBypass;
+pub use self::tree::pages_in_use;
 pub use self::volume::{LaneSpace, RESERVE, Volume, WeakVolume};
-pub use self::wal::Wal;
+pub use self::wal::{DroppedTail, Wal};
 
-use self::store::{Metadata, Tables};
+use self::store::Metadata;
+use self::tables::{Damages, Tables, parse_table_name};
 use self::volume::LANE_PREFIX;
 use self::wal::recover::{Recovered, Start, has_segments, recover};
 
@@ -79,26 +90,29 @@ pub struct OpenedLane {
 /// not vote.
 pub fn open_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, options: &Options) -> Result<OpenedLane> {
     let directory = format!("{LANE_PREFIX}{lane}");
-    let name = format!("{directory}/state.redb");
+    let name = format!("{directory}/{}", volume::STATE_FILE);
     let file = disk.path(&name);
     if !disk.exists(&name).map_err(|source| Error::io("look for", &file, source))? {
         create_lane(disk, lane, mark, &directory, &name)?;
     }
     let pacing_bypass = PacingBypass::default();
     let (database, store) = store::open(disk, &name, options.cache_bytes, pacing_bypass.clone())?;
-    let metadata = store::read_metadata(&database, &file)?;
+    let (metadata, damaged) = store::read_metadata(&database, &file)?;
     if metadata.lane != lane {
         let reason = format!("it belongs to lane {}, not to lane {lane}", metadata.lane);
         return Err(Error::Corrupt { file, offset: 0, reason });
     }
     let segment = Segment { number: metadata.segment, sequence: metadata.sequence };
-    let start = Start { lane, segment, fresh: mark.is_none() && metadata.checkpoint == 0 };
+    let start = Start { lane, segment, fresh: mark.is_none() && metadata.checkpoint == 0, mark };
+    check_checkpoint(lane, mark, metadata.checkpoint)?;
     let Recovered { wal, rounds } = recover(disk, &directory, start, options)?;
     let found = wal.mark_at(metadata.checkpoint);
-    check_mark(lane, mark, found)?;
-    let state = LaneState::new(Tables::open(&database, &store, &file)?);
+    let damaged = damaged.into_iter().filter_map(|(name, reason)| Some((parse_table_name(&name)?, reason)));
+    let mut damages: Damages = damaged.map(|(table, reason)| (table, Arc::new(reason.into()))).collect();
+    let tables = Tables::open(&database, &store, &mut damages)?;
+    let state = LaneState::new(tables);
     let volume = Volume::of(disk);
-    let checkpointer = Checkpointer { database, store, file, metadata, pacing_bypass, volume, reusable: 0 };
+    let checkpointer = Checkpointer { database, store, damages, metadata, pacing_bypass, volume, reusable: 0 };
     Ok(OpenedLane { state, wal, checkpointer, replay: rounds, mark: found })
 }
 
@@ -114,21 +128,8 @@ fn create_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, directory: &
 }
 
 /// A lane may be ahead of its mark, never behind it.
-fn check_mark(lane: u32, mark: Option<Mark>, found: Mark) -> Result<()> {
-    let Some(mark) = mark else { return Ok(()) };
-    if found.checkpoint < mark.checkpoint {
-        let reason = format!(
-            "it had reached checkpoint {}, but only checkpoint {} is on the volume",
-            mark.checkpoint, found.checkpoint
-        );
-        return Err(Error::LostState { lane, reason });
-    }
-    if found.sequence < mark.sequence || found.segment < mark.segment {
-        let reason = format!(
-            "its WAL was durable up to record {} in segment {}, but ends with record {} in segment {}",
-            mark.sequence, mark.segment, found.sequence, found.segment
-        );
-        return Err(Error::LostState { lane, reason });
-    }
-    Ok(())
+fn check_checkpoint(lane: u32, mark: Option<Mark>, found: u64) -> Result<()> {
+    let Some(Mark { checkpoint, .. }) = mark.filter(|mark| found < mark.checkpoint) else { return Ok(()) };
+    let reason = format!("it had reached checkpoint {checkpoint}, but only checkpoint {found} is on the volume");
+    Err(Error::LostState { lane, reason })
 }

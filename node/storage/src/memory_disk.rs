@@ -43,6 +43,8 @@ impl Bytes {
 
 #[derive(Debug, Default)]
 pub(super) struct Settings {
+    /// This many of the next reads fail like those of a bad sector.
+    pub(super) failing_reads: usize,
     /// Maximum length of one file.
     pub(super) capacity: Option<usize>,
     /// Total size of the disk.
@@ -195,6 +197,11 @@ struct MemoryFile {
 
 impl DiskFile for MemoryFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let failing_reads = lock(&self.settings).failing_reads;
+        if failing_reads > 0 {
+            lock(&self.settings).failing_reads -= 1;
+            return Err(rustix::io::Errno::IO.into());
+        }
         let start = usize::try_from(offset).expect("small");
         let bytes = lock(&self.bytes);
         let found = bytes.current.get(start..start + buffer.len()).ok_or(io::ErrorKind::UnexpectedEof)?;

@@ -16,7 +16,7 @@ use annulus_core::state::{Error, TableId, Visit};
 use bytes::Bytes;
 
 use super::overlay_key::{BorrowedKey, Lookup, OverlayKey};
-use super::store::StoredTable;
+use super::tables::StoredTable;
 
 /// Memory overhead of a record: two handles, their reference counts, the key's prefix and a share of the tree's nodes.
 const RECORD_OVERHEAD_BYTES: usize = 152;
@@ -38,6 +38,8 @@ const COMMIT_BYTES_PER_PAGE: u64 = 8;
 pub(super) struct OverlayTable {
     /// Whether everything in older layers is gone.
     pub(super) cleared: bool,
+    /// Whether the stored table that was cleared must be kept as evidence.
+    pub(super) is_set_aside: bool,
     /// Records put, and `None` for records deleted.
     pub(super) records: BTreeMap<OverlayKey, Option<Bytes>>,
 }
@@ -116,7 +118,12 @@ impl Overlay {
         for (key, value) in &changes.records {
             self.size.remove(key.bytes(), value.as_ref());
         }
-        *changes = OverlayTable { cleared: true, records: BTreeMap::new() };
+        (changes.cleared, changes.records) = (true, BTreeMap::new());
+    }
+
+    pub(super) fn set_aside(&mut self, table: TableId) {
+        self.clear(table);
+        table_mut(&mut self.tables, &mut self.size, table).is_set_aside = true;
     }
 }
 
@@ -162,6 +169,8 @@ pub(super) struct Layers<'a> {
     newer: Option<&'a OverlayTable>,
     older: Option<&'a OverlayTable>,
     stored: Option<&'a StoredTable>,
+    /// Whether [`Layers::range`] reads stored pages from the disk even if they are cached.
+    pub(super) reads_disk: bool,
 }
 
 impl<'a> Layers<'a> {
@@ -174,7 +183,11 @@ impl<'a> Layers<'a> {
         let (newer, older) = if planted(Bug::OverlayMergedInWrongOrder) { (older, newer) } else { (newer, older) };
         let older = older.filter(|_| !newer.is_some_and(|changes| changes.cleared));
         let cleared = [newer, older].into_iter().flatten().any(|changes| changes.cleared);
-        Self { newer, older, stored: stored.filter(|_| !cleared) }
+        Self { newer, older, stored: stored.filter(|_| !cleared), reads_disk: false }
+    }
+
+    pub(super) fn damage(&self) -> Option<&'a str> {
+        self.stored?.damage()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
@@ -194,7 +207,7 @@ impl<'a> Layers<'a> {
         let mut changes = Changes::new(self.newer, self.older, from, to).peekable();
         if let Some(stored) = self.stored {
             let mut stopped = false;
-            stored.range(from, to, &mut |key, stored_value| {
+            let merge = &mut |key: &[u8], stored_value: &[u8]| {
                 while let Some((changed, value)) = changes.next_if(|(changed, _)| changed[..] <= *key) {
                     let stop = value.as_ref().is_some_and(|value| visit(changed, value).is_break());
                     if stop || changed[..] == *key {
@@ -205,7 +218,11 @@ impl<'a> Layers<'a> {
                 let next = visit(key, stored_value);
                 stopped = next.is_break();
                 next
-            })?;
+            };
+            match to {
+                None if self.reads_disk => stored.range_on_disk(from, merge)?,
+                _ => stored.range(from, to, merge)?,
+            }
             if stopped {
                 return Ok(());
             }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::checkpoint_stages::{Checkpointed, Frozen};
 use super::overlay::{Layers, Overlay, OverlayTable};
-use super::store::{StoredTable, Tables};
+use super::tables::{StoredTable, Tables};
 
 /// The records of a lane.
 #[derive(Debug)]
@@ -78,6 +78,12 @@ impl LaneState {
         Frozen { overlay }
     }
 
+    fn frozen_view(&self, table: TableId, reads_disk: bool) -> Box<dyn View> {
+        let (active, stored) = (self.active.tables.get(&table).cloned(), self.stored.get(table).cloned());
+        let frozen = self.frozen.as_ref().and_then(|frozen| frozen.tables.get(&table)).cloned();
+        Box::new(FrozenView { active, frozen, stored, reads_disk })
+    }
+
     fn layers(&self, table: TableId) -> Layers<'_> {
         Layers::new(
             self.active.tables.get(&table),
@@ -109,26 +115,35 @@ impl State for LaneState {
     }
 
     fn view(&self, table: TableId) -> Result<Box<dyn View>, Error> {
-        Ok(Box::new(FrozenView {
-            table,
-            active: self.active.tables.get(&table).cloned(),
-            frozen: self.frozen.clone(),
-            stored: self.stored.get(table).cloned(),
-        }))
+        Ok(self.frozen_view(table, false))
+    }
+
+    fn disk_view(&self, table: TableId) -> Result<Box<dyn View>, Error> {
+        Ok(self.frozen_view(table, true))
+    }
+
+    fn damage(&self, table: TableId) -> Option<&str> {
+        self.layers(table).damage()
+    }
+
+    fn set_aside(&mut self, table: TableId) {
+        self.active.set_aside(table);
     }
 }
 
-/// A snapshot of a table: a copy of its active changes, and references to the immutable layers.
+/// A snapshot of a table: copies of its changes, and a reference to its stored records. A reference to the frozen overlay would keep the
+/// changes of all tables in memory.
 struct FrozenView {
-    table: TableId,
     active: Option<OverlayTable>,
-    frozen: Option<Arc<Overlay>>,
+    frozen: Option<OverlayTable>,
     stored: Option<Arc<StoredTable>>,
+    reads_disk: bool,
 }
 
 impl View for FrozenView {
     fn range(&self, from: &[u8], visit: Visit<'_>) -> Result<(), Error> {
-        let frozen = self.frozen.as_ref().and_then(|frozen| frozen.tables.get(&self.table));
-        Layers::new(self.active.as_ref(), frozen, self.stored.as_deref()).range(from, None, visit)
+        let mut layers = Layers::new(self.active.as_ref(), self.frozen.as_ref(), self.stored.as_deref());
+        layers.reads_disk = self.reads_disk;
+        layers.range(from, None, visit)
     }
 }

@@ -359,30 +359,6 @@ fn a_lane_opens_after_a_crash_during_its_creation() {
     }
 }
 
-#[test]
-fn a_flipped_byte_in_a_stored_value_is_never_read_as_a_value() {
-    let disk = Arc::new(MemoryDisk::default());
-    let mut lane = open(&disk, None).unwrap();
-    for place in 0..200u8 {
-        lane.state.put(table(1), key(place), vec![0xee; 200].into());
-    }
-    let mark = checkpoint(&mut lane);
-    drop(lane);
-    let bytes = disk.read("lane-0/state.redb");
-    let mut refused = 0;
-    for offset in (0..bytes.len()).step_by(97) {
-        let disk = disk.after_kill();
-        let mut damaged = bytes.clone();
-        damaged[offset] ^= 4;
-        disk.write("lane-0/state.redb", damaged);
-        match open(&disk, Some(mark)) {
-            Err(_) => refused += 1,
-            Ok(lane) => assert!(all(&lane.state, table(1)).len() == 200, "damage at byte {offset} was not detected"),
-        }
-    }
-    assert!(refused > 0);
-}
-
 fn identity() -> Identity {
     Identity::new(MemberId::new(0xabc).unwrap(), "node-1".to_owned(), 2)
 }

@@ -26,6 +26,8 @@ use super::state::LaneState;
 
 /// A lane's directory name is this prefix and the lane's number.
 pub(super) const LANE_PREFIX: &str = "lane-";
+/// The redb file in a lane's directory.
+pub(super) const STATE_FILE: &str = "state.redb";
 /// The file that holds the reserve.
 pub const RESERVE: &str = "reserve";
 /// The reserve is the disk's size divided by this.
@@ -403,6 +405,10 @@ impl DiskFile for VolumeFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         self.file.allocate(len)
+    }
+
+    fn uncache(&self, bytes: Range<u64>) {
+        self.file.uncache(bytes);
     }
 
     fn release(&self, bytes: Range<u64>) -> io::Result<()> {

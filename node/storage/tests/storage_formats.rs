@@ -8,6 +8,7 @@ use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use annulus_core::id::{ClusterId, GroupId, MemberId, PartitionId};
 use annulus_core::lane::{GroupWrite, Installed, LogPosition, Staged};
@@ -16,7 +17,9 @@ use annulus_core::map::machine::Machine;
 use annulus_core::map::{Assignment, Map, Member, MemberState, Move};
 use annulus_core::partition::{self, Command};
 use annulus_core::replica::{Configuration, Configure, GroupRecord, Step, Tombstone};
+use annulus_core::replica::{Life, LogBudget, Recovering, Replica, Settings};
 use annulus_core::state::{State, TableId};
+use annulus_core::time::Instant;
 use annulus_storage::{Directory, Disk, Identity, IdentityFile, OpenedLane, Options, RESERVE, open_lane};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState};
@@ -236,4 +239,49 @@ fn the_current_build_writes_the_same_bytes_as_the_fixture() {
             "{name} differs from the fixture of version {VERSION}: a new format needs a new version"
         );
     }
+}
+
+/// Damages [`TABLE`] in the current fixture, and lets a checkpoint record that, with the replica's record of its damage.
+fn write_damaged_volume(root: &Path) {
+    let mut lane = read_back(VERSION, root);
+    let path = root.join("lane-0/state.redb");
+    let (mut bytes, (key, _)) = (fs::read(&path).unwrap(), records().pop().unwrap());
+    let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&key)).collect();
+    places.into_iter().for_each(|at| bytes[at] ^= 1);
+    fs::write(&path, bytes).unwrap();
+    lane.state.disk_view(TABLE).unwrap().range(b"", &mut |_, _| ControlFlow::Continue(())).unwrap_err();
+    let damage = [&[1][..], &2_u32.to_le_bytes(), &1234_u64.to_le_bytes(), &3_u32.to_le_bytes(), b"bad"].concat();
+    lane.state.put(TableId::DAMAGE, GroupRecord::key(TABLE.group), damage.into());
+    let (segment, frozen) = (lane.wal.rotate(&[]).unwrap(), lane.state.freeze().unwrap());
+    lane.checkpointer.write(frozen, segment).unwrap();
+    lane.wal.drop_before(segment).unwrap();
+}
+
+/// Version 2 of the lane's metadata, and version 1 of the record of damage.
+#[test]
+fn a_damaged_table_stays_damaged() {
+    let (scratch, kept) = (tempfile::tempdir().unwrap(), fixture(VERSION).with_file_name("damaged"));
+    if std::env::var_os("ANNULUS_WRITE_FIXTURES").is_some() {
+        // The reason contains this path, so it is the same on all machines.
+        let root = Path::new("/tmp/volume");
+        write_damaged_volume(root);
+        copy(&root.join("lane-0"), &kept.join("lane-0"));
+        fs::remove_dir_all(root).unwrap();
+    }
+    copy(&kept, scratch.path());
+    let disk: Arc<dyn Disk> = Arc::new(Directory::open(scratch.path()).unwrap());
+    let state = open_lane(&disk, 0, None, &OPTIONS).unwrap().state;
+    assert!(state.damage(TABLE).unwrap().ends_with("does not have its checksum"));
+    let settings = Settings {
+        member: identity().member,
+        seed: 1,
+        election_timeout: Duration::from_secs(1),
+        max_uncommitted_bytes: 1 << 20,
+        log_budget: LogBudget::default(),
+    };
+    let record = GroupRecord { generation: TABLE.generation, ..GroupRecord::default() };
+    let recovered = Recovering::new(TABLE.group, Some(record));
+    let replica = Replica::new(settings, recovered, Life::Recovered, &state, Instant(0)).unwrap();
+    let damage = replica.damage().unwrap();
+    assert_eq!((replica.is_damaged(), damage.found_ms, damage.reason.as_str()), (true, 1234, "bad"));
 }

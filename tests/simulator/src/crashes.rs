@@ -32,6 +32,7 @@ impl World {
                 self.crash(index);
                 Ok(())
             }
+            Err(source) if self.stop_for_damage(index, &source) => Ok(()),
             Err(source) => Err(RunError::Stopped { member: index, source }),
         }
     }
@@ -51,7 +52,7 @@ impl World {
         self.crash_with(index, mode);
     }
 
-    fn crash_with(&mut self, index: usize, mode: CrashMode) {
+    pub(super) fn crash_with(&mut self, index: usize, mode: CrashMode) {
         self.end(index, mode);
         let down = self.env.rng.within(self.scenario.down_us.clone());
         self.env.events.after(down, Event::Fault(FaultEvent::Start { member: index }));

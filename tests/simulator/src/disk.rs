@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use annulus_storage::{self as storage, Disk, DiskFile, Space};
 
+use crate::bad_blocks::{self, BadBlocks, Harm};
 use crate::rng::Rng;
 
 /// The unit of atomic writes.
@@ -77,6 +78,9 @@ struct Volume {
     operations: u64,
     fingerprint: u64,
     written: u64,
+    bad_blocks: BadBlocks,
+    /// The file whose next write is lost, and the block that the write hits instead.
+    lost_write: Option<(u64, Option<usize>)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,6 +159,50 @@ impl SimulatedDisk {
         let mut volume = self.volume();
         volume.syncs_left = None;
         std::mem::take(&mut volume.failed_syncs)
+    }
+
+    /// Damages a random block of a file that is not empty, or the file's next write.
+    pub fn damage(&self, name: &str, harm: Harm, rng: &mut Rng) {
+        let volume = &mut *self.volume();
+        let Some(&Node::File(number)) = volume.names.get(name) else { return };
+        let bytes = &volume.files[&number].current;
+        let used = bytes.chunks(bad_blocks::BLOCK_BYTES).map(|block| block.iter().rposition(|byte| *byte != 0));
+        let used: Vec<(usize, usize)> = used.enumerate().filter_map(|(block, last)| Some((block, last?))).collect();
+        // Most blocks of a small file are unused pages.
+        let pages = storage::pages_in_use(bytes).into_iter().map(|page| page.end - 1);
+        let pages: Vec<_> =
+            pages.map(|last| (last / bad_blocks::BLOCK_BYTES, last % bad_blocks::BLOCK_BYTES)).collect();
+        let is_in_use = !pages.is_empty() && rng.chance(500);
+        let &(block, last) = rng.pick(if is_in_use { &pages } else { &used });
+        match harm {
+            Harm::FlippedBit => volume.bad_blocks.block(number, block, bytes)[rng.index(last + 1)] ^= 1 << rng.below(8),
+            Harm::ZeroedBlock => volume.bad_blocks.block(number, block, bytes).fill(0),
+            Harm::LostWrite => volume.lost_write = Some((number, None)),
+            Harm::MisdirectedWrite => volume.lost_write = Some((number, Some(block))),
+        }
+    }
+
+    /// Damages the bytes before `end` in the last segment of a lane's WAL.
+    pub fn damage_wal(&self, lane: u32, end: u64, harm: Harm, rng: &mut Rng) {
+        let volume = &mut *self.volume();
+        let prefix = format!("lane-{lane}/wal-");
+        let last = volume.names.iter().rfind(|(name, _)| name.starts_with(&prefix));
+        let Some((_, &Node::File(number))) = last else { return };
+        let at = to_usize(end - 1 - rng.below(end.min(64)));
+        let (block, at) = (at / bad_blocks::BLOCK_BYTES, at % bad_blocks::BLOCK_BYTES);
+        let content = volume.bad_blocks.block(number, block, &volume.files[&number].current);
+        match harm {
+            Harm::FlippedBit => content[at] ^= 1 << rng.below(8),
+            Harm::ZeroedBlock => content.fill(0),
+            Harm::LostWrite => content[at..].fill(0),
+            Harm::MisdirectedWrite => content.rotate_left(to_usize(SECTOR_BYTES)),
+        }
+    }
+
+    /// Ends all damage that was not overwritten yet.
+    pub fn end_damage(&self) {
+        let mut volume = self.volume();
+        (volume.bad_blocks, volume.lost_write) = (BadBlocks::default(), None);
     }
 
     /// Cancels a scheduled power loss.
@@ -253,6 +301,21 @@ impl Volume {
             Node::Directory => None,
         });
         named.map(|file| file.blocks.len() as u64 * BLOCK_BYTES).sum()
+    }
+
+    /// Applies a write to the bad blocks, or loses it. Call this before the file changes.
+    fn write_bad_blocks(&mut self, number: u64, offset: usize, written: &[u8]) {
+        let Some((_, other)) = self.lost_write.take_if(|(file, _)| *file == number) else {
+            return self.bad_blocks.write(number, offset, written);
+        };
+        let (size, bytes) = (bad_blocks::BLOCK_BYTES, &self.files[&number].current);
+        for block in offset / size..(offset + written.len()).div_ceil(size) {
+            self.bad_blocks.block(number, block, bytes);
+        }
+        if let Some(block) = other {
+            self.bad_blocks.block(number, block, bytes);
+            self.bad_blocks.write(number, block * size, written);
+        }
     }
 
     /// Allocates blocks for a range of a file, or fails if the disk is full.
@@ -512,6 +575,7 @@ impl DiskFile for OpenFile {
         let from = to_usize(offset);
         let bytes = volume.file(self.number)?.current.get(from..from + buffer.len());
         buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        volume.bad_blocks.read(self.number, from, buffer);
         Ok(())
     }
 
@@ -519,6 +583,7 @@ impl DiskFile for OpenFile {
         let mut volume = self.volume();
         volume.operate(self.session, 6, &[self.number, offset, hash_of(bytes)])?;
         volume.take_space(self.number, offset..offset + bytes.len() as u64)?;
+        volume.write_bad_blocks(self.number, to_usize(offset), bytes);
         let file = volume.file(self.number)?;
         write(&mut file.current, offset, bytes);
         file.unsynced.push(Change::Write(offset, bytes.to_vec()));
@@ -535,6 +600,7 @@ impl DiskFile for OpenFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut volume = self.volume();
         volume.operate(self.session, 7, &[self.number, len])?;
+        volume.bad_blocks.discard(self.number, to_usize(len)..usize::MAX / 2);
         let file = volume.file(self.number)?;
         file.current.resize(to_usize(len), 0);
         file.blocks.retain(|block| block * BLOCK_BYTES < len);
@@ -561,6 +627,7 @@ impl DiskFile for OpenFile {
     fn release(&self, bytes: Range<u64>) -> io::Result<()> {
         let mut volume = self.volume();
         volume.operate(self.session, 9, &[self.number, bytes.start, bytes.end])?;
+        volume.bad_blocks.discard(self.number, to_usize(bytes.start)..to_usize(bytes.end));
         let file = volume.file(self.number)?;
         file.current[to_usize(bytes.start)..to_usize(bytes.end)].fill(0);
         let whole = bytes.start.div_ceil(BLOCK_BYTES)..bytes.end / BLOCK_BYTES;

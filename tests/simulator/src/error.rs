@@ -28,6 +28,8 @@ pub enum RunError {
     RingNotSettled(u64, String),
     #[error("member {member} stopped: {}", chain(source))]
     Stopped { member: usize, source: lane::Error },
+    #[error("the replica of {group} on member {member} {problem}")]
+    Damage { member: usize, group: GroupId, problem: &'static str },
     /// An assertion failed.
     #[error("panicked: {0}")]
     Panicked(String),

@@ -126,10 +126,25 @@ pub enum Fault {
     LockNamed,
     /// A process of an older release has ended because it does not support the store's format level.
     OlderReleaseRejected,
+    BitFlipped,
+    BlockZeroed,
+    /// A disk lost a write that it had reported as durable.
+    SyncedWriteLost,
+    /// A write went to the wrong place.
+    WriteMisdirected,
+    /// The last record of a WAL was damaged after a clean stop.
+    WalTailDamaged,
+    /// A replica stopped because a page did not have its checksum.
+    PageRejected,
+    /// A check found a replica different from the majority.
+    ReplicaDiffered,
+    ReplicaRepaired,
+    /// A member gave up its volume because of damage.
+    VolumeSetAside,
 }
 
 /// All variants of [`Fault`].
-pub const ALL: [Fault; 62] = [
+pub const ALL: [Fault; 71] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
     Fault::CrashOfAll,
@@ -192,6 +207,15 @@ pub const ALL: [Fault; 62] = [
     Fault::SnapshotHeld,
     Fault::LockNamed,
     Fault::OlderReleaseRejected,
+    Fault::BitFlipped,
+    Fault::BlockZeroed,
+    Fault::SyncedWriteLost,
+    Fault::WriteMisdirected,
+    Fault::WalTailDamaged,
+    Fault::PageRejected,
+    Fault::ReplicaDiffered,
+    Fault::ReplicaRepaired,
+    Fault::VolumeSetAside,
 ];
 
 /// Number of occurrences of each fault.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_core::id::GroupId;
-use annulus_core::lane::{DiskState, GroupWrite, Input, Lane, Output, Pressure, Writes};
+use annulus_core::lane::{DiskState, GroupWrite, Input, Inspection, Lane, Output, Pressure, Writes};
 use annulus_core::map::Map;
 use annulus_core::partition;
 use annulus_core::replica::Replica;
@@ -28,6 +28,8 @@ use bytes::Bytes;
 
 /// Maximum number of rounds that are not yet durable. At this limit, the lane accepts no inputs.
 const ROUNDS_IN_FLIGHT: usize = 64;
+/// Size of the records that an inspection reads per tick.
+const INSPECTED_BYTES_PER_TICK: usize = 32 << 10;
 /// Upper bound on the size of an entry without a payload.
 const SHORT_ENTRY_BYTES: usize = 16;
 
@@ -67,6 +69,7 @@ pub struct LaneThreads {
     wal_work: Option<WalWork>,
     checkpoint: Option<(Frozen, Segment)>,
     checkpointing: bool,
+    inspections: Vec<Inspection>,
     /// The overlay filled up during the last checkpoint, so the next one starts immediately.
     behind: bool,
     /// The last checkpoint has deleted something, and only the next one frees its space.
@@ -153,6 +156,7 @@ impl LaneThreads {
             wal_work: None,
             checkpoint: None,
             checkpointing: false,
+            inspections: Vec::new(),
             behind: false,
             frees_space: false,
             checkpoint_waits: false,
@@ -259,6 +263,8 @@ impl LaneThreads {
                     if matches!(input, Input::Tick) {
                         (self.ticked, self.drained_before_tick) = (now, drained_at);
                         self.space.volume().tend();
+                        self.lane.set_wall_clock(now.0 / 1000);
+                        self.inspect(now)?;
                     }
                     self.lane.step(now, input)?;
                 }
@@ -274,6 +280,23 @@ impl LaneThreads {
             }
         }
         self.end_round(now)
+    }
+
+    /// Does the work of the inspection thread since the last tick.
+    fn inspect(&mut self, now: Instant) -> Result<(), Error> {
+        for mut inspection in std::mem::take(&mut self.inspections).into_iter().filter(Inspection::is_wanted) {
+            match inspection.advance(INSPECTED_BYTES_PER_TICK) {
+                (_, Some(inspected)) => self.lane.inspected(now, inspected)?,
+                (_, None) => self.inspections.push(inspection),
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the WAL as durable, as a clean stop does. Returns the end of its last segment, or `None` while it is busy.
+    pub fn close(&mut self) -> Option<u64> {
+        let is_closed = self.wal_work.is_none() && self.wal.prove_durable(&self.identity, self.number).is_ok();
+        is_closed.then(|| self.wal.segment_bytes())
     }
 
     fn event(&mut self, now: Instant, event: LaneEvent) -> Result<(), Error> {
@@ -309,7 +332,9 @@ impl LaneThreads {
             self.extensions += self.count_extensions(&writes);
             self.wal_queue.push_back(WalCommand::Append(writes));
         }
+        self.inspections.extend(self.lane.take_inspections(now)?);
         self.collect();
+        self.lane.limit_logs(self.limits.overlay_bytes);
         self.checkpoint_if_due(now);
         Ok(output)
     }

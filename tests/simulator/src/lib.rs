@@ -23,9 +23,12 @@
 
 pub mod admin;
 mod admin_port;
+pub mod bad_blocks;
 pub mod checks;
 pub mod client;
 mod crashes;
+mod damage;
+mod damages;
 pub mod disk;
 pub mod environment;
 pub mod error;

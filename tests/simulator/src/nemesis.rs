@@ -121,6 +121,9 @@ impl World {
             Kind::CrashMapLeader => self.crash_leader_of(GroupId::MAP),
             Kind::HitMovingLeader => self.hit_moving_leader(),
             Kind::LoseVolume => self.lose_volume(),
+            Kind::DamageState => self.damage_state(),
+            Kind::DamageWal => self.damage_wal(),
+            Kind::ChangeRecord => self.change_record(),
             Kind::ClockRate => {
                 self.env.counters.add(Fault::ClockRate, 1);
                 let rate = self.env.rng.within(900..=1100);
@@ -246,21 +249,28 @@ impl World {
     /// Destroys a member's volume and starts a replacement with the same name. Does nothing until the previous loss is
     /// repaired, because the store tolerates only one lost copy at a time.
     fn lose_volume(&mut self) {
-        let replacement = self.members.iter().position(|member| !member.created);
-        let (Some(replacement), true) = (replacement, self.may_lose_volume()) else { return };
+        if self.members.iter().all(|member| member.created) || !self.may_lose_volume() {
+            return;
+        }
         let ids: Vec<usize> = self.map.members.iter().map(|member| members_index(member.id)).collect();
         let lost = *self.env.rng.pick(&ids);
         self.env.counters.add(Fault::VolumeLost, 1);
+        self.replace_volume(lost);
+        if self.env.rng.chance(600) {
+            let delay = self.env.rng.within(100_000..=8_000_000);
+            self.env.events.after(delay, Event::Fault(FaultEvent::OldVolume { member: lost }));
+        }
+    }
+
+    /// Stops a member permanently, and starts a new one with its name.
+    pub(super) fn replace_volume(&mut self, lost: usize) {
+        let replacement = self.members.iter().position(|member| !member.created).expect("a slot is unused");
         self.crash(lost);
         let name = self.members[lost].name.clone();
         (self.members[lost].gone, self.members[lost].replaced) = (true, true);
         (self.members[replacement].name, self.members[replacement].created) = (name, true);
         let delay = self.env.rng.within(10_000..=2_000_000);
         self.env.events.after(delay, Event::Fault(FaultEvent::Start { member: replacement }));
-        if self.env.rng.chance(600) {
-            let delay = self.env.rng.within(100_000..=8_000_000);
-            self.env.events.after(delay, Event::Fault(FaultEvent::OldVolume { member: lost }));
-        }
     }
 
     /// Whether there are enough copies of everything, so that one may be lost.
@@ -401,6 +411,7 @@ impl World {
         for index in 0..self.members.len() {
             self.restore_disk(index);
             self.members[index].disk.forget_power_loss();
+            self.members[index].disk.end_damage();
             if self.members[index].paused_until > now {
                 // A pause cannot end early, because the delayed events are already queued.
                 self.phase_ends = self.phase_ends.max(self.members[index].paused_until);

@@ -275,6 +275,7 @@ impl Member {
             identity.set_mark(number, opened.mark)?;
             let mut lane = Lane::recover(settings.clone(), opened.state, opened.replay, now)?;
             lane.limit_history(scenario.watches.history_bytes);
+            scenario.check_interval.inspect(|interval| lane.schedule_checks(now, *interval));
             let mine = |group: GroupId| group.0 % scenario.lanes == number;
             match &self.map {
                 Some(map) if map.epoch == 1 => lane.bootstrap(map, mine, now)?,
@@ -777,6 +778,7 @@ fn show(message: &PeerMessage) -> String {
         }
         Body::ChunkAck { stream, next } => format!("{group} chunk {next} of {stream:?} is wanted"),
         Body::Applied(position) => format!("{group} has applied {position:?}"),
+        Body::Check { index, report } => format!("{group} check at {index}: {report:?}"),
         Body::Report(report) => {
             let groups: Vec<GroupId> = report.groups.iter().map(|group| group.group).collect();
             format!("report at map {} of {groups:?}", report.epoch)

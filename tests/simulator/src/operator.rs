@@ -110,11 +110,12 @@ enum Choice {
 }
 
 impl Goal {
-    /// Draws a subset of the usable members, and a replication factor that fits.
-    pub fn draw(slots: &[Slot], map: &Map, rng: &mut Rng) -> Self {
+    /// Draws a subset of the usable members, and a replication factor that fits. With `needs_majority`, the factor does not
+    /// decrease, because two replicas that differ can't repair each other.
+    pub fn draw(slots: &[Slot], map: &Map, needs_majority: bool, rng: &mut Rng) -> Self {
         let mut members: Vec<Desired> = slots.iter().filter(|s| s.is_usable).map(|s| s.desired.clone()).collect();
         members.sort_by_key(|desired| desired.id);
-        let fewest = if map.is_resizable() { 1 } else { map.replication_factor };
+        let fewest = if map.is_resizable() && !needs_majority { 1 } else { map.replication_factor };
         while members.len() > fewest && rng.chance(500) {
             members.remove(rng.index(members.len()));
         }

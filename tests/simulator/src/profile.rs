@@ -41,11 +41,13 @@ pub enum Profile {
     Watches,
     /// Moments during transactions, all kinds of faults and changes of members.
     Moments,
+    /// The same, while a disk damages data and the store checks its replicas.
+    Damage,
 }
 
 impl Profile {
     /// All variants of [`Profile`].
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::General,
         Self::Crashes,
         Self::Leases,
@@ -65,5 +67,6 @@ impl Profile {
         Self::Releases,
         Self::Watches,
         Self::Moments,
+        Self::Damage,
     ];
 }

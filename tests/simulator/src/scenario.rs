@@ -43,6 +43,12 @@ pub enum Kind {
     /// The member that leads a group whose configuration is changing dies or is cut off.
     HitMovingLeader,
     LoseVolume,
+    /// A disk damages a redb file.
+    DamageState,
+    /// A member stops cleanly, and its disk damages the end of a WAL.
+    DamageWal,
+    /// One replica gets a record that no entry has written.
+    ChangeRecord,
 }
 
 /// Relative weights of client operations.
@@ -161,6 +167,8 @@ pub struct Scenario {
     pub txns: txns::Plan,
     pub watches: watches::Plan,
     pub moment_clients: usize,
+    /// Time between two checks of a partition. Only runs with checks have damage.
+    pub check_interval: Option<Duration>,
 }
 
 const MILLI: u64 = 1000;
@@ -217,6 +225,7 @@ impl Scenario {
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
             moment_clients: 0,
+            check_interval: None,
         };
         scenario.draw_ring(rng);
         scenario.draw_log(rng);
@@ -224,6 +233,7 @@ impl Scenario {
         scenario.locks = Plan::draw(rng, profile);
         scenario.txns = txns::Plan::draw(rng, profile);
         scenario.draw_watches(profile, rng);
+        scenario.draw_damage(profile, rng);
         scenario
     }
 
@@ -231,8 +241,10 @@ impl Scenario {
     /// for the operator to make progress.
     pub fn operated(rng: &mut Rng, partitions: u32, slots: usize) -> Self {
         let mut scenario = Self::draw(rng, Profile::General);
+        scenario.faults.retain(|(_, kind)| !matches!(kind, Kind::DamageState | Kind::DamageWal | Kind::ChangeRecord));
         scenario.faults.extend([(2, Kind::CrashMapLeader), (3, Kind::HitMovingLeader)]);
         Self {
+            check_interval: None,
             needs_bootstrap: true,
             members: 3,
             spares: 0,
@@ -299,6 +311,7 @@ impl Scenario {
             txns: txns::Plan::NONE,
             watches: watches::Plan::NONE,
             moment_clients: 0,
+            check_interval: None,
         }
     }
 
@@ -327,6 +340,22 @@ impl Scenario {
         if profile == Profile::Watches || profile == Profile::General && self.faulty_us.is_multiple_of(3) {
             self.watches = watches::Plan::draw(rng);
         }
+    }
+
+    /// Half of the general runs with replacements have damage. They keep three copies, and lose no other volume.
+    fn draw_damage(&mut self, profile: Profile, rng: &mut Rng) {
+        if profile == Profile::Damage {
+            (self.spares, self.replacements, self.older_releases) = (1, 5, 0);
+            self.command_gap_us = Some(200 * MILLI..=1500 * MILLI);
+            self.fault_gap_us = 50 * MILLI..=1000 * MILLI;
+            self.limits.overlay_age = Duration::from_millis(300);
+        } else if profile != Profile::General || self.replacements == 0 || self.faulty_us % 4 < 2 {
+            return;
+        }
+        self.check_interval = Some(Duration::from_millis(*rng.pick(&[300, 1000, 3000])));
+        self.commands.resize = 0;
+        self.faults.retain(|(_, kind)| *kind != Kind::LoseVolume);
+        self.faults.extend([(24, Kind::DamageState), (1, Kind::DamageWal), (6, Kind::ChangeRecord)]);
     }
 
     /// Returns the maximum number of members in the run.
@@ -397,7 +426,7 @@ impl Scenario {
             Profile::Elections | Profile::SlowDisks | Profile::Checkpoints => self.tune_disks(profile),
             Profile::Locks => self.tune_locks(rng),
             Profile::Watches => self.tune_watches(rng),
-            Profile::Moments => self.tune_moments(rng),
+            Profile::Moments | Profile::Damage => self.tune_moments(rng),
             Profile::Transactions => self.tune_transactions(rng),
             _ => self.tune_rings(profile),
         }

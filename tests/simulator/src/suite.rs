@@ -4,7 +4,7 @@ use crate::profile::Profile;
 use crate::world::{Report, run};
 
 /// The seeds that `simulator` runs twice. `seeds` skips them.
-pub const QUICK_SEEDS: [(u64, Profile); 12] = [
+pub const QUICK_SEEDS: [(u64, Profile); 13] = [
     (1, Profile::General),
     (2, Profile::General),
     (3, Profile::Crashes),
@@ -17,6 +17,7 @@ pub const QUICK_SEEDS: [(u64, Profile); 12] = [
     (10, Profile::Releases),
     (11, Profile::Watches),
     (12, Profile::Moments),
+    (13, Profile::Damage),
 ];
 
 /// Runs a seed.

@@ -23,6 +23,7 @@ use sha2::{Digest, Sha256};
 use crate::admin::{ADMIN_CLIENT, AdminResponse};
 use crate::checks::{self, Monotone};
 use crate::client::{Client, Order, page_contents};
+use crate::damages::Damages;
 use crate::environment::{Contents, Environment, Probed};
 use crate::error::{RunError, catch_panic};
 use crate::events::{ClientEvent, Event, NodeEvent, WatcherEvent};
@@ -123,6 +124,7 @@ pub(super) struct World {
     ring_ends: u64,
     /// The members that were last seen leading a group in a joint configuration.
     pub(super) joint: BTreeSet<(usize, GroupId)>,
+    pub(super) damages: Damages,
 }
 
 /// Runs one seed to its end.
@@ -208,6 +210,7 @@ impl World {
             ring: Ring::default(),
             ring_ends: 0,
             joint: BTreeSet::new(),
+            damages: Damages::default(),
             history: History::default(),
             monotone: Monotone::default(),
             locks: Record::default(),
@@ -338,8 +341,12 @@ impl World {
             self.env.events.after(delay, Event::Node { member: index, life, what });
             return Ok(());
         }
+        let is_round = matches!(what, NodeEvent::Round { .. });
         let result = member.handle(what, &self.scenario, &mut self.env);
         self.after_disk_work(index, result)?;
+        if is_round {
+            self.check_damage(index)?;
+        }
         self.end_if_too_old(index);
         self.silence_in_joint(index);
         self.check_ring()?;
@@ -526,7 +533,7 @@ impl World {
     fn set_goal(&mut self) {
         let slots = self.slots();
         if let Some(operator) = self.operators.first_mut() {
-            let goal = Goal::draw(&slots, &self.map, &mut self.env.rng);
+            let goal = Goal::draw(&slots, &self.map, self.scenario.check_interval.is_some(), &mut self.env.rng);
             operator.set_goal(goal, &mut self.fences, &mut self.env);
         }
     }
@@ -588,7 +595,7 @@ struct ReplicaDigest {
 
 fn digest(member: &Member, group: GroupId) -> Option<ReplicaDigest> {
     let lane = member.lane(group)?;
-    let replica = lane.replica(group)?;
+    let replica = lane.replica(group).filter(|replica| !replica.is_damaged())?;
     let (mut hash, mut keys) = (Sha256::new(), 0);
     let read = lane.state().range(replica.table(), &[], None, &mut |key, value| {
         keys += usize::from(group != GroupId::MAP && [VALUE_RECORD, LOCK_RECORD].contains(&key[0]));

@@ -17,8 +17,11 @@
 //! - A replica that replaces a removed one keeps the old vote, and does not vote before it has received a snapshot.
 //! - A read is never checked against a time before its arrival.
 
+mod checks;
+mod memory;
 mod output;
 mod recovery;
+mod schedule;
 mod waiting_chunks;
 mod watches;
 
@@ -30,6 +33,7 @@ use annulus_types::id::{GroupId, MemberId, RequestId};
 
 use crate::changes;
 use crate::group::Configuration;
+use crate::lane::schedule::Schedule;
 use crate::lane::waiting_chunks::WaitingChunks;
 use crate::lane::watches::Watches;
 use crate::map;
@@ -47,7 +51,8 @@ pub use output::{Durable, Output, Writes};
 pub use crate::group::LogPosition;
 pub use crate::map::change::Changed;
 pub use crate::replica::{
-    DiskState, GroupWrite, HIGHEST_RATE, Installed, LeaderChange, LogBudget, Pace, Staged, UNPACED,
+    DiskState, GroupWrite, HIGHEST_RATE, Inspected, Inspection, Installed, LeaderChange, LogBudget, Pace, Staged,
+    UNPACED,
 };
 pub use crate::request::{MAX_TXNS_LISTED, Operation, Refusal, Reply, Request, UnknownCause};
 
@@ -130,6 +135,7 @@ pub struct Lane<S> {
     /// Whether a snapshot chunk is ready to be sent as soon as the rate limit allows.
     has_chunks: bool,
     watches: Watches,
+    schedule: Schedule,
 }
 
 /// A round whose writes are not durable yet, with the messages that depend on them.
@@ -181,6 +187,7 @@ impl<S: State> Lane<S> {
             outdated: Vec::new(),
             has_chunks: false,
             watches: Watches::default(),
+            schedule: Schedule::default(),
         };
         for recovered in recovering.into_iter().flatten() {
             match recovered.tombstone_record() {
@@ -305,11 +312,9 @@ impl<S: State> Lane<S> {
         self.replicas.iter_mut().flatten().for_each(|replica| replica.await_restore(awaits));
     }
 
-    /// Sets the Unix time in milliseconds. It timestamps map changes and never affects a decision.
+    /// Sets the Unix time in milliseconds. It timestamps events and schedules checks. No guarantee depends on it.
     pub fn set_wall_clock(&mut self, wall_ms: u64) {
-        if let Some(replica) = self.replica_mut(GroupId::MAP) {
-            replica.set_wall_clock(wall_ms);
-        }
+        self.replicas.iter_mut().flatten().for_each(|replica| replica.set_wall_clock(wall_ms));
     }
 
     /// Sets the format levels that connected members support. The map group's leader may raise the store's level.
@@ -413,7 +418,7 @@ impl<S: State> Lane<S> {
         let entries = match &message.body {
             Body::Raft { message, .. } => !message.entries.is_empty(),
             Body::Chunk(_) => false,
-            Body::ChunkAck { .. } | Body::Report(_) | Body::Applied(_) => false,
+            Body::ChunkAck { .. } | Body::Report(_) | Body::Applied(_) | Body::Check { .. } => false,
         };
         let is_unknown_member = self.map.as_ref().is_some_and(|map| map.member(from).is_none());
         if is_unknown_member {
@@ -458,13 +463,15 @@ impl<S: State> Lane<S> {
         }
         let first = self.ticks + 1;
         self.ticks += u64::from(ticks);
-        let Self { replicas, round, dirty, is_dirty, .. } = self;
+        let Self { replicas, round, dirty, is_dirty, state, .. } = self;
         for replica in replicas.iter_mut().flatten() {
+            replica.notice_damage(state);
             replica.tick(now, first, ticks, round);
             if replica.has_ready() || replica.is_moving() {
                 mark(dirty, is_dirty, replica.group());
             }
         }
+        self.tick_checks(now);
         let every = report_ticks(&self.settings);
         if self.ticks / every != (first - 1) / every {
             self.report(now, None)?;
@@ -499,6 +506,7 @@ impl<S: State> Lane<S> {
                     && self.mode != Mode::Paused
                 {
                     replica.drain(now, number, &mut self.state, &mut self.round)?;
+                    self.schedule.has_inspections |= replica.has_inspection();
                 }
             }
             let moved = std::mem::take(&mut self.round.moved);
@@ -572,6 +580,10 @@ impl<S: State> Lane<S> {
         let Self { replicas, state, round, .. } = self;
         let (mut sends, mut has_chunks) = (Vec::new(), false);
         for (_, group, to) in wanted {
+            let unacknowledged = replicas.iter().flatten().map(|replica| replica.unacknowledged_bytes(to));
+            if unacknowledged.sum::<usize>() >= round.pace.max_unacknowledged_bytes {
+                continue;
+            }
             let replica = replicas[group.0 as usize].as_mut().expect("the replica was listed above");
             has_chunks |= replica.take_chunks(now, to, state, &mut round.pace, &mut sends)?;
         }

@@ -10,7 +10,7 @@ use annulus_types::id::GroupId;
 
 use crate::lane::{Lane, Mode, configuration_of};
 use crate::recovery::{GroupCopy, Plan};
-use crate::replica::{Error, GroupWrite, Life, Rebased, Recovering};
+use crate::replica::{Error, GroupWrite, Life, Rebased, Recovering, Replica};
 use crate::state::State;
 use crate::time::Instant;
 
@@ -41,6 +41,10 @@ impl<S: State> Lane<S> {
         assert_eq!(self.mode, Mode::Paused, "logs must not change during a recovery");
         for group in plan.map.groups_of(self.settings.member).into_iter().filter(|group| mine(*group)) {
             let (voters, _) = plan.map.group(group).expect("the map knows its groups");
+            if self.replica(group).is_some_and(Replica::is_damaged) {
+                // The survey had no copy here, so the plan starts from an empty one.
+                self.remove(group);
+            }
             let mut write = GroupWrite::new(group);
             write.rebased = Some(Box::new(Rebased {
                 position: plan.position,

@@ -18,6 +18,7 @@
 //! | 5 | the [policy](super::policy) in the map group; names of transactions with a scope; the handover of a link in frames |
 //! | 6 | requests for [watches](crate::changes); the applied position for watched followers; the position in a page of locks |
 //! | 7 | [moments](crate::moment) and [restores](crate::partition::restore) |
+//! | 8 | [checks](crate::partition::check), and the tallies of partitions and moments |
 
 pub use super::codec::SUPPORTED;
 
@@ -65,7 +66,11 @@ mod tests {
         assert_eq!(next(&map, &[(2, 1)]), None);
         assert_eq!(next(&map, &[(2, 1), (3, 0)]), None);
         assert_eq!(next(&map, &[(2, 1), (3, 1)]), Some(1));
-        assert_eq!(next(&map, &[(2, 7), (3, 9)]), Some(SUPPORTED), "not higher than this member supports");
+        assert_eq!(
+            next(&map, &[(2, SUPPORTED + 1), (3, SUPPORTED + 2)]),
+            Some(SUPPORTED),
+            "not higher than this member supports"
+        );
         let risen = Map { level: SUPPORTED, ..map };
         assert_eq!(next(&risen, &[(2, 0), (3, 1)]), None);
     }

@@ -7,7 +7,7 @@ use crate::group::Configure;
 use crate::partition::codec::{read_fenced, read_write, write_fenced, write_write};
 use crate::partition::command::{Change, Write};
 use crate::partition::lock::codec::{read_command, write_command};
-use crate::partition::{lock, moment, restore, txn};
+use crate::partition::{check, lock, moment, restore, txn};
 
 /// The payload of a log entry: `version:u8 clock_ms:u64 kind:u8 body`. The version names the [`Rules`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub enum Command {
     Moment(moment::Command),
     /// Load a backup. Requires format level 7.
     Restore(restore::Command),
+    /// Count the records, or compare the replicas. Requires format level 8.
+    Check(check::Command),
 }
 
 impl Command {
@@ -80,6 +82,7 @@ const EXTEND_LEASES: u8 = 6;
 const TXN: u8 = 7;
 const MOMENT: u8 = 8;
 const RESTORE: u8 = 9;
+const CHECK: u8 = 10;
 
 impl Entry {
     /// Encodes the entry in the version of its rules.
@@ -126,6 +129,10 @@ impl Entry {
                 writer.u8(RESTORE);
                 restore::codec::write_command(&mut writer, command);
             }
+            Command::Check(command) => {
+                writer.u8(CHECK);
+                check::codec::write_command(&mut writer, command);
+            }
             Command::ExtendLeases => writer.u8(EXTEND_LEASES),
             Command::Expire => writer.u8(EXPIRE),
             Command::Configure(configure) => {
@@ -150,6 +157,7 @@ impl Entry {
             EXPIRE => Command::Expire,
             MOMENT => Command::Moment(moment::codec::read_command(&mut reader)?),
             RESTORE => Command::Restore(restore::codec::read_command(&mut reader)?),
+            CHECK => Command::Check(check::codec::read_command(&mut reader)?),
             CONFIGURE => Command::Configure(Configure::read(&mut reader)?),
             id => return Err(reader.unknown(id)),
         };

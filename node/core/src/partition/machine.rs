@@ -17,7 +17,7 @@ use crate::partition::record::{
     EXPIRIES, IDEMPOTENCY_EXPIRY, Idempotency, META, Meta, VALUE, VALUE_EXPIRY, Value, expiry_key, idempotency_key,
     split_expiry_key, value_key,
 };
-use crate::partition::{lock, moment, restore, txn};
+use crate::partition::{check, lock, moment, restore, txn};
 use crate::state::{State, TableId, Visit};
 use crate::{codec, state};
 
@@ -61,6 +61,7 @@ pub enum Applied {
     Configure(Configure),
     Moment(moment::Response),
     Restore(restore::Status),
+    Check(check::Applied),
     /// The entry had no effect, because the partition is being restored.
     Restoring,
 }
@@ -88,6 +89,7 @@ pub struct Partition {
     /// An ended moment, and the key before which its records are removed.
     pub(super) removed_until: Option<(MomentId, Bytes)>,
     pub(super) restore: restore::Progress,
+    pub(super) checks: check::Progress,
 }
 
 impl Partition {
@@ -110,7 +112,9 @@ impl Partition {
             moments: Vec::new(),
             removed_until: None,
             restore: restore::Progress::default(),
+            checks: check::Progress::default(),
         };
+        partition.checks = partition.load_checks(state)?;
         partition.moments = partition.load_moments(state)?;
         partition.restore = partition.load_restore(state)?;
         partition.holds = partition.load_holds(state)?;
@@ -156,7 +160,19 @@ impl Partition {
         self.rules = entry.rules;
         // The commands use the index only as a version or a token.
         let index = self.version_at(index);
-        let outcome = match entry.command {
+        let outcome = self.counting(state, |partition, state| partition.run(state, index, entry.command))?;
+        if self.meta != before {
+            self.put_meta(state);
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn put_meta(&self, state: &mut dyn State) {
+        state.put(self.table, Bytes::from_static(&[META]), self.meta.encode());
+    }
+
+    fn run(&mut self, state: &mut dyn State, index: u64, command: Command) -> Result<Applied, Error> {
+        Ok(match command {
             command if self.restore.is_unfinished() && command.waits_for_restore() => Applied::Restoring,
             Command::Write(write) => Applied::Write(self.write(state, index, &write)?),
             Command::Lock(command) => Applied::Lock(self.lock(state, index, &command)?),
@@ -169,11 +185,8 @@ impl Partition {
             Command::Configure(configure) => Applied::Configure(configure),
             Command::Moment(command) => Applied::Moment(self.moment(state, index, command)?),
             Command::Restore(command) => Applied::Restore(self.restore(state, index, command)?),
-        };
-        if self.meta != before {
-            state.put(self.table, Bytes::from_static(&[META]), self.meta.encode());
-        }
-        Ok(outcome)
+            Command::Check(command) => Applied::Check(self.apply_check(state, command)?),
+        })
     }
 
     /// Returns the applied value of a key.
@@ -289,6 +302,7 @@ impl Partition {
         self.check_locks(state)?;
         self.check_txns(state)?;
         self.check_moments(state)?;
+        self.check_tallies(state)?;
         assert_eq!(self.count_bytes(state)?, self.meta.bytes, "bytes are counted");
         assert!(self.next_expiry_ms <= first_expiry, "no expiry is before next_expiry_ms");
         Ok(())

@@ -10,7 +10,7 @@
 //!
 //! `command` defines the operations on keys, `lock` the locks and `txn` the transactions. `entry` is the log format and
 //! `record` the stored format. `fencing` rejects writes of former lock holders. `moment` keeps earlier states readable,
-//! and `restore` loads a backup.
+//! `restore` loads a backup, and `check` compares the replicas.
 //!
 //! # Invariants
 //!
@@ -28,6 +28,7 @@
 //! A key never expires early. It can outlive its TTL by the time without a leader, plus up to 30 s per leader change.
 //! From format level 2 on, heartbeats also carry the clock, so a new leader that received one does not lose these 30 s.
 
+pub mod check;
 pub mod codec;
 mod command;
 mod current;
@@ -41,6 +42,7 @@ pub mod moment;
 mod record;
 mod released;
 pub mod restore;
+mod tallies;
 pub mod txn;
 
 pub use annulus_types::key::*;

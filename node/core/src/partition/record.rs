@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! 0x00                               meta         see `Meta`
+//! 0x00 0x01                          checks       see `check::codec`
+//! 0x00 0x02 id:u64be                 tally of a moment's values  count:u64 hash:u64
 //! 0x01 key                           value        version:u8 key_version:u64 deadline_ms:option<u64> value[..]
 //! 0x02 length:u32be key name         idempotency  version:u8 deadline_ms:u64 digest[32] outcome
 //! 0x03 deadline_ms:u64be record_key     expiry of a value        (empty)
@@ -20,14 +22,18 @@
 //! 0x0f                               restore      see `restore::codec`
 //! ```
 
+use annulus_types::tally::Tally;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::codec::{Reader, Result, Writer};
 use crate::partition::codec::{read_outcome, write_outcome};
 use crate::partition::command::{Item, Outcome};
+use crate::partition::tallies::Tallies;
 use crate::partition::txn;
 
 pub(super) const META: u8 = 0;
+pub(super) const CHECK_KEY: &[u8] = &[META, 1];
+pub(super) const MOMENT_TALLY: &[u8] = &[META, 2];
 pub(super) const VALUE: u8 = 1;
 pub(super) const IDEMPOTENCY: u8 = 2;
 pub(super) const VALUE_EXPIRY: u8 = 3;
@@ -46,7 +52,9 @@ pub(super) const RESTORE: u8 = 15;
 /// The kinds of expiry records.
 pub(super) const EXPIRIES: [u8; 5] = [VALUE_EXPIRY, IDEMPOTENCY_EXPIRY, LOCK_EXPIRY, FENCE_EXPIRY, FINISHED_TXN_EXPIRY];
 const VERSION: u8 = 1;
-const META_VERSION: u8 = 3;
+const META_VERSION: u8 = 4;
+/// The version without tallies, which is written until the first count.
+const UNCOUNTED_META_VERSION: u8 = 3;
 
 /// The clock and the counters of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,6 +74,8 @@ pub(super) struct Meta {
     pub(super) finished: u64,
     /// Total number of deleted or expired keys. While it is unchanged, an absent key has been absent the whole time.
     pub(super) deletions: u64,
+    /// `None` before the first count.
+    pub(super) tallies: Option<Tallies>,
 }
 
 /// A stored value.
@@ -160,16 +170,33 @@ pub(super) fn split_expiry_key(key: &[u8]) -> Option<(u64, Bytes)> {
     Some((u64::from_be_bytes(deadline), Bytes::copy_from_slice(&key[9..])))
 }
 
+/// Returns the tallies of one record. A value has the hash that a backup computes from its fields.
+pub(super) fn measure(key: &[u8], record: &[u8]) -> Tallies {
+    match key.strip_prefix(&[VALUE]).and_then(|key| value_tally(key, record)) {
+        Some(values) => Tallies { values, ..Tallies::default() },
+        None => Tallies { others: Tally::of_parts(&[key, record]), ..Tallies::default() },
+    }
+}
+
+/// Returns the tally of a value record, or `None` if it is not one.
+pub(super) fn value_tally(key: &[u8], record: &[u8]) -> Option<Tally> {
+    let mut rest = record.strip_prefix(&[VERSION])?;
+    let version = rest.try_get_u64_le().ok()?;
+    let deadline_ms = if rest.try_get_u8().ok()? == 0 { None } else { Some(rest.try_get_u64_le().ok()?) };
+    Some(Tally::of_value(key, version, deadline_ms, rest))
+}
+
 impl Meta {
     pub(super) fn encode(self) -> Bytes {
-        let Self { clock_ms, idempotency_records, bytes, leases_from_ms, locks, waiting, fences, finished, deletions } =
-            self;
-        let mut writer = Writer::with_capacity(73);
-        writer.u8(META_VERSION);
+        let Self { clock_ms, idempotency_records, bytes, leases_from_ms, locks, waiting, fences, .. } = self;
+        let Self { finished, deletions, tallies, .. } = self;
+        let mut writer = Writer::with_capacity(105);
+        writer.u8(if tallies.is_some() { META_VERSION } else { UNCOUNTED_META_VERSION });
         let counts = [locks, waiting, fences, finished, deletions];
         for number in [clock_ms, idempotency_records, bytes, leases_from_ms].into_iter().chain(counts) {
             writer.u64(number);
         }
+        tallies.inspect(|tallies| tallies.write(&mut writer));
         writer.finish()
     }
 
@@ -188,6 +215,9 @@ impl Meta {
             meta.fences = reader.u64()?;
             meta.finished = reader.u64()?;
             meta.deletions = reader.u64()?;
+        }
+        if version > 3 {
+            meta.tallies = Some(Tallies::read(&mut reader)?);
         }
         reader.end()?;
         Ok((meta, version > 1))
@@ -335,6 +365,7 @@ mod tests {
                 numbers;
             let meta = Meta {
                 clock_ms, idempotency_records, bytes, leases_from_ms, locks, waiting, fences, finished, deletions,
+                tallies: deadline_ms.map(|hash| Tallies { values: Tally::new(1, hash), others: Tally::new(2, 3) }),
             };
             let fence = FenceRecord { token: version, deadline_ms: bytes };
             prop_assert_eq!(FenceRecord::decode(fence.encode()), Ok(fence));
@@ -343,6 +374,7 @@ mod tests {
             prop_assert_eq!(Meta::decode(meta.encode()), Ok((meta, true)));
             let item = Item { version, value: value.into(), ttl_ms: None };
             let bytes = Value::encode(version, deadline_ms, &item.value);
+            prop_assert_eq!(value_tally(b"k", &bytes), Some(Tally::of_value(b"k", version, deadline_ms, &item.value)));
             prop_assert_eq!(Value::decode(bytes), Ok(Value { item, deadline_ms }));
             let known = Idempotency { deadline_ms: clock_ms, digest, outcome };
             prop_assert_eq!(Idempotency::decode(known.encode()), Ok(known));

@@ -29,7 +29,7 @@ impl Replica {
             && is_sendable(message.get_msg_type())
             && (1..TOO_HIGH).contains(&message.term)
             && numbers.into_iter().all(|number| number < TOO_HIGH)
-            && message.request_snapshot == 0;
+            && (message.request_snapshot == 0 || message.get_msg_type() == MessageType::MsgAppendResponse);
         let raft = &self.node.raft;
         is_plausible
             && match message.get_msg_type() {

@@ -54,7 +54,9 @@ impl Replica {
         let is_awaited = self.awaits_restore && progress.version_base == 0 && self.applied().index < JUMP;
         (progress.is_unfinished() || is_awaited)
             && match operation {
-                Operation::Restore(_) | Operation::ReadRestore | Operation::ListTxns { .. } => false,
+                Operation::Restore(_) | Operation::ReadRestore | Operation::ListTxns { .. } | Operation::Check(_) => {
+                    false
+                }
                 Operation::Watch(request) => matches!(request, changes::Request::Current(_)),
                 _ => true,
             }
@@ -143,6 +145,7 @@ impl Replica {
             }
             Read::Get { id, key } => partition.get_in_moment(state, *id, key, clock_ms)?.map_or(gone, Reply::Get),
             Read::Scan { id, scan } => partition.scan_moment(state, *id, scan, clock_ms)?.map_or(gone, Reply::Scan),
+            Read::Tally { id } => Reply::Moment(partition.read_moment_tally(state, *id, clock_ms)?),
             // The archive of changes must keep up with the clients, so it has no rate limit.
             Read::Records(query) if query.since.is_some() => {
                 Reply::Moment(partition.moment_records(state, query, clock_ms, LIST_BYTES)?)

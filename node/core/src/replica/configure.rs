@@ -197,6 +197,7 @@ impl Replica {
         let progress = self.node.raft.prs().get(learner.get());
         progress.is_some_and(|peer| {
             peer.recent_active
+                && !self.health.leading.repairs.contains_key(&learner)
                 && peer.state == ProgressState::Replicate
                 && peer.matched + CAUGHT_UP_LAG >= self.last_index()
                 // Before the first match, it is unknown whether the learner needs a snapshot.
@@ -222,6 +223,7 @@ impl Replica {
         let able = fit.filter_map(|id| {
             let peer = self.node.raft.prs().get(id.get())?;
             let able = peer.recent_active && peer.matched + CAUGHT_UP_LAG >= self.last_index();
+            let able = able && !self.health.leading.repairs.contains_key(&id);
             able.then_some((self.disk_of(id) != DiskState::Full, Some(id) == preferred, peer.matched, id))
         });
         able.max().map(|(.., id)| id)
@@ -276,17 +278,19 @@ impl Replica {
         }
     }
 
-    fn voters(&self) -> impl Iterator<Item = MemberId> + '_ {
+    pub(super) fn voters(&self) -> impl Iterator<Item = MemberId> + '_ {
         let state = self.conf_state();
         let outgoing = state.voters_outgoing.iter().filter(|id| !state.voters.contains(id));
         state.voters.iter().chain(outgoing).copied().filter_map(MemberId::new)
     }
 
-    /// Returns whether a voter is unresponsive or needs a snapshot.
-    fn is_behind(&self, now: Instant, voter: MemberId) -> bool {
+    /// Returns whether a voter is unresponsive, is damaged or needs a snapshot.
+    pub(super) fn is_behind(&self, now: Instant, voter: MemberId) -> bool {
         let silent = !self.lease.responded_within(now, voter, 2 * self.settings.election_timeout);
         let progress = self.node.raft.prs().get(voter.get());
-        silent || progress.is_none_or(|peer| peer.state == ProgressState::Snapshot)
+        silent
+            || self.health.leading.repairs.contains_key(&voter)
+            || progress.is_none_or(|peer| peer.state == ProgressState::Snapshot)
     }
 
     /// Returns whether this replica is a voter in its applied configuration.

@@ -32,22 +32,22 @@ impl Replica {
                 for read in ready.take_read_states() {
                     self.confirm_reads(&read.request_ctx, read.index);
                 }
-                written |= self.collect_write(&mut ready, &mut write, state, round)?;
+                written |= self.collect_write(now, &mut ready, &mut write, state, round)?;
                 self.collect_messages(now, &mut ready, written, round);
                 let committed = ready.take_committed_entries();
                 self.node.advance_append_async(ready);
-                self.apply(now, committed, state, round)?;
+                let applied = self.apply(now, committed, state, round);
+                self.unless_damaged(applied, state)?;
             }
+            self.stop_if_damaged(now, state, round);
             self.accept_pending_transfer();
             self.propose_expiry(now);
             self.reconfigure(now);
             self.propose_map_change(now, round);
-            self.advance_reads(now, state, round)?;
-            self.leave_places(now, state)?;
-            self.resume_writes(now, state, round)?;
-            self.retry_blocked(now, state, round)?;
+            let resumed = self.resume_requests(now, state, round);
+            self.unless_damaged(resumed, state)?;
             self.propose_finish_steps(now, round);
-            if !self.node.has_ready() {
+            if !self.node.has_ready() && !self.health.must_stop {
                 break;
             }
         }
@@ -55,6 +55,17 @@ impl Replica {
         self.notify_watched_followers(round);
         self.finish_write(number, write, written, last_ready, round);
         Ok(())
+    }
+
+    /// Continues the waiting requests. After an error, each one still waits or has its reply.
+    fn resume_requests(&mut self, now: Instant, state: &dyn State, round: &mut Round) -> Result<(), Error> {
+        if self.health.must_stop {
+            return Ok(());
+        }
+        self.advance_reads(now, state, round)?;
+        self.leave_places(now, state)?;
+        self.resume_writes(now, state, round)?;
+        self.retry_blocked(now, state, round)
     }
 
     fn finish_write(
@@ -110,6 +121,7 @@ impl Replica {
     /// Moves the data to persist from `ready` to `write`. Returns whether there was any.
     fn collect_write(
         &mut self,
+        now: Instant,
         ready: &mut Ready,
         write: &mut GroupWrite,
         state: &mut dyn State,
@@ -125,7 +137,7 @@ impl Replica {
         if !ready.snapshot().is_empty() {
             let metadata = ready.snapshot().get_metadata();
             let position = LogPosition { index: metadata.index, term: metadata.term };
-            let installed = self.install(position, metadata.get_conf_state().clone(), state, round)?;
+            let installed = self.install(now, position, metadata.get_conf_state().clone(), state, round)?;
             round.map_changed |= self.group == GroupId::MAP;
             write.installed = Some(installed);
             // The snapshot replaces all earlier entries.
@@ -165,8 +177,15 @@ impl Replica {
         state: &mut dyn State,
         round: &mut Round,
     ) -> Result<(), Error> {
-        let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
+        if entries.is_empty() {
+            return Ok(());
+        }
+        self.unrecorded = true;
         for entry in entries {
+            if self.is_damaged() {
+                // The snapshot of the repair includes the skipped entries.
+                return Ok(());
+            }
             let position = LogPosition { index: entry.index, term: entry.term };
             assert_eq!(position.index, self.applied().index + 1, "entries are applied in order");
             // The first entry of a new leader is an empty no-op.
@@ -183,13 +202,13 @@ impl Replica {
                     self.map_has_changed();
                 }
                 Applied::Write(_) | Applied::Lock(_) | Applied::Txn(_) => round.pace.record_write(),
+                Applied::Check(applied) => self.check_applied(now, applied, state)?,
                 Applied::Nothing | Applied::Expired(_) | Applied::Policy(_) => {}
                 Applied::Moment(_) | Applied::Restore(_) | Applied::Restoring => {}
             }
             self.entry_applied(now, position, &applied, round);
         }
-        self.node.advance_apply_to(last);
-        self.unrecorded = true;
+        self.node.advance_apply_to(self.applied().index);
         Ok(())
     }
 

@@ -21,6 +21,8 @@ use sha2::{Digest, Sha256};
 
 use crate::bugs::{Bug, planted};
 use crate::replica::error::Error;
+use crate::replica::health::Leading;
+use crate::replica::round::Round;
 use crate::replica::settings::{FIRST_CANDIDACY_TICK, HEARTBEAT_TICKS, LAST_RANK, RANK_TICKS};
 use crate::replica::{DiskState, Replica};
 use crate::time::Instant;
@@ -115,9 +117,9 @@ impl Replica {
     }
 
     /// Returns whether this replica may campaign. With a log that is not durable or an outdated configuration, it could
-    /// win with the wrong votes. An evicted replica never campaigns.
+    /// win with the wrong votes. An evicted or damaged replica never campaigns.
     pub(super) fn is_ready_to_lead(&self) -> bool {
-        self.is_durable() && self.applied().index >= self.committed() && !self.election.evicted
+        self.is_durable() && self.applied().index >= self.committed() && !self.election.evicted && !self.is_damaged()
     }
 
     /// Accepts a deferred leadership transfer once the replica is ready.
@@ -180,6 +182,7 @@ impl Replica {
         from: MemberId,
         mut message: Message,
         stamp: u64,
+        round: &mut Round,
     ) -> Result<(), Error> {
         message.from = from.get();
         message.to = self.settings.member.get();
@@ -192,11 +195,18 @@ impl Replica {
             return Ok(());
         }
         self.check_no_lost_entries(&message)?;
-        if message.get_msg_type() == MessageType::MsgTimeoutNow && !self.is_ready_to_lead() {
+        if message.request_snapshot != 0 {
+            self.repair_requested(now, from, &message, round);
+        } else if message.get_msg_type() == MessageType::MsgTimeoutNow && !self.is_ready_to_lead() {
             // Defer the transfer. Usually the log is just about to become durable.
-            self.election.pending_transfer = Some((message.term, from));
-            return Ok(());
+            self.election.pending_transfer = Some((message.term, from)).filter(|_| !self.is_damaged());
+        } else {
+            self.step_admitted(now, from, message, stamp);
         }
+        Ok(())
+    }
+
+    fn step_admitted(&mut self, now: Instant, from: MemberId, mut message: Message, stamp: u64) {
         let (kind, term) = (message.get_msg_type(), message.term);
         // Heartbeat responses report whether the follower accepts the leadership, and how full its disk is (see `send`).
         let (declines_leadership, disk) = (message.priority < 0, DiskState::from_priority(message.priority));
@@ -204,11 +214,12 @@ impl Replica {
         let is_vote_request = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         let has_promised = now < self.election.no_vote_until && message.context[..] != CAMPAIGN_TRANSFER[..];
         if is_vote_request && (has_promised || !self.has_vote()) {
-            return Ok(());
+            return;
         }
         // From format level 2 on, heartbeats of partitions carry the partition's clock in a field that Raft does not use in them.
         let carries_clock = kind == MessageType::MsgHeartbeat && self.group != GroupId::MAP;
         let leaders_clock_ms = if carries_clock { std::mem::take(&mut message.index) } else { 0 };
+        self.update_snapshot_request();
         // Raft rejects unusable messages, for example from unknown peers. They can be ignored.
         let _ = self.node.step(message);
         self.reseed();
@@ -236,10 +247,10 @@ impl Replica {
                 }
                 self.disks.record(from, disk);
                 self.note_watched_follower(from, is_watched, committed);
+                self.follower_is_healthy(from);
             }
             _ => {}
         }
-        Ok(())
     }
 
     /// Returns the stamp for an outgoing message (see [`crate::message::Body::Raft`]).
@@ -268,6 +279,7 @@ impl Replica {
     pub(super) fn leadership_changed(&mut self, now: Instant) {
         self.lease.reset();
         self.sending.clear();
+        self.health.leading = Leading::default();
         self.last_expiry_index = 0;
         self.last_configure_index = 0;
         self.voters_pinged = None;
@@ -297,7 +309,11 @@ impl Replica {
         self.give_up_handing_over(now);
         self.hand_over_if_evicted();
         self.hand_over_if_full();
-        let fits = |preferred: &MemberId| !self.avoids(*preferred) && !self.is_fuller(*preferred);
+        let fits = |preferred: &MemberId| {
+            !self.avoids(*preferred)
+                && !self.is_fuller(*preferred)
+                && !self.health.leading.repairs.contains_key(preferred)
+        };
         let Some(preferred) = self.election.preferred.filter(fits) else { return };
         if !self.leads() || preferred == self.settings.member || now.since(self.election.leading_since) < SETTLED_AFTER
         {

@@ -8,7 +8,7 @@ use crate::{codec, map, partition, state};
 /// A fatal error of a replica. It stops the lane.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The state can't be read.
+    /// The state can't be read, and no damage of one replica explains it.
     #[error(transparent)]
     State(#[from] state::Error),
     /// An entry can't be applied.
@@ -26,8 +26,7 @@ pub enum Error {
     /// The leader knows of entries that this replica acknowledged and does not have.
     #[error(
         "{group}: this member acknowledged entries up to {acknowledged}, and has them only up to {last}: its \
-         volume is out of date (an old copy was restored, or the disk lost synced writes). It must not vote: \
-         let it rejoin with an empty volume"
+         volume is out of date (an old copy was restored, or the disk lost synced writes)"
     )]
     Forgotten {
         group: GroupId,

@@ -11,8 +11,8 @@
 //! A larger share for all groups would mostly waste memory. The WAL cannot supply the entries, because it interleaves
 //! all groups and is deleted at each checkpoint. Throttling writes would make clients pay for moves.
 //!
-//! The cost is that a follower that is down makes its leaders keep up to 64 MiB per lane, plus the writes since the
-//! last checkpoint. In return, it needs no snapshot if it is back in time and finds the same leader. A new leader has
+//! The cost is that a follower that is down makes its leaders keep up to 64 MiB per lane, and a quarter more between two
+//! compactions. In return, it needs no snapshot if it is back in time and finds the same leader. A new leader has
 //! only its even share.
 //!
 //! A group cannot move while it writes more than 64 MiB of log during one snapshot. That would require snapshots in

@@ -7,9 +7,9 @@ use crate::group::Configure;
 use crate::map;
 use crate::map::change;
 use crate::map::change::Changed;
-use crate::partition::{Applied as Done, Outcome, Partition, lock, moment, restore, txn};
+use crate::partition::{Applied as Done, Outcome, Partition, check, lock, moment, restore, txn};
 use crate::replica::error::Error;
-use crate::state::{State, TableId};
+use crate::state::{MemoryState, State, TableId};
 
 /// The state machine of a group.
 #[derive(Debug)]
@@ -35,6 +35,7 @@ pub enum Applied {
     Configure(Configure),
     Moment(moment::Response),
     Restore(restore::Status),
+    Check(check::Applied),
     /// The entry had no effect, because the partition is being restored.
     Restoring,
 }
@@ -46,6 +47,11 @@ impl Machine {
             return Ok(Self::Map(map::machine::Machine::load(state, table)?));
         }
         Ok(Self::Partition(Partition::load(state, table)?))
+    }
+
+    /// Returns a machine without records.
+    pub fn empty(table: TableId) -> Self {
+        Self::load(&MemoryState::default(), table).expect("an empty table is valid")
     }
 
     /// Applies a committed entry.
@@ -68,6 +74,7 @@ impl Machine {
                 Done::Configure(configure) => Applied::Configure(configure),
                 Done::Moment(response) => Applied::Moment(response),
                 Done::Restore(status) => Applied::Restore(status),
+                Done::Check(applied) => Applied::Check(applied),
                 Done::Restoring => Applied::Restoring,
             }),
         }

@@ -33,9 +33,17 @@ use crate::state::State;
 use crate::time::Instant;
 
 impl Replica {
-    /// Sets the Unix time in milliseconds, for the history.
+    /// Sets the Unix time in milliseconds, for the history, checks and damage.
     pub fn set_wall_clock(&mut self, wall_ms: u64) {
         self.map_leader.wall_ms = wall_ms;
+        // Damage can be found while the replica is loaded, before it knows the time.
+        if let Some(damage) = self.health.damage.as_mut().filter(|damage| damage.found_ms == 0) {
+            damage.found_ms = wall_ms;
+        }
+    }
+
+    pub(super) fn wall_ms(&self) -> u64 {
+        self.map_leader.wall_ms
     }
 
     /// Whether this is the map group's leader, and this release supports a higher format level than the store has.

@@ -15,13 +15,17 @@ mod admit;
 mod backups;
 mod blocked;
 mod candidacy;
+mod checks;
 mod configure;
+mod damage;
 mod disk_space;
 mod disk_state;
 mod drain;
 mod election;
 mod error;
 mod finish_queue;
+mod health;
+mod inspection;
 mod lease;
 mod lock_waits;
 mod log;
@@ -29,6 +33,7 @@ mod log_budget;
 mod machine;
 mod map_changes;
 mod map_leader;
+mod memory;
 mod pace;
 mod pause;
 mod pending;
@@ -36,6 +41,7 @@ mod persist;
 mod proposed_holds;
 mod recent_txns;
 mod recover;
+mod repair;
 mod round;
 mod scan_pauses;
 mod serve;
@@ -73,8 +79,10 @@ use crate::request::Reply;
 use crate::state::{State, TableId};
 use crate::time::Instant;
 
+pub use damage::Damage;
 pub use disk_state::DiskState;
 pub use error::Error;
+pub use inspection::{Inspected, Inspection};
 pub use log::Gap;
 pub use log_budget::LogBudget;
 pub use pace::{HIGHEST_RATE, Pace, UNPACED};
@@ -138,6 +146,7 @@ pub struct Replica {
     /// Time of the last leadership transfer that was started because this leader is being removed.
     handed_over_at: Option<Instant>,
     map_leader: map_leader::MapLeader,
+    health: health::Health,
 }
 
 fn raft_config(settings: &Settings, applied: u64) -> raft::Config {
@@ -177,15 +186,12 @@ impl Replica {
         let config = raft_config(&settings, applied);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger).expect("the configuration above is valid");
-        let table = TableId { group, generation };
-        let machine = Machine::load(state, table)?;
         let election = candidacy::Election::new(&settings, life, now);
-        let clock = (now, machine.clock_ms());
         let mut replica = Self {
             group,
             settings,
             node,
-            machine,
+            machine: Machine::empty(TableId { group, generation }),
             generation,
             lease: Lease::default(),
             election,
@@ -201,7 +207,7 @@ impl Replica {
             installing_epoch: 0,
             staged: Vec::new(),
             led_term: 0,
-            clock,
+            clock: (now, 0),
             last_expiry_index: 0,
             leases_extended_in_term: 0,
             unrecorded: true,
@@ -215,7 +221,10 @@ impl Replica {
             voters_pinged: None,
             handed_over_at: None,
             map_leader: map_leader::MapLeader::default(),
+            health: health::Health { damage: Damage::load(state, group)?, ..health::Health::default() },
         };
+        replica.load_machine(state)?;
+        replica.clock.1 = replica.machine.clock_ms();
         replica.reseed();
         Ok(replica)
     }
@@ -307,13 +316,18 @@ impl Replica {
         self.conf_state().voters.is_empty()
     }
 
-    /// Returns whether this replica may vote.
+    /// Whether this replica has no records that it could serve.
+    fn lacks_records(&self) -> bool {
+        self.is_blank() || self.is_damaged()
+    }
+
+    /// Returns whether this replica may vote. A damaged one may not.
     ///
     /// A blank replica that replaces a removed one may not. With its empty log it would vote for any candidate, even
     /// one with an obsolete configuration. A member's first replica of a group may vote, because it has acknowledged
     /// nothing. Its vote can be needed if the map changes before all members have received the first map.
     pub fn has_vote(&self) -> bool {
-        !(self.is_recreated && self.is_blank()) || planted(Bug::BlankReplicaVotes)
+        !self.is_damaged() && (!(self.is_recreated && self.is_blank()) || planted(Bug::BlankReplicaVotes))
     }
 
     fn conf_state(&self) -> &ConfState {
@@ -330,7 +344,7 @@ impl Replica {
         round: &mut Round,
     ) -> Result<(), Error> {
         match body {
-            Body::Raft { message, stamp } => self.step_raft(now, from, message, stamp),
+            Body::Raft { message, stamp } => self.step_raft(now, from, message, stamp, round),
             Body::Chunk(chunk) => {
                 self.receive_chunk(from, chunk, state, round);
                 Ok(())
@@ -345,6 +359,10 @@ impl Replica {
             }
             Body::Applied(position) => {
                 self.leader_has_applied(now, from, position);
+                Ok(())
+            }
+            Body::Check { index, report } => {
+                self.take_check_report(now, from, index, report, round);
                 Ok(())
             }
         }
@@ -364,12 +382,14 @@ impl Replica {
                 self.reseed();
             }
         }
+        self.forget_silent_leader(now);
         self.propose_expiry(now);
         self.txns.finish_queue.mark_due();
         self.find_abandoned(now, round);
         self.pending.lock_waits.tick(now);
         self.rebalance(now);
         self.reconfigure(now);
+        self.compare(now, round);
         if self.waiting() > 0 {
             self.reply_to_expired(now, round);
         }
@@ -395,6 +415,7 @@ impl Replica {
             || self.pending.lock_waits.has_leaving()
             || self.txns.finish_queue.is_due()
             || self.write_pause.len() > 0
+            || self.health.must_stop
     }
 
     /// Returns whether the whole log is durable, including entries that no round has taken yet.
@@ -423,7 +444,8 @@ impl Replica {
         }
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
             message.index = u64::from(self.is_watched(now));
-            message.priority = if self.is_evicted() { -1 } else { self.disks.own().to_priority() };
+            let declines = self.is_evicted() || self.health.is_suspect;
+            message.priority = if declines { -1 } else { self.disks.own().to_priority() };
         }
         (to, PeerMessage { group: self.group, body: Body::Raft { message, stamp } })
     }
@@ -448,6 +470,12 @@ impl Replica {
 
     /// Panics if the records are inconsistent with each other or with the state in memory.
     pub(crate) fn check_records(&self, state: &dyn State) -> Result<(), Error> {
-        self.machine.check(state)
+        if self.is_damaged() {
+            return Ok(());
+        }
+        match self.machine.check(state) {
+            Err(_) if state.damage(self.table()).is_some() => Ok(()),
+            result => result,
+        }
     }
 }

@@ -86,6 +86,8 @@ pub struct Pace {
     pauses: bool,
     /// End of the last window with a client write.
     wrote_at: Option<Instant>,
+    /// Size of the unacknowledged chunks for one member at which the lane reads no further ones for it.
+    pub(crate) max_unacknowledged_bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +116,7 @@ impl Default for Pace {
             sending_windows: 0,
             pauses: false,
             wrote_at: None,
+            max_unacknowledged_bytes: usize::MAX,
         }
     }
 }

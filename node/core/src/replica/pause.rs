@@ -23,9 +23,9 @@ impl Replica {
         round.leaders.push(LeaderChange { group: self.group, leader: None, term });
     }
 
-    /// Describes this copy; `None` if it has received nothing yet.
+    /// Describes this copy; `None` if it has received nothing yet, or is damaged.
     pub(crate) fn survey(&self, now: Instant) -> Option<GroupCopy> {
-        if self.is_blank() {
+        if self.lacks_records() {
             return None;
         }
         let log = self.node.store();

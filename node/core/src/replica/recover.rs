@@ -13,6 +13,7 @@ use crate::group::{
     Configuration, LogPosition, Tombstone, is_valid_conf_state, read_configuration, read_configuration_without_epoch,
     read_position, read_tombstone, write_configuration, write_position, write_tombstone,
 };
+use crate::replica::damage::Damage;
 use crate::replica::error::Error;
 use crate::replica::log::{Gap, Log};
 use crate::replica::machine::Machine;
@@ -115,6 +116,7 @@ impl Recovering {
         for generation in [self.generation, self.generation + 1] {
             state.clear(TableId { group: self.group, generation });
         }
+        Damage::forget(state, self.group);
         self.log = Log::default();
         self.log.set_hard_state(HardState { term, vote, ..HardState::default() });
         self.is_removed = true;
@@ -133,7 +135,11 @@ impl Recovering {
         }
         self.is_removed = false;
         if let Some(rebased) = write.rebased {
-            return self.rebase(*rebased, state);
+            let rebased = self.rebase(*rebased, state);
+            // The plan relies on this copy, so no other replica can repair it.
+            let is_damaged = state.damage(TableId { group, generation: self.generation }).is_some();
+            let source = codec::Error::Checksum;
+            return rebased.map_err(|error| if is_damaged { Error::Damaged { group, source } } else { error });
         }
         for staged in write.staged.into_iter().filter(|staged| staged.generation > self.generation) {
             let table = TableId { group, generation: staged.generation };

@@ -10,7 +10,7 @@ use crate::bugs::{Bug, planted};
 use crate::changes;
 use crate::group::LogPosition;
 use crate::map::policy::POLICY_LEVEL;
-use crate::partition::{Command, Entry, Outcome, Page, Rules, lock, moment, txn};
+use crate::partition::{Command, Entry, Outcome, Page, Rules, check, lock, moment, txn};
 use crate::replica::blocked::{Admission, admission_of};
 use crate::replica::error::Error;
 use crate::replica::finish_queue::{Waiting, may_wait};
@@ -46,8 +46,24 @@ impl Replica {
         round: &mut Round,
     ) -> Result<(), Error> {
         let id = request.id;
+        let handled = self.handle_request(now, request, state, round);
+        if self.unless_damaged(handled, state)?.is_none() {
+            round.replies.push((id, Reply::Refused(Refusal::NoReplica)));
+        }
+        Ok(())
+    }
+
+    /// After an error, the request has had no effect and has no reply.
+    fn handle_request(
+        &mut self,
+        now: Instant,
+        request: Request,
+        state: &dyn State,
+        round: &mut Round,
+    ) -> Result<(), Error> {
+        let id = request.id;
         let consistency = request.operation.consistency();
-        if consistency == Some(Consistency::Stale) && self.is_blank() {
+        if consistency == Some(Consistency::Stale) && self.lacks_records() {
             round.replies.push((id, Reply::Refused(Refusal::NoReplica)));
             return Ok(());
         }
@@ -56,7 +72,7 @@ impl Replica {
             round.replies.push((id, reply));
             return Ok(());
         }
-        if !self.leads() {
+        if !self.leads() || self.is_damaged() {
             round.replies.push((id, self.not_leader()));
             return Ok(());
         }
@@ -128,6 +144,7 @@ impl Replica {
             (Machine::Partition(_), Operation::Write(_) | Operation::Lock(_) | Operation::Txn(_))
             | (Machine::Map(_), Operation::ChangeMap(_)) => true,
             (Machine::Partition(_), Operation::Moment(_) | Operation::Restore(_)) => true,
+            (Machine::Partition(_), Operation::Check(_)) => self.format_level >= check::CHECK_LEVEL,
             (_, Operation::ReplacePolicy(_)) => self.map().is_some_and(|map| map.level >= POLICY_LEVEL),
             _ => operation.consistency().is_some(),
         };
@@ -213,7 +230,8 @@ impl Replica {
             (Operation::Txn(txn::Command::Finish(steps)), _) if may_wait(&steps) => {
                 let ids: Vec<txn::Id> = steps.iter().map(|step| step.id().clone()).collect();
                 self.txns.finish_queue.push(Waiting { request: id, deadline: request.deadline, steps });
-                self.reply_to_certain_failures(now, &ids, state, round)?;
+                let replied = self.reply_to_certain_failures(now, &ids, state, round);
+                self.unless_damaged(replied, state)?;
                 if self.is_group_watched(now) {
                     // The changes reach watches only when the steps are applied.
                     self.txns.finish_queue.mark_due();
@@ -231,6 +249,9 @@ impl Replica {
             (Operation::Moment(operation), None) => self.change_moment(now, (id, request.deadline), operation, round),
             (Operation::Restore(command), _) => {
                 self.propose_command(now, id, request.deadline, Command::Restore(command), round);
+            }
+            (Operation::Check(check::Request::Start), _) => {
+                self.propose_command(now, id, request.deadline, Command::Check(check::Command::Request), round);
             }
             (Operation::ChangeMap(intent), _) => self.take_command(id, request.deadline, intent, round),
             (Operation::ReplacePolicy(replace), _) => self.propose_policy(now, id, request.deadline, replace, round),
@@ -279,7 +300,7 @@ impl Replica {
             Command::Lock(lock::Command::Acquire(acquire)) => Duration::from_millis(acquire.wait_ms),
             _ => Duration::ZERO,
         };
-        if !matches!(command, Command::Moment(_) | Command::Restore(_)) {
+        if !matches!(command, Command::Moment(_) | Command::Restore(_) | Command::Check(_)) {
             round.pace.record_write();
         }
         let entry = self.entry(now, command);
@@ -489,7 +510,7 @@ impl Replica {
         let not_leader = self.not_leader();
         let mut proposed = Vec::new();
         self.pending.proposals.applied(position, |proposal, fate| {
-            if !matches!(applied, Applied::Moment(_) | Applied::Restore(_)) {
+            if !matches!(applied, Applied::Moment(_) | Applied::Restore(_) | Applied::Check(_)) {
                 round.pace.answered(now.since(proposal.since));
             }
             let until = proposal.deadline + proposal.lock_wait;
@@ -515,6 +536,9 @@ impl Replica {
                 (ProposalOutcome::Committed, Applied::Policy(outcome)) => Reply::PolicyReplaced(*outcome),
                 (ProposalOutcome::Committed, Applied::Moment(response)) => self.moment_reply(response.clone()),
                 (ProposalOutcome::Committed, Applied::Restore(status)) => Reply::Restore(*status),
+                (ProposalOutcome::Committed, Applied::Check(check::Applied::Requested(status))) => {
+                    Reply::Check(status.clone())
+                }
                 (ProposalOutcome::Committed, Applied::Restoring) => Reply::Refused(Refusal::Restoring),
                 (ProposalOutcome::Committed, Applied::Map(None)) => not_leader.clone(),
                 _ => reply_for(fate, not_leader.clone()),
@@ -570,8 +594,9 @@ impl Replica {
                 self.txns.blocked.push(Request { id, group: self.group, deadline, operation }, resource);
                 continue;
             }
-            let reply = self.read(now, &read.operation, state, &mut round.pace)?;
-            round.replies.push((read.request, reply));
+            let reply = self.read(now, &read.operation, state, &mut round.pace);
+            let reply = self.unless_damaged(reply, state)?.filter(|_| !self.is_damaged());
+            round.replies.push((read.request, reply.unwrap_or(Reply::Refused(Refusal::NoReplica))));
         }
         Ok(())
     }
@@ -602,7 +627,7 @@ impl Replica {
         round.replies.extend(late.map(|request| (request, Reply::Refused(Refusal::TimedOut))));
     }
 
-    /// Replies to all requests, because the replica is being removed. The outcome of its proposed writes stays unknown.
+    /// Replies to all requests, because the replica stops. The outcome of its proposed writes stays unknown.
     pub fn abandon(&mut self, round: &mut Round) {
         let unknown = Reply::OutcomeUnknown(UnknownCause::ReplicaMoved);
         let proposals = self.pending.proposals.drain().into_iter().map(|request| (request, unknown.clone()));
@@ -664,6 +689,7 @@ impl Replica {
                 self.read_moment(now, (partition, state), read, pace)?
             }
             (Machine::Partition(partition), Operation::ReadRestore) => Reply::Restore(partition.restore_status()),
+            (Machine::Partition(partition), Operation::Check(_)) => Reply::Check(partition.check_status()),
             (_, Operation::Watch(changes::Request::Current(query))) => self.read_current(now, query, state)?,
             (Machine::Map(machine), Operation::ReadMap { .. }) => match machine.map() {
                 Some(map) => Reply::Map(map.encode()),

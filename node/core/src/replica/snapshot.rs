@@ -7,9 +7,9 @@ use raft::{Progress as PeerProgress, ProgressState, SnapshotStatus};
 use crate::bugs::{Bug, planted};
 use crate::group::{Configuration, LogPosition};
 use crate::message::{Body, Chunk, PeerMessage, Stream};
+use crate::partition::check::Report;
 use crate::replica::Replica;
 use crate::replica::error::Error;
-use crate::replica::machine::Machine;
 use crate::replica::pace::Pace;
 use crate::replica::round::Round;
 use crate::replica::stream::{Arrival, Progress, Receiving, Sending};
@@ -88,7 +88,22 @@ impl Replica {
         pace: &mut Pace,
         sends: &mut Vec<(MemberId, PeerMessage)>,
     ) -> Result<bool, Error> {
+        let sent = self.send_chunks(now, to, state, pace, sends);
+        Ok(self.unless_damaged(sent, state)?.unwrap_or_default())
+    }
+
+    fn send_chunks(
+        &mut self,
+        now: Instant,
+        to: MemberId,
+        state: &dyn State,
+        pace: &mut Pace,
+        sends: &mut Vec<(MemberId, PeerMessage)>,
+    ) -> Result<bool, Error> {
         let waits = self.sending.get(&to).is_some_and(|sending| sending.stream().is_none());
+        if self.is_damaged() || waits && self.was_just_rejected(now) {
+            return Ok(false);
+        }
         if waits && pace.allows(now) {
             self.begin_snapshot(now, to, state)?;
         }
@@ -146,6 +161,8 @@ impl Replica {
             self.sending.remove(&to);
             self.node.report_snapshot(to.get(), SnapshotStatus::Failure);
         }
+        // A snapshot can wait for the chunks of another one, which may have ended without an acknowledgement.
+        round.snapshots |= self.sending.values().any(Sending::has_room);
     }
 
     pub(super) fn receive_chunk(&mut self, from: MemberId, chunk: Chunk, state: &mut dyn State, round: &mut Round) {
@@ -154,7 +171,10 @@ impl Replica {
         if !self.admits_chunk(from, &chunk) || chunk.stream.term < self.term() || self.node.snap().is_some() {
             return;
         }
-        if self.log_covers(chunk.stream.position) {
+        if self.is_damaged() && !Self::may_replace(chunk.stream.position, self.last()) {
+            return;
+        }
+        if !self.is_damaged() && self.log_covers(chunk.stream.position) {
             self.decline(from, &chunk, state);
             return;
         }
@@ -162,6 +182,14 @@ impl Replica {
         let next = match Receiving::arrive(&mut self.receiving, from, &chunk) {
             Arrival::Unwanted { next } => next,
             Arrival::Wanted { first } => {
+                let is_complete = self.receiving.as_mut().is_some_and(|receiving| receiving.audit(&chunk.records));
+                if chunk.last.is_some() && !is_complete && !planted(Bug::SnapshotNotVerified) {
+                    self.receiving = None;
+                    self.drop_staged(state);
+                    return round
+                        .sends
+                        .push((from, self.check_message(stream.position.index, Report::SnapshotRejected)));
+                }
                 let next = chunk.number + 1;
                 self.stage(from, chunk, first, state);
                 next
@@ -212,6 +240,7 @@ impl Replica {
             self.installing_epoch = configuration.epoch;
             let mut whole = self.raft_message(MessageType::MsgSnapshot, from, chunk.stream.term);
             fill_snapshot(&mut whole, chunk.stream.position, configuration.state);
+            self.update_snapshot_request();
             // If Raft accepts the snapshot, `install` follows.
             let _ = self.node.step(whole);
             self.reseed();
@@ -224,16 +253,23 @@ impl Replica {
     /// Makes the staged records the current state, after Raft has accepted the snapshot.
     pub(super) fn install(
         &mut self,
+        now: Instant,
         position: LogPosition,
         conf_state: ConfState,
         state: &mut dyn State,
         round: &mut Round,
     ) -> Result<Installed, Error> {
-        let old = self.table();
+        if self.is_damaged() {
+            state.set_aside(self.table())
+        } else {
+            state.clear(self.table())
+        }
+        // The damage can be from this round, so it may have no record yet.
+        self.stop_if_damaged(now, state, round);
         self.generation += 1;
         self.is_recreated = false;
-        state.clear(old);
-        self.machine = Machine::load(state, self.table())?;
+        (self.health.own, self.health.inspection, self.health.is_suspect) = (None, None, false);
+        self.load_machine(state)?;
         let configuration = Configuration { state: conf_state, epoch: self.installing_epoch };
         self.node.mut_store().install(position, configuration.clone());
         // Raft applies only persisted entries, and panics if it campaigns with a state that is not persisted. Marking

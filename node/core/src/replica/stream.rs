@@ -9,7 +9,8 @@
 //! ```
 //!
 //! The follower keeps serving its old state until the last chunk arrives. Chunks are written like log entries, so the
-//! acknowledgement of the last one means that the whole snapshot is durable.
+//! acknowledgement of the last one means that the whole snapshot is durable. The follower rejects the last chunk if the
+//! records do not match the partition's tallies, which are among them.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 
 use crate::group::Configuration;
 use crate::message::{Chunk, Stream};
+use crate::partition::check::Audit;
 use crate::replica::pace::Pace;
 use crate::state;
 use crate::state::View;
@@ -45,6 +47,9 @@ pub struct Sending {
     from: Option<Bytes>,
     number: u32,
     unacknowledged: VecDeque<Chunk>,
+    unacknowledged_bytes: usize,
+    /// Chunks with large values fill the window when they have this size together.
+    window_bytes: usize,
     last_sent: Instant,
     last_ack_at: Instant,
     resend_after: Duration,
@@ -78,6 +83,8 @@ impl Sending {
             from: Some(Bytes::new()),
             number: 0,
             unacknowledged: VecDeque::new(),
+            unacknowledged_bytes: 0,
+            window_bytes: usize::MAX,
             last_sent: now,
             last_ack_at: now,
             resend_after: RESEND_AFTER,
@@ -88,6 +95,11 @@ impl Sending {
     /// Returns the number of acknowledged bytes.
     pub fn sent_bytes(&self) -> u64 {
         self.sent_bytes
+    }
+
+    /// Returns the size of the chunks in flight.
+    pub fn unacknowledged_bytes(&self) -> usize {
+        self.unacknowledged_bytes
     }
 
     /// Begins to send this view.
@@ -114,15 +126,17 @@ impl Sending {
 
     /// Returns whether there is another chunk and the window has room for it.
     pub fn has_room(&self) -> bool {
-        self.unacknowledged.len() < WINDOW && self.from.is_some()
+        self.unacknowledged.len() < WINDOW && self.unacknowledged_bytes < self.window_bytes && self.from.is_some()
     }
 
     /// Returns as many new chunks as the window and the rate limit allow.
     pub fn fill_window(&mut self, now: Instant, pace: &mut Pace) -> Result<Vec<Chunk>, state::Error> {
         let mut chunks = Vec::new();
+        self.window_bytes = pace.max_unacknowledged_bytes / 2;
         while self.content.is_some() && self.has_room() && pace.allows(now) {
             let chunk = self.make_chunk()?;
             pace.sent(chunk.bytes());
+            self.unacknowledged_bytes += chunk.bytes();
             self.unacknowledged.push_back(chunk.clone());
             chunks.push(chunk);
             self.last_sent = now;
@@ -139,6 +153,7 @@ impl Sending {
         }
         while let Some(chunk) = self.unacknowledged.pop_front_if(|chunk| chunk.number < next) {
             self.sent_bytes += chunk.bytes() as u64;
+            self.unacknowledged_bytes -= chunk.bytes();
             self.last_ack_at = now;
             self.resend_after = RESEND_AFTER;
         }
@@ -190,6 +205,7 @@ pub struct Receiving {
     stream: Stream,
     from: MemberId,
     next: u32,
+    audit: Audit,
 }
 
 /// The receiver's classification of a chunk.
@@ -202,6 +218,12 @@ pub enum Arrival {
 }
 
 impl Receiving {
+    /// Adds the records of a wanted chunk. Returns whether all records so far match the tallies among them.
+    pub fn audit(&mut self, records: &[(Bytes, Bytes)]) -> bool {
+        records.iter().for_each(|(key, value)| self.audit.add(key, value));
+        self.audit.finding().is_consistent
+    }
+
     /// Classifies a chunk, and advances `receiving` if it is the expected one.
     pub fn arrive(receiving: &mut Option<Self>, from: MemberId, chunk: &Chunk) -> Arrival {
         match receiving {
@@ -213,7 +235,7 @@ impl Receiving {
                 Arrival::Wanted { first: false }
             }
             _ if chunk.number == 0 => {
-                *receiving = Some(Self { stream: chunk.stream, from, next: 1 });
+                *receiving = Some(Self { stream: chunk.stream, from, next: 1, audit: Audit::default() });
                 Arrival::Wanted { first: true }
             }
             _ => Arrival::Unwanted { next: 0 },

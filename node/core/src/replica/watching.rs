@@ -68,7 +68,7 @@ impl Replica {
         query: ChangesQuery,
         round: &mut Round,
     ) {
-        if self.is_blank() || matches!(self.machine, Machine::Map(_)) {
+        if self.lacks_records() || matches!(self.machine, Machine::Map(_)) {
             return round.replies.push((request, Reply::Refused(Refusal::NoReplica)));
         }
         if query.waiter.is_some() {

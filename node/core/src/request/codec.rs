@@ -11,6 +11,7 @@ use crate::map::command::{Command, Desired, Intent};
 use crate::map::history::{read_event, write_event};
 use crate::map::plan::{read_plan, write_plan};
 use crate::map::policy;
+use crate::partition::check;
 use crate::partition::codec::{
     read_consistency, read_fenced, read_item, read_key, read_outcome, read_page, read_scan, read_timed_item,
     read_txn_query, read_txn_report, read_write, write_consistency, write_fenced, write_item, write_outcome,
@@ -49,6 +50,9 @@ const OP_WATCH: u8 = 19;
 const OP_MOMENT: u8 = 20;
 const OP_RESTORE: u8 = 21;
 const OP_READ_RESTORE: u8 = 22;
+/// Only from format level 8.
+const OP_READ_CHECK: u8 = 23;
+const OP_START_CHECK: u8 = 24;
 
 fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     match &scan.txns {
@@ -125,13 +129,13 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
         | Operation::ReadHistory { .. }
         | Operation::ReadPolicy { .. }
         | Operation::ReplacePolicy(_) => write_map_operation(writer, operation),
-        Operation::Moment(_) | Operation::Restore(_) | Operation::ReadRestore => {
-            write_backup_operation(writer, operation)
-        }
+        Operation::Check(check::Request::Read) => writer.u8(OP_READ_CHECK),
+        Operation::Check(check::Request::Start) => writer.u8(OP_START_CHECK),
+        Operation::Moment(_) | Operation::Restore(_) | Operation::ReadRestore => write_of_backup(writer, operation),
     }
 }
 
-fn write_backup_operation(writer: &mut Writer, operation: &Operation) {
+fn write_of_backup(writer: &mut Writer, operation: &Operation) {
     match operation {
         Operation::Moment(request) => {
             writer.u8(OP_MOMENT);
@@ -209,6 +213,8 @@ pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
         OP_MOMENT => Operation::Moment(moment::read_request(reader)?),
         OP_RESTORE => Operation::Restore(restore::read_command(reader)?),
         OP_READ_RESTORE => Operation::ReadRestore,
+        OP_READ_CHECK => Operation::Check(check::Request::Read),
+        OP_START_CHECK => Operation::Check(check::Request::Start),
         OP_WATCH => Operation::Watch(changes::read_request(reader)?),
         OP_READ_HISTORY => Operation::ReadHistory { epoch: reader.option(Reader::u64)? },
         id => return Err(reader.unknown(id)),
@@ -249,6 +255,8 @@ const REPLY_LOCKS_WITH_INDEX: u8 = 26;
 /// Only from format level 7.
 const REPLY_MOMENT: u8 = 27;
 const REPLY_RESTORE: u8 = 28;
+/// Only from format level 8.
+const REPLY_CHECK: u8 = 29;
 
 /// Writes the reply to a forwarded request.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
@@ -287,6 +295,10 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
         Reply::Restore(status) => {
             writer.u8(REPLY_RESTORE);
             restore::write_status(writer, status);
+        }
+        Reply::Check(status) => {
+            writer.u8(REPLY_CHECK);
+            check::codec::write_status(writer, status);
         }
         Reply::Watch(response) => {
             writer.u8(REPLY_WATCH);
@@ -402,6 +414,7 @@ pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
         REPLY_WATCH => Reply::Watch(changes::read_response(reader)?),
         REPLY_MOMENT => Reply::Moment(moment::read_response(reader)?),
         REPLY_RESTORE => Reply::Restore(restore::read_status(reader)?),
+        REPLY_CHECK => Reply::Check(check::codec::read_status(reader)?),
         REPLY_TXN => Reply::Txn(txn::read_outcome(reader)?),
         REPLY_MANY => {
             Reply::Many(Many { items: reader.list(|reader| reader.option(read_item))?, deletions: reader.u64()? })

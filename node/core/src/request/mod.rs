@@ -15,7 +15,7 @@ use crate::map::command::Intent;
 use crate::map::history::Event;
 use crate::map::plan::Plan;
 use crate::map::policy;
-use crate::partition::{Change, Item, Many, Outcome, Page, Scan, Write, lock, moment, restore, txn};
+use crate::partition::{Change, Item, Many, Outcome, Page, Scan, Write, check, lock, moment, restore, txn};
 use crate::time::Instant;
 
 /// Maximum number of open transactions that one partition lists.
@@ -80,6 +80,8 @@ pub enum Operation {
     Restore(restore::Command),
     /// Read the state of a partition's latest restore. Requires format level 7.
     ReadRestore,
+    /// Start a check of a partition, or read its state. Requires format level 8.
+    Check(check::Request),
 }
 
 impl Operation {
@@ -98,7 +100,8 @@ impl Operation {
             Self::ReadPlan | Self::ReadHistory { .. } | Self::ReadPolicy { .. } => Some(Consistency::Linearizable),
             Self::Watch(request) => Some(request.consistency()),
             Self::Moment(moment::Request::Read(_)) | Self::ReadRestore => Some(Consistency::Linearizable),
-            Self::Moment(_) | Self::Restore(_) => None,
+            Self::Check(check::Request::Read) => Some(Consistency::Linearizable),
+            Self::Moment(_) | Self::Restore(_) | Self::Check(_) => None,
         }
     }
 
@@ -134,7 +137,7 @@ impl Operation {
             Self::Lock(command) => matches!(command, lock::Command::Acquire(_) | lock::Command::Renew { .. }),
             // Attempt ids are unique, and a retry returns the recorded outcome.
             Self::Txn(_) => true,
-            Self::Moment(_) | Self::Restore(_) => true,
+            Self::Moment(_) | Self::Restore(_) | Self::Check(_) => true,
             _ => !self.is_write(),
         }
     }
@@ -184,6 +187,7 @@ pub enum Reply {
     Watch(changes::Response),
     Moment(moment::Response),
     Restore(restore::Status),
+    Check(check::Status),
     /// Nothing was done.
     Refused(Refusal),
     /// The write may or may not happen.

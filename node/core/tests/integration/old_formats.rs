@@ -9,11 +9,12 @@ use annulus_core::map::change::Entry;
 use annulus_core::map::policy;
 use annulus_core::map::{Map, Member, MemberState};
 use annulus_core::partition::{self, Change, Condition, Item as Value, Key, Outcome, Page, Partition, Write};
-use annulus_core::partition::{moment, restore};
+use annulus_core::partition::{check, moment, restore};
 use annulus_core::replica::{Configuration, GroupRecord};
 use annulus_core::request::codec::{read_reply, write_reply};
 use annulus_core::state::{MemoryState, State, TableId};
 use annulus_types::record::{Content, Record};
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 use raft::eraftpb::ConfState;
 
@@ -66,7 +67,7 @@ fn an_unsupported_format_level_is_reported_with_the_remedy() {
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 9, and this release supports levels up to 7; start this member with the release that \
+        "the store has format level 9, and this release supports levels up to 8; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -87,7 +88,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 7, 0],
+        [3, 7, 8, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
@@ -256,4 +257,39 @@ fn the_records_of_a_moment_and_of_a_restore_are_read() {
         let found = partition.moment_records(&state, &query, clock_ms, usize::MAX);
         assert_eq!(found, Ok(moment::Response::Records { records, next: None }));
     }
+}
+
+fn verdict() -> check::Verdict {
+    let ids = |id| Vec::from_iter(MemberId::new(id));
+    check::Verdict { at_ms: 1234, different: ids(2), missing: ids(3), is_disputed: false, is_miscounted: true }
+}
+
+/// Added in format level 8.
+#[test]
+fn the_entries_of_a_check_are_read() {
+    let commands =
+        [check::Command::Count, check::Command::Request, check::Command::Start, check::Command::Finish(verdict())];
+    assert_entries(include_bytes!("../fixtures/entries-check"), commands.map(partition::Command::Check));
+}
+
+/// Added in format level 8. The fixture is a `list<key:bytes value:bytes>` of a counted partition with two keys and a moment.
+/// Its hashes are from the reference implementation of XXH3.
+#[test]
+fn the_tallies_of_a_partition_and_of_a_moment_are_read() {
+    let (mut state, table) = (MemoryState::default(), TableId { group: GroupId(1), generation: 1 });
+    let mut reader = Reader::new(Bytes::from_static(include_bytes!("../fixtures/records-check")), "fixture");
+    let records = reader.list(|reader| Ok((reader.bytes()?, reader.bytes()?))).expect("a list");
+    let is_consistent_without = |missing: &[u8]| {
+        let mut audit = check::Audit::default();
+        records.iter().filter(|(key, _)| key != missing).for_each(|(key, value)| audit.add(key, value));
+        audit.finding().is_consistent
+    };
+    assert_eq!([&b""[..], b"\0", b"\0\x01", b"\x01a"].map(is_consistent_without), [true, false, false, false]);
+    records.into_iter().for_each(|(key, value)| state.put(table, key, value));
+    let partition = Partition::load(&state, table).expect("a meta record of version 4");
+    partition.check(&state).expect("the records are readable");
+    let expected = check::Status { is_pending: true, complete_ms: Some(1000), last: Some(verdict()), bytes: 8 };
+    assert_eq!(partition.check_status(), expected);
+    let values = Tally::of_records(&[record("a", Some((5, None, "one"))), record("b", Some((6, Some(1500), "two")))]);
+    assert_eq!(partition.read_moment_tally(&state, MomentId(9), 77), Ok(moment::Response::Tally(Some(values))));
 }

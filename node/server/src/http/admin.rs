@@ -38,7 +38,7 @@ pub(super) fn status<R: Router>(edge: &Edge<R>) -> Response {
         data_bytes: status.disk.map(|disk| disk.data_bytes),
         uptime_seconds: status.uptime.as_secs(),
         security: Some(edge.resources.security.status()),
-        integrity: None,
+        integrity: edge.router.integrity(),
     };
     respond(&status)
 }

@@ -11,9 +11,11 @@
 //! request stays on its I/O thread, which never blocks on another thread. The few shared counters are atomics.
 
 mod admin;
+mod all_partitions;
 mod backup;
 mod base64_field;
 mod caller;
+mod check;
 mod condition;
 mod cursor;
 mod deadline;

@@ -19,6 +19,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::{sleep, timeout};
 
 use super::caller::Caller;
+use super::check;
 use super::edge::Edge;
 use super::fence::Claim;
 use super::gate::{Gate, Rejected};
@@ -249,7 +250,7 @@ impl<R: Router + 'static> Edge<R> {
             Route::AdminDrain => members::drain(self, parts, headers).await,
             Route::AdminReplicationFactor => members::put_replication_factor(self, parts, headers, body).await,
             Route::AdminHistory => history::handle(self, parts.uri.query()).await,
-            Route::AdminCheck => Err(Problem::new(Kind::FormatLevel, "checks need format level 8")),
+            Route::AdminCheck => check::handle(self, parts).await,
             Route::AdminEvict => evict::handle(self, parts).await,
             Route::AdminRecovery if parts.method == Method::POST => recovery::post(self, parts, body).await,
             Route::AdminRecovery => recovery::get(self, parts).await,

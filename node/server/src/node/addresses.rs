@@ -80,7 +80,8 @@ fn corrected(map: &Map, (own, advertised): (MemberId, &Advertised), mut moved: M
     staying.map(|member| desired(member, moved.remove(&member.id))).collect()
 }
 
-fn desired(member: &Member, moved: Option<Advertised>) -> Desired {
+/// Returns the attributes of a member, with its new addresses if it has moved.
+pub(super) fn desired(member: &Member, moved: Option<Advertised>) -> Desired {
     let now = moved.unwrap_or_else(|| Advertised {
         client_address: member.client_address.clone(),
         peer_address: member.peer_address.clone(),

@@ -6,6 +6,8 @@
 //! file := magic[8], crc32:u32 of the content, content
 //! ```
 
+use std::path::Path;
+
 use annulus_core::codec::{self, Reader, Writer};
 use annulus_core::map::{Map, policy};
 use annulus_core::recovery::Phase;
@@ -16,6 +18,8 @@ use crate::storage::Disk;
 const MAP: File = File { name: "map", magic: b"ANNUMAP\0" };
 const RECOVERY: File = File { name: "recovery", magic: b"ANNUREC\0" };
 const POLICY: File = File { name: "policy", magic: b"ANNUPOL\0" };
+/// An empty file that exists while a group has only one voter. It is read only if `map` is the damaged file.
+const SINGLE_COPIES: &str = "single-copies";
 const HEADER_BYTES: usize = 12;
 
 /// An error while reading or writing one of these files.
@@ -32,7 +36,7 @@ pub enum Error {
         source: codec::Error,
     },
     /// The file is corrupt.
-    #[error("`{file}` is damaged. Do not edit it: keep a copy, and let this member rejoin with an empty volume")]
+    #[error("`{file}` is damaged")]
     Damaged { file: String, source: codec::Error },
 }
 
@@ -41,8 +45,26 @@ pub fn read(disk: &dyn Disk) -> Result<Option<Map>, Error> {
     MAP.read(disk, Map::decode)
 }
 
+/// Whether the volume, which may be open, belongs to a store with only one copy of some data.
+pub fn is_irreplaceable(data: &Path) -> bool {
+    let read = || Map::decode(MAP.content(std::fs::read(data.join(MAP.name)).ok()?.into()).ok()?).ok();
+    read().map_or_else(|| data.join(SINGLE_COPIES).exists(), |map| has_single_copies(&map))
+}
+
+/// Whether a group has only one voter. This is also the case for some time after the number of replicas was raised from one.
+fn has_single_copies(map: &Map) -> bool {
+    map.groups().filter_map(|group| map.group(group)).any(|(voters, _)| voters.len() == 1)
+}
+
 /// Replaces the map atomically and durably.
 pub fn write(disk: &dyn Disk, map: &Map) -> Result<(), Error> {
+    let io = |operation| move |source| Error::Io { operation, file: disk.path(SINGLE_COPIES), source };
+    // The map's write syncs the directory.
+    match (has_single_copies(map), disk.exists(SINGLE_COPIES).map_err(io("look for"))?) {
+        (true, false) => drop(disk.create(SINGLE_COPIES).map_err(io("create"))?),
+        (false, true) => disk.remove(SINGLE_COPIES).map_err(io("remove"))?,
+        _ => {}
+    }
     MAP.write(disk, &map.encode())
 }
 
@@ -84,17 +106,19 @@ impl File {
         let mut bytes = vec![0; length];
         file.read_at(0, &mut bytes).map_err(io("read"))?;
         let damaged = |source| Error::Damaged { file: disk.path(self.name), source };
-        let bytes = Bytes::from(bytes);
-        if bytes.len() < HEADER_BYTES || bytes[..8] != self.magic[..] {
-            return Err(damaged(codec::Error::OutOfRange { what: "the beginning of the file" }));
-        }
-        let content = bytes.slice(HEADER_BYTES..);
-        if crc32fast::hash(&content).to_le_bytes() != bytes[8..HEADER_BYTES] {
-            return Err(damaged(codec::Error::Checksum));
-        }
-        decode(content).map(Some).map_err(|source| {
+        self.content(bytes.into()).and_then(decode).map(Some).map_err(|source| {
             if source.is_newer() { Error::NewerFormat { file: disk.path(self.name), source } } else { damaged(source) }
         })
+    }
+
+    /// Verifies the bytes of the file, and returns its content.
+    fn content(&self, bytes: Bytes) -> codec::Result<Bytes> {
+        if bytes.len() < HEADER_BYTES || bytes[..8] != self.magic[..] {
+            return Err(codec::Error::OutOfRange { what: "the beginning of the file" });
+        }
+        let content = bytes.slice(HEADER_BYTES..);
+        let is_valid = crc32fast::hash(&content).to_le_bytes() == bytes[8..HEADER_BYTES];
+        if is_valid { Ok(content) } else { Err(codec::Error::Checksum) }
     }
 
     /// A crash leaves the old content or the new one.

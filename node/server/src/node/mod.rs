@@ -9,10 +9,12 @@
 mod addresses;
 mod collector;
 mod disk_space;
+pub mod integrity;
 mod io;
 pub(crate) mod map_file;
 pub mod membership;
 mod quarantine;
+mod rejoin;
 mod start;
 
 pub use start::{Error, run};

@@ -1,13 +1,13 @@
-//! Quarantine of a damaged volume. All its data is moved aside, and the process starts as a new member with a new id.
-//! It then waits to be added in place of the old member.
+//! Quarantine of a volume with damage outside the records of its replicas. All its data is moved aside, and the process
+//! starts as a new member with a new id. It then waits to be added in place of the old member (see `rejoin`).
 //!
 //! ```text
-//!  damage found ─▶ marker `damaged` with the reason ─▶ the process ends
+//!  damage found ─▶ marker `damaged` with the reason ─▶ the process ends, or replaces itself
 //!  next start   ─▶ marker exists ─▶ everything into `quarantine-N` ─▶ an empty volume
 //! ```
 //!
-//! Nothing is ever deleted here, because the data may be needed after a disaster. The move happens at startup, before
-//! any data is opened, and only with `on_damage: quarantine`. With the default, `stop`, the member does not start.
+//! The move happens at startup, before any data is opened. The data may be needed after a disaster, so the latest folder is
+//! never deleted.
 //!
 //! # Why a lost volume is a new member
 //!
@@ -17,13 +17,18 @@
 //! member. The solver reassigns its replicas, mostly to the new member.
 //!
 //! Rejoining as a learner under the old id would not be simpler. Every group would first have to agree that the old
-//! voter is gone, which is the same membership change. The cost of this design is that one damaged lane discards the
+//! voter is gone, which is the same membership change. The cost of this design is that one damaged WAL discards the
 //! whole volume.
 
 use std::fs;
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use super::map_file;
+use crate::config::OnDamage;
 use crate::storage::RESERVE;
 
 /// File that marks the volume for quarantine. It contains the reason.
@@ -32,9 +37,66 @@ const MARKER: &str = "damaged";
 const FOLDER: &str = "quarantine-";
 /// This folder belongs to the file system, and can't be moved.
 const LOST_AND_FOUND: &str = "lost+found";
+/// A member does not restart by itself this soon after a quarantine. A disk that damages every new volume would make it loop.
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+
+/// A volume that was set aside.
+pub(super) struct SetAside {
+    pub(super) folder: PathBuf,
+    pub(super) reason: String,
+    pub(super) found: SystemTime,
+}
+
+/// Marks a damaged volume for quarantine, if that is configured. With [`OnDamage::Repair`], replaces this process with a new
+/// one, and returns only if that is not possible.
+pub(super) fn handle_damage(data: &Path, on_damage: OnDamage, reason: &str) {
+    if on_damage == OnDamage::Stop {
+        return tracing::error!(
+            reason,
+            "nothing is changed; keep a copy of the volume, and if other members have its data, let this one rejoin with an empty volume"
+        );
+    }
+    if on_damage == OnDamage::Repair && map_file::is_irreplaceable(data) {
+        return tracing::error!(
+            reason,
+            "some data has only one copy, so nothing is changed; keep the volume, and restore a backup"
+        );
+    }
+    if let Err(error) = mark(data, reason) {
+        return tracing::error!(%error, reason, "the volume can't be marked as damaged");
+    }
+    tracing::error!(reason, "at its next start, this member sets its volume aside and starts empty with a new id");
+    let is_recent = |aside: SetAside| aside.found.elapsed().is_ok_and(|age| age < RESTART_PAUSE);
+    if on_damage == OnDamage::Repair && !latest(data).is_some_and(is_recent) {
+        let restart = |program| Command::new(program).args(std::env::args_os().skip(1)).exec();
+        let error = std::env::current_exe().map_or_else(|error| error, restart);
+        tracing::error!(%error, "this member can't restart by itself; start it again");
+    }
+}
+
+/// Returns the folders of quarantined volumes with their numbers, the latest last.
+fn folders(data: &Path) -> Vec<(u64, PathBuf)> {
+    let numbered =
+        |entry: fs::DirEntry| Some((entry.file_name().to_str()?.strip_prefix(FOLDER)?.parse().ok()?, entry.path()));
+    let mut folders: Vec<_> = fs::read_dir(data).into_iter().flatten().flatten().filter_map(numbered).collect();
+    folders.sort_unstable();
+    folders
+}
+
+/// Describes the volume that was set aside last.
+pub(super) fn latest(data: &Path) -> Option<SetAside> {
+    let (_, folder) = folders(data).pop()?;
+    let found = fs::metadata(folder.join(MARKER)).and_then(|marker| marker.modified()).ok()?;
+    Some(SetAside { reason: marked(&folder)?, folder, found })
+}
+
+/// Deletes all quarantined volumes except the latest.
+pub(super) fn delete_older(data: &Path) -> io::Result<()> {
+    folders(data).into_iter().rev().skip(1).try_for_each(|(_, folder)| fs::remove_dir_all(folder))
+}
 
 /// Marks the volume as damaged. An earlier reason is kept.
-pub(super) fn mark(data: &Path, reason: &str) -> io::Result<()> {
+fn mark(data: &Path, reason: &str) -> io::Result<()> {
     let marker = data.join(MARKER);
     if marker.exists() {
         return Ok(());
@@ -55,8 +117,7 @@ pub(super) fn set_aside(data: &Path) -> io::Result<PathBuf> {
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .filter(|name| ![MARKER, "lock", RESERVE, LOST_AND_FOUND].contains(&name.as_str()) && !name.starts_with(FOLDER))
         .collect();
-    let folder = (1..).map(|number| data.join(format!("{FOLDER}{number}"))).find(|folder| !folder.exists());
-    let folder = folder.expect("there are more numbers than folders");
+    let folder = data.join(format!("{FOLDER}{}", folders(data).pop().map_or(1, |(number, _)| number + 1)));
     fs::create_dir(&folder)?;
     for name in names {
         fs::rename(data.join(&name), folder.join(&name))?;
@@ -90,6 +151,12 @@ mod tests {
             assert_eq!(fs::read_to_string(aside.join("lane-0/state.redb")).unwrap(), "what");
             assert!(marked(data).is_none() && !data.join("identity").exists() && data.join("lock").exists());
         }
+        delete_older(data).unwrap();
+        let aside = latest(data).unwrap();
+        assert_eq!((aside.folder, aside.reason.as_str()), (data.join("quarantine-2"), "a flipped bit"));
+        assert!(!data.join("quarantine-1").exists());
+        mark(data, "a third reason").unwrap();
+        assert_eq!(set_aside(data).unwrap(), data.join("quarantine-3"));
     }
 
     #[test]

@@ -19,10 +19,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::collector::NodeCollector;
+use super::integrity::IntegrityReader;
 use super::io::{IoThread, Work, local_runtime};
 use super::membership::{MemberInfo, Membership};
-use super::{addresses, map_file, quarantine};
+use super::quarantine::{self, handle_damage};
+use super::{addresses, map_file, rejoin};
 use crate::budgets::Budgets;
+use crate::causes::with_causes;
 use crate::config::{Config, OnDamage};
 use crate::http::{self, Limits, Port, Resources};
 use crate::metrics::Metrics;
@@ -32,7 +35,7 @@ use crate::runtime::{
     self, Clock, Found, IoLanes, LaneFailure, LaneHandle, LaneSetup, Links, ReplyQueue, Shared, Waiters,
 };
 use crate::security::{self, Security};
-use crate::storage::{self, Directory, Disk, Identity, IdentityFile};
+use crate::storage::{self, Directory, Disk, DroppedTail, Identity, IdentityFile};
 use crate::transactions::Transactions;
 use crate::transactions::recoveries::recover_abandoned;
 
@@ -65,15 +68,12 @@ pub enum Error {
     #[error(transparent)]
     MapFile(#[from] map_file::Error),
     /// The volume belongs to a cluster, but has no map file.
-    #[error(
-        "the volume in `{path}` belongs to cluster {cluster}, but its copy of the map is gone; let this member rejoin with an empty volume"
-    )]
+    #[error("the volume in `{path}` belongs to cluster {cluster}, but its copy of the map is gone")]
     MapGone { path: String, cluster: annulus_core::id::ClusterId },
     /// The copy of the map is of another cluster.
     #[error(
         "the volume in `{path}` belongs to member {member} of cluster {cluster}, but its copy of the map is of \
-         cluster {found}; files of two volumes were mixed: put the right ones back, or let this member rejoin \
-         with an empty volume"
+         cluster {found}; files of two volumes were mixed"
     )]
     OtherMap {
         path: String,
@@ -120,25 +120,9 @@ pub fn run(config: Config, stop: impl Future<Output = ()>) -> Result<(), Error> 
     if let Err(error) = &result
         && error.is_damage()
     {
-        handle_damage(&data, on_damage, &error.to_string());
+        handle_damage(&data, on_damage, &with_causes(error));
     }
     result
-}
-
-/// Marks a damaged volume for quarantine, if that is configured.
-fn handle_damage(data: &Path, on_damage: OnDamage, reason: &str) {
-    if on_damage == OnDamage::Stop {
-        return;
-    }
-    match quarantine::mark(data, reason) {
-        Ok(()) => {
-            tracing::error!(
-                reason,
-                "at its next start, this member sets its volume aside and starts empty with a new id"
-            )
-        }
-        Err(error) => tracing::error!(%error, reason, "the volume can't be marked as damaged"),
-    }
 }
 
 impl Error {
@@ -196,7 +180,7 @@ impl Volume {
         let unusable = |source| Error::Data { path: path.clone(), source };
         std::fs::create_dir_all(&config.data).map_err(unusable)?;
         let disk: Arc<dyn Disk> = Arc::new(Directory::open(&config.data)?);
-        if let Some(reason) = quarantine::marked(&config.data).filter(|_| config.on_damage == OnDamage::Quarantine) {
+        if let Some(reason) = quarantine::marked(&config.data).filter(|_| config.on_damage != OnDamage::Stop) {
             let folder = quarantine::set_aside(&config.data).map_err(unusable)?;
             let folder = folder.display();
             tracing::warn!(reason, %folder, "the damaged volume is set aside; this member starts empty with a new id, and waits to be added");
@@ -246,8 +230,7 @@ fn resume_policy(disk: &dyn Disk, security: &Security) -> Result<Option<Stamp>, 
 fn new_identity(config: &Config) -> Identity {
     let mut random = rand::rng();
     let member = std::iter::repeat_with(|| random.next_u64()).find_map(MemberId::new).expect("not all draws are 0");
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    let lanes = config.lanes.map_or_else(|| Budgets::of_process().lanes(cores), |lanes| lanes.as_usize());
+    let lanes = Budgets::of_process().new_lanes(config.lanes.map(|lanes| lanes.as_usize()));
     let lanes = u32::try_from(lanes).expect("the configuration bounds it");
     Identity::new(member, config.name.clone(), lanes)
 }
@@ -269,14 +252,12 @@ async fn serve(
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
     let identity = volume.identity.get();
-    tracing::info!(
-        member = %identity.member, name = identity.name, zone = config.zone, lanes = identity.lanes, "starting"
-    );
+    log_start(&identity, &config);
     let shared = new_shared(&identity, volume.map.as_ref());
     shared.set_phase(map_file::read_phase(&*volume.disk)?);
     let (stopping, stop_seen) = watch::channel(false);
     let (waiters, replies, io) = start_io().await?;
-    let (links, clock) = (Links::default(), Clock::default());
+    let (links, clock) = (Links::new(Budgets::of_process().links), Clock::default());
     let (map_sender, maps) = mpsc::channel(MAP_QUEUE);
     let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED_QUEUE);
     let queues = (&replies[..], &map_sender, &abandoned_sender);
@@ -297,13 +278,15 @@ async fn serve(
         maps: map_sender,
         security: Arc::clone(&security),
     };
-    let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security };
+    let integrity = IntegrityReader::new(&config, &shared);
+    let parts = NodeParts { shared, lanes, links: peers.links.clone(), clock, membership, security, integrity };
     let resources = resources(&config, &parts, info);
     let router = Rc::new(NodeRouter { parts: parts.clone(), waiters, lanes: local });
     tokio::task::spawn_local(peers::accept::serve(listener(listeners.peer)?, peers.clone()));
     tokio::task::spawn_local(parts.membership.clone().receive_maps(maps));
     tokio::task::spawn_local(dial_members(parts.membership.clone(), peers));
     tokio::task::spawn_local(addresses::correct(Rc::clone(&router), Arc::clone(&parts.shared), known));
+    start_repairs(&config, &router);
     let (security, changes) = (Arc::clone(&parts.security), parts.shared.map_changes());
     tokio::task::spawn_local(security::follow::run(security, Rc::clone(&router), changes, disk, volume.policy));
     let transactions = Transactions::new(Rc::clone(&router), Arc::clone(resources.metrics()));
@@ -326,8 +309,24 @@ async fn serve(
         // A panic was already logged by its thread.
         let _ = thread.join();
     }
+    // On a disk that hangs, the member stops without the proof.
+    let _ = tokio::time::timeout(EXIT_TIMEOUT, parts.membership.close_lanes()).await;
     tracing::info!("stopped");
     Ok(())
+}
+
+fn log_start(identity: &Identity, config: &Config) {
+    tracing::info!(
+        member = %identity.member, name = identity.name, zone = config.zone, lanes = identity.lanes, "starting"
+    );
+}
+
+/// Starts the tasks that repair the volumes of this member and of others.
+fn start_repairs(config: &Config, router: &Rc<NodeRouter>) {
+    tokio::task::spawn_local(rejoin::add_successors(Rc::clone(router)));
+    if config.on_damage == OnDamage::Repair {
+        tokio::task::spawn_local(rejoin::delete_older_volumes(Arc::clone(&router.parts.shared), config.data.clone()));
+    }
 }
 
 /// Lets leaders and clients move to other members before the ports close.
@@ -397,6 +396,7 @@ fn resources(config: &Config, parts: &NodeParts, info: MemberInfo) -> Arc<Resour
     let collector = NodeCollector { shared: Arc::clone(&parts.shared), links: parts.links.clone(), info };
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
     metrics.register(|registry| registry.register_collector(Box::new(Arc::clone(&parts.security))));
+    metrics.register(|registry| registry.register_collector(Box::new(parts.integrity.clone())));
     let files = open_files::raise_limit().saturating_sub(RESERVED_FILES).max(1);
     let connections = connections_that_fit(config.max_connections.as_usize(), files);
     let mut limits = Limits::from(config).with_max_connections(connections);
@@ -427,18 +427,20 @@ fn spawn_lanes(
 ) -> Result<Vec<LaneHandle>, Error> {
     let identity = volume.identity.get();
     let options = storage::Options { cache_bytes: config.cache_bytes.as_usize(), ..storage::Options::default() };
+    let budgets = Budgets::of_process().of_lane(identity.lanes as usize);
     let settings = Settings {
         member: identity.member,
         seed: rand::rng().next_u64(),
         election_timeout: config.election_timeout.get(),
         max_uncommitted_bytes: MAX_UNCOMMITTED_BYTES,
-        log_budget: Budgets::of_process().log,
+        log_budget: budgets.log,
     };
     shared.set_tick(settings.tick());
     let mut lanes: Vec<LaneHandle> = Vec::new();
     for (lane, mark) in (0..identity.lanes).zip(&identity.marks) {
         let opened = storage::open_lane(&volume.disk, lane, *mark, &options)?;
         volume.identity.set_mark(lane, opened.mark)?;
+        opened.wal.dropped_tail().inspect(|tail| log_dropped(tail));
         lanes.push(runtime::spawn(
             LaneSetup {
                 lane,
@@ -455,9 +457,12 @@ fn spawn_lanes(
                 map_lane: lanes.first().cloned(),
                 move_bytes_per_second: config.max_move_rate.as_usize() as u64,
                 history_bytes: Budgets::of_process().history / identity.lanes as usize,
+                budgets,
                 awaits_restore: config.await_restore,
                 overlay_max_bytes: config.overlay.max_bytes.as_usize(),
                 overlay_max_age: config.overlay.max_age.get(),
+                check_interval: config.check_interval.get(),
+                check_bytes_per_second: config.check_rate.as_usize() as u64,
             },
             Box::new({
                 let (data, on_damage) = (config.data.clone(), config.on_damage);
@@ -466,6 +471,25 @@ fn spawn_lanes(
         )?);
     }
     Ok(lanes)
+}
+
+fn log_dropped(tail: &DroppedTail) {
+    let DroppedTail { file, offset, bytes, .. } = tail;
+    if tail.is_record {
+        tracing::warn!(
+            file,
+            offset,
+            bytes,
+            "dropped an invalid record at the end of the WAL; a crash interrupted its write, or the disk damaged it"
+        );
+    } else {
+        tracing::info!(
+            file,
+            offset,
+            bytes,
+            "dropped bytes after the end of the WAL; they are probably from an earlier use of the file"
+        );
+    }
 }
 
 /// Exits the process, because a failed lane must neither serve nor vote. A supervisor is expected to restart it.

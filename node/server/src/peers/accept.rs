@@ -10,13 +10,14 @@ use annulus_core::frame::{FrameWriter, HEADER_BYTES, Hello, Item, MAX_PAYLOAD_BY
 use annulus_core::map::Map;
 use annulus_http::Stream;
 use annulus_tls::{Peer, Role};
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::{KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
+use crate::runtime::payload::LARGE_BYTES;
 use crate::security::audit::Event;
 use crate::security::handshake::Transport;
 
@@ -225,19 +226,41 @@ async fn read_frame(stream: &mut Stream, buffer: &mut BytesMut, max_bytes: usize
     if length > max_bytes {
         return Err(codec::Error::OutOfRange { what: "frame length" }.into());
     }
-    fill(stream, buffer, length).await?;
-    // Copy the payload, so that a stored value does not keep the whole read buffer alive.
-    let payload = Bytes::copy_from_slice(&buffer.split_to(length));
-    Ok(read_payload(payload, checksum)?)
+    let payload = if length < LARGE_BYTES {
+        fill(stream, buffer, length).await?;
+        // Copy the payload, so that a stored value does not keep the whole read buffer alive.
+        Bytes::copy_from_slice(&buffer.split_to(length))
+    } else {
+        // A large payload has its own buffer, so that the buffer of the link stays small.
+        let mut payload = BytesMut::with_capacity(length);
+        payload.extend_from_slice(&buffer.split_to(length.min(buffer.len())));
+        while payload.len() < length {
+            let missing = length - payload.len();
+            read_more(stream, &mut (&mut payload).limit(missing)).await?;
+        }
+        payload.freeze()
+    };
+    let mut items = read_payload(payload, checksum)?;
+    for item in &mut items {
+        if let Item::Group(message) = item {
+            message.detach(length);
+        }
+    }
+    Ok(items)
 }
 
 async fn fill(stream: &mut Stream, buffer: &mut BytesMut, bytes: usize) -> Result<(), LinkError> {
     while buffer.len() < bytes {
         buffer.reserve((bytes - buffer.len()).max(16 * 1024));
-        let read = timeout(READ_TIMEOUT, stream.read_buf(buffer)).await;
-        if read.map_err(|_| LinkError::Silent { waited: READ_TIMEOUT })?? == 0 {
-            return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
-        }
+        read_more(stream, buffer).await?;
+    }
+    Ok(())
+}
+
+async fn read_more(stream: &mut Stream, buffer: &mut impl BufMut) -> Result<(), LinkError> {
+    let read = timeout(READ_TIMEOUT, stream.read_buf(buffer)).await;
+    if read.map_err(|_| LinkError::Silent { waited: READ_TIMEOUT })?? == 0 {
+        return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
     }
     Ok(())
 }

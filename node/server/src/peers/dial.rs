@@ -15,16 +15,17 @@ use annulus_core::id::MemberId;
 use annulus_core::map::{Map, MemberState};
 use annulus_core::recovery::Phase;
 use annulus_http::Stream;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::{ADVERTISED_LEVEL, KEEPALIVE_INTERVAL, LEVEL_TIMEOUT, OlderRelease, Peers, describe, send};
-use crate::runtime::LinkState;
+use crate::runtime::payload::LARGE_BYTES;
+use crate::runtime::{LinkState, QueuedFrame};
 use crate::security::handshake;
 use annulus_net::names;
 
@@ -104,7 +105,7 @@ pub async fn dial(peers: Peers, member: MemberId) {
                 };
                 state.set_connected(false);
                 peers.addresses.set_link(member, None);
-                drop_queued(&mut frames, &state);
+                drop_queued(&mut frames);
                 peers.lost(member);
                 tracing::warn!(peer = %member, error = %describe(&error), "link down");
                 if since.elapsed() >= STABLE_AFTER {
@@ -294,7 +295,7 @@ async fn first_response(peers: &Peers, stream: &mut Stream, is_hint: bool) -> io
 /// Sends frames until the link fails, and returns the error.
 async fn run_link(
     mut current: Accepted,
-    frames: &mut mpsc::Receiver<Bytes>,
+    frames: &mut mpsc::Receiver<QueuedFrame>,
     state: &Arc<LinkState>,
     peers: &Peers,
     member: MemberId,
@@ -344,7 +345,7 @@ async fn hand_over(mut old: Stream) -> io::Result<()> {
 /// Sends frames until the connection fails or has a replacement. For what the other side sends, see [`Peers::read_responses`].
 async fn send_frames(
     current: &mut Accepted,
-    frames: &mut mpsc::Receiver<Bytes>,
+    frames: &mut mpsc::Receiver<QueuedFrame>,
     state: &Arc<LinkState>,
     peers: &Peers,
     member: MemberId,
@@ -395,13 +396,7 @@ async fn send_frames(
                 push(&mut batch, state, frame);
             }
         }
-        let bytes = match &batch[..] {
-            [frame] => frame.clone(),
-            several => several.concat().into(),
-        };
-        state.took(bytes.len());
-        batch.clear();
-        match timeout(WRITE_TIMEOUT, send(stream, &bytes)).await {
+        match timeout(WRITE_TIMEOUT, send_batch(stream, &mut batch)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(error),
             Err(_) => return Err(io::Error::other("a write timed out, because the other member does not read")),
@@ -409,10 +404,23 @@ async fn send_frames(
     }
 }
 
-fn push(batch: &mut Vec<Bytes>, state: &LinkState, frame: FrameWriter) {
-    let frame = frame.finish();
-    state.queued(frame.len());
-    batch.push(frame);
+/// Sends and removes all frames. Small frames share a write, and large ones are not copied.
+async fn send_batch(stream: &mut Stream, batch: &mut Vec<QueuedFrame>) -> io::Result<()> {
+    let is_single = batch.len() == 1;
+    let mut joined = Vec::new();
+    for frame in batch.drain(..) {
+        if frame.bytes().len() < LARGE_BYTES && !is_single {
+            joined.extend_from_slice(frame.bytes());
+            continue;
+        }
+        stream.write_all(&std::mem::take(&mut joined)).await?;
+        stream.write_all(frame.bytes()).await?;
+    }
+    send(stream, &joined).await
+}
+
+fn push(batch: &mut Vec<QueuedFrame>, state: &Arc<LinkState>, frame: FrameWriter) {
+    batch.push(QueuedFrame::new(frame.finish(), state));
 }
 
 /// The error when the other member closes the connection. Releases of format level 0 do so at once if the store has a higher level.
@@ -429,8 +437,6 @@ fn closed(peers: &Peers, supported: u16) -> io::Error {
 }
 
 /// Discards the frames of a lost link. They would be stale on the next connection.
-fn drop_queued(frames: &mut mpsc::Receiver<Bytes>, state: &LinkState) {
-    while let Ok(frame) = frames.try_recv() {
-        state.took(frame.len());
-    }
+fn drop_queued(frames: &mut mpsc::Receiver<QueuedFrame>) {
+    while frames.try_recv().is_ok() {}
 }

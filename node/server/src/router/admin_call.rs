@@ -12,6 +12,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 
+use crate::causes::with_causes;
 use crate::security::handshake;
 
 pub(super) struct Call {
@@ -65,9 +66,4 @@ impl Call {
             () = &mut connection => unreachable!("it stays pending after its end"),
         }
     }
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

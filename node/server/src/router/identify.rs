@@ -40,6 +40,13 @@ pub(crate) async fn security(tls: &MemberTls, member: &Member) -> Result<MemberS
     status.security.filter(|_| is_expected).ok_or_else(|| "another member has its address".to_owned())
 }
 
+/// Returns the id of the node at a member's address, if that has set the member's damaged volume aside and waits to replace it.
+pub(crate) async fn successor(tls: Option<&MemberTls>, member: &Member) -> Option<MemberId> {
+    let status = status(tls, &member.admin_address, TIMEOUT).await.ok()?;
+    let rejoins = status.integrity?.quarantine?.rejoins && status.cluster.is_none() && status.name == member.name;
+    status.id.parse().ok().filter(|id| rejoins && *id != member.id)
+}
+
 async fn status(tls: Option<&MemberTls>, admin_address: &str, timeout: Duration) -> Result<Status, String> {
     let call =
         Call { method: Method::GET, path: PATH, body: Bytes::new(), timeout, max_response_bytes: MAX_RESPONSE_BYTES };

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_api::check::Integrity;
 use annulus_core::frame::Ticket;
 use annulus_core::frame::{Forward, FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId};
@@ -14,8 +15,9 @@ use annulus_core::recovery::{self, Phase, Survey};
 use tokio::time::{Instant, sleep};
 
 use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, bootstrap_check, identify, recovery_call};
+use crate::node::integrity::IntegrityReader;
 use crate::node::membership::Membership;
-use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, WaitsFor};
+use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, WaitsFor, payload};
 use crate::security::Security;
 
 /// Extra wait for a reply after the deadline. Lanes enforce the deadline, so this only ends requests whose reply was
@@ -36,6 +38,7 @@ pub struct NodeParts {
     pub membership: Membership,
     /// Certificates and the policy.
     pub security: Arc<Security>,
+    pub integrity: IntegrityReader,
 }
 
 /// The router of one I/O thread.
@@ -60,7 +63,9 @@ impl NodeRouter {
         let (replicas, preferred) = map.group(group)?;
         let here = replicas.contains(&self.parts.shared.member);
         if here && is_stale_read(operation) {
-            return Some(Target::Here);
+            // The local replica rejects the read if it is damaged.
+            let member = if attempt == 0 { self.parts.shared.member } else { replicas[attempt % replicas.len()] };
+            return Some(if member == self.parts.shared.member { Target::Here } else { Target::Member(member) });
         }
         let target = match self.parts.shared.leader(group) {
             Some(leader) if leader == self.parts.shared.member => Target::Here,
@@ -91,6 +96,10 @@ impl NodeRouter {
                 (waiting, receiver)
             }
             Target::Member(member) => {
+                let bytes = payload::of_write(&operation).filter(|bytes| *bytes >= payload::LARGE_BYTES);
+                if bytes.is_some_and(|bytes| !self.parts.links.has_room_to_forward(member, bytes)) {
+                    return Reply::Refused(Refusal::Busy);
+                }
                 let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, forwarded_to: Some(member), until });
                 let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
                 let ticket = Ticket { life: self.parts.shared.life, number: waiting.number() };
@@ -222,6 +231,10 @@ impl Router for NodeRouter {
 
     fn other_leader(&self, group: GroupId) -> Option<MemberId> {
         self.parts.shared.leader(group).filter(|leader| *leader != self.parts.shared.member)
+    }
+
+    fn integrity(&self) -> Option<Integrity> {
+        Some(self.parts.integrity.status())
     }
 
     fn status(&self) -> NodeStatus {

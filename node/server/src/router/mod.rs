@@ -14,6 +14,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus_api::check::Integrity;
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
@@ -51,6 +52,11 @@ pub trait Router: 'static {
 
     /// Returns the current status of this member.
     fn status(&self) -> NodeStatus;
+
+    /// Returns the damage and the checks of this member's replicas.
+    fn integrity(&self) -> Option<Integrity> {
+        None
+    }
 
     /// Creates the store with `map` as its first map. Succeeds if that was already done.
     fn bootstrap(&self, map: Map) -> impl Future<Output = Result<(), BootstrapError>>;

@@ -4,8 +4,8 @@
 //! A message without entries weighs 1, and a request for one key weighs 4. Slow inputs exceed the inline limit on their
 //! own.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 
 use annulus_core::changes;
@@ -15,6 +15,8 @@ use annulus_core::partition::txn::{Action, Command, Part};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::messages::LaneInput;
+use super::queued::Queued;
+use crate::budgets::LaneBudgets;
 
 /// Maximum number of queued inputs.
 const CAPACITY: usize = 8192;
@@ -38,6 +40,8 @@ pub(super) struct Inbox {
     receiver: Receiver<LaneInput>,
     /// Total weight of the queued inputs, including those that are being added.
     weight: AtomicUsize,
+    /// Bytes of the inputs. They count until the intake has passed them on.
+    queued: Arc<Queued>,
     /// The lane's own thread.
     thread: OnceLock<Thread>,
 }
@@ -48,9 +52,14 @@ pub(super) struct Inbox {
 pub struct InboxFull;
 
 impl Inbox {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(budgets: &LaneBudgets) -> Self {
         let (sender, receiver) = bounded(CAPACITY);
-        Self { sender, receiver, weight: AtomicUsize::new(0), thread: OnceLock::new() }
+        let queued = Arc::new(Queued::new(budgets));
+        Self { sender, receiver, weight: AtomicUsize::new(0), queued, thread: OnceLock::new() }
+    }
+
+    pub(super) fn queued(&self) -> Arc<Queued> {
+        Arc::clone(&self.queued)
     }
 
     /// Makes the calling thread the one that [`Self::wake`] wakes.
@@ -74,11 +83,15 @@ impl Inbox {
     }
 
     /// Queues an input, and returns whether that input is light.
-    pub(super) fn put(&self, input: LaneInput) -> Result<bool, InboxFull> {
+    pub(super) fn put(&self, mut input: LaneInput) -> Result<bool, InboxFull> {
+        if !self.queued.add(&mut input) {
+            return Err(InboxFull);
+        }
         let weight = weight(&input);
         // Add the weight first, so that a thread that sees the input also sees its weight.
         self.weight.fetch_add(weight, Ordering::Relaxed);
-        if self.sender.try_send(input).is_err() {
+        if let Err(rejected) = self.sender.try_send(input) {
+            self.queued.remove(&rejected.into_inner());
             self.weight.fetch_sub(weight, Ordering::Relaxed);
             return Err(InboxFull);
         }
@@ -128,6 +141,8 @@ fn weight(input: &LaneInput) -> usize {
         LaneInput::Request { operation: Operation::Scan { .. } | Operation::ListLocks { .. }, .. } => SCAN,
         LaneInput::Request { operation: Operation::Watch(request), .. } => weight_of_watch(request),
         LaneInput::Request { .. }
+        | LaneInput::Inspected(_)
+        | LaneInput::Close(_)
         | LaneInput::Unreachable(_)
         | LaneInput::Bootstrap(..)
         | LaneInput::Adopt(_)
@@ -168,7 +183,7 @@ fn weight_of_message(message: &PeerMessage) -> usize {
             let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
             1 + bytes / BYTES_PER_WEIGHT
         }
-        Body::Applied(_) => 1,
+        Body::Applied(_) | Body::Check { .. } => 1,
         Body::Chunk(_) | Body::ChunkAck { .. } | Body::Report(_) => HEAVY,
     }
 }
@@ -182,6 +197,11 @@ mod tests {
 
     use super::super::ReplyTo;
     use super::*;
+
+    /// Returns an inbox with the smallest budgets.
+    fn inbox() -> Inbox {
+        Inbox::new(&crate::budgets::Budgets::of_process().of_lane(usize::MAX))
+    }
 
     fn request(operation: Operation) -> LaneInput {
         LaneInput::Request { group: GroupId(1), operation, deadline: Instant(1), reply_to: ReplyTo::Local(0) }
@@ -202,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_few_small_requests_are_light_and_many_are_not() {
-        let inbox = Inbox::new();
+        let inbox = inbox();
         for _ in 0..32 {
             assert_eq!(inbox.put(put(10)), Ok(true));
         }
@@ -218,7 +238,7 @@ mod tests {
         let scan = Scan { prefix: Bytes::new(), after: None, limit: 1, values: false, txns: None };
         let scan = Operation::Scan { scan, consistency: Consistency::Stale };
         for heavy in [request(scan), put(1 << 20), LaneInput::Evict(true)] {
-            let inbox = Inbox::new();
+            let inbox = inbox();
             assert_eq!(inbox.put(heavy), Ok(false));
             assert_eq!(inbox.put(put(10)), Ok(true));
             assert!(!inbox.is_light());
@@ -229,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_round_takes_many_requests_and_few_scans() {
-        let inbox = Inbox::new();
+        let inbox = inbox();
         for _ in 0..5 {
             let scan = Scan { prefix: Bytes::new(), after: None, limit: 1, values: false, txns: None };
             inbox.put(request(Operation::Scan { scan, consistency: Consistency::Stale })).unwrap();
@@ -242,8 +262,15 @@ mod tests {
     }
 
     #[test]
+    fn large_writes_are_rejected_at_the_budget() {
+        let inbox = inbox();
+        let accepted = (0..10).filter(|_| inbox.put(put(1_000_000)).is_ok()).count();
+        assert_eq!((accepted, inbox.put(put(10))), (4, Ok(true)));
+    }
+
+    #[test]
     fn rejected_inputs_add_no_weight() {
-        let inbox = Inbox::new();
+        let inbox = inbox();
         let member = MemberId::new(1).unwrap();
         let mut refused = 0;
         for _ in 0..2 * CAPACITY {

@@ -1,22 +1,32 @@
 //! Outgoing queues to other members: one bounded queue of frames for each link.
+//!
+//! The queues share one budget of bytes. One link may use half of it, so that a slow member leaves room for the others. Small frames, such
+//! as heartbeats and acknowledgements, have some room of their own.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use annulus_core::frame::{FrameWriter, Item};
 use annulus_core::id::MemberId;
+use annulus_core::lane::{Refusal, Reply};
 use annulus_core::map::level::MemberLevels;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use super::payload::{self, LARGE_BYTES};
+
 /// Maximum number of queued frames per link.
 const QUEUE_FRAMES: usize = 1024;
 /// Maximum number of queued bytes per link.
-const QUEUE_BYTES: usize = 64 * 1024 * 1024;
+const QUEUE_BYTES: usize = 128 * 1024 * 1024;
+/// Bytes of small frames that each link accepts, even if the budget is used up.
+const SMALL_FRAMES_BYTES: usize = 1024 * 1024;
 
 /// The queues and connection states of the links to all other members.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Links {
+    budget_bytes: usize,
     queues: Arc<RwLock<HashMap<MemberId, LinkQueue>>>,
     /// Number of incoming connections from each member.
     incoming: Arc<RwLock<HashMap<MemberId, usize>>>,
@@ -25,7 +35,7 @@ pub struct Links {
 /// The outgoing queue of one link.
 #[derive(Debug, Clone)]
 pub struct LinkQueue {
-    frames: mpsc::Sender<Bytes>,
+    frames: mpsc::Sender<QueuedFrame>,
     state: Arc<LinkState>,
 }
 
@@ -34,12 +44,25 @@ pub struct LinkQueue {
 pub struct LinkState {
     connected: AtomicBool,
     supported_level: AtomicU16,
-    queued_bytes: AtomicUsize,
+    small_bytes: AtomicUsize,
+    large_bytes: AtomicUsize,
+}
+
+/// A frame that counts in the budget until it is dropped.
+#[derive(Debug)]
+pub struct QueuedFrame {
+    bytes: Bytes,
+    link: Arc<LinkState>,
 }
 
 impl Links {
+    /// Creates links whose queues share `budget_bytes`.
+    pub fn new(budget_bytes: usize) -> Self {
+        Self { budget_bytes, queues: Arc::default(), incoming: Arc::default() }
+    }
+
     /// Creates the queue for a member, and returns its receiving end. Returns `None` if the queue already exists.
-    pub fn add(&self, member: MemberId) -> Option<(mpsc::Receiver<Bytes>, Arc<LinkState>)> {
+    pub fn add(&self, member: MemberId) -> Option<(mpsc::Receiver<QueuedFrame>, Arc<LinkState>)> {
         let mut queues = self.queues.write().unwrap_or_else(PoisonError::into_inner);
         if queues.contains_key(&member) {
             return None;
@@ -82,7 +105,44 @@ impl Links {
     /// Queues a frame for a member. Drops it and returns `false` if the link is down or its queue is full.
     pub fn send(&self, member: MemberId, frame: Bytes) -> bool {
         let queues = self.queues.read().unwrap_or_else(PoisonError::into_inner);
-        queues.get(&member).is_some_and(|queue| queue.send(frame))
+        let queue = queues.get(&member).filter(|queue| queue.is_connected());
+        queue.is_some_and(|queue| {
+            has_room(&queues, &queue.state, frame.len(), self.budget_bytes)
+                && queue.frames.try_send(QueuedFrame::new(frame, &queue.state)).is_ok()
+        })
+    }
+
+    /// Whether a link has room for a forwarded request. These get half of the budget, so that entries have room too.
+    pub fn has_room_to_forward(&self, member: MemberId, bytes: usize) -> bool {
+        self.has_room(member, bytes, self.budget_bytes / 2)
+    }
+
+    fn has_room(&self, member: MemberId, bytes: usize, budget_bytes: usize) -> bool {
+        let queues = self.queues.read().unwrap_or_else(PoisonError::into_inner);
+        queues.get(&member).is_some_and(|queue| has_room(&queues, &queue.state, bytes, budget_bytes))
+    }
+
+    /// Returns the size of a large item. It needs its own frame, so that small items are not dropped with it.
+    pub(super) fn large_bytes(item: &Item) -> Option<usize> {
+        let bytes = match item {
+            Item::Group(message) => payload::of_append(message),
+            Item::Forwarded { reply: Reply::Get(Some(item)), .. } => Some(item.value.len()),
+            _ => None,
+        };
+        bytes.filter(|bytes| *bytes >= LARGE_BYTES)
+    }
+
+    /// Sends a large item in its own frame. Without room, it drops entries, which Raft sends again, and rejects a read.
+    pub(super) fn send_large(&self, member: MemberId, item: &Item, bytes: usize) {
+        let mut frame = FrameWriter::default();
+        match item {
+            Item::Forwarded { ticket, .. } if !self.has_room(member, bytes, self.budget_bytes) => {
+                frame.push(&Item::Forwarded { ticket: *ticket, reply: Reply::Refused(Refusal::Busy) });
+            }
+            _ if !self.has_room(member, bytes, self.budget_bytes) => return,
+            _ => frame.push(item),
+        }
+        self.send(member, frame.finish());
     }
 
     /// Format levels that connected members support.
@@ -105,19 +165,36 @@ impl LinkQueue {
     pub fn is_connected(&self) -> bool {
         self.state.connected.load(Ordering::Relaxed)
     }
+}
 
-    /// Queues a frame. Returns `false` if the link is down or the queue is full.
-    pub fn send(&self, frame: Bytes) -> bool {
-        let bytes = frame.len();
-        if !self.is_connected() || self.state.queued_bytes.load(Ordering::Relaxed) + bytes > QUEUE_BYTES {
-            return false;
-        }
-        self.state.queued(bytes);
-        let sent = self.frames.try_send(frame).is_ok();
-        if !sent {
-            self.state.took(bytes);
-        }
-        sent
+/// Whether a link has room for a frame. A link without large frames may exceed the budget, so that the largest value always fits, and
+/// slow members can't exclude the others.
+fn has_room(queues: &HashMap<MemberId, LinkQueue>, link: &LinkState, bytes: usize, budget_bytes: usize) -> bool {
+    if bytes < LARGE_BYTES && link.small_bytes.load(Ordering::Relaxed) < SMALL_FRAMES_BYTES {
+        return true;
+    }
+    let total: usize = queues.values().map(|queue| queue.state.queued_bytes()).sum();
+    let is_first = bytes >= LARGE_BYTES && link.large_bytes.load(Ordering::Relaxed) == 0;
+    link.queued_bytes() + bytes <= QUEUE_BYTES.min(budget_bytes / 2) && total + bytes <= budget_bytes
+        || is_first && total <= budget_bytes + budget_bytes / 2
+}
+
+impl QueuedFrame {
+    /// Counts a frame for a link.
+    pub fn new(bytes: Bytes, link: &Arc<LinkState>) -> Self {
+        link.counter(bytes.len()).fetch_add(bytes.len(), Ordering::Relaxed);
+        Self { bytes, link: Arc::clone(link) }
+    }
+
+    /// Returns the encoded frame.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for QueuedFrame {
+    fn drop(&mut self) {
+        self.link.counter(self.bytes.len()).fetch_sub(self.bytes.len(), Ordering::Relaxed);
     }
 }
 
@@ -138,13 +215,31 @@ impl LinkState {
         self.connected.store(connected, Ordering::Relaxed);
     }
 
-    /// Adds to the count of queued bytes.
-    pub fn queued(&self, bytes: usize) {
-        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
+    fn queued_bytes(&self) -> usize {
+        self.small_bytes.load(Ordering::Relaxed) + self.large_bytes.load(Ordering::Relaxed)
     }
 
-    /// Subtracts from the count of queued bytes.
-    pub fn took(&self, bytes: usize) {
-        self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    fn counter(&self, frame_bytes: usize) -> &AtomicUsize {
+        if frame_bytes < LARGE_BYTES { &self.small_bytes } else { &self.large_bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn slow_members_share_the_budget_and_leave_room_for_others() {
+        let links = Links::new(8 * MIB);
+        let members = [1, 2, 3].map(|id| MemberId::new(id).unwrap());
+        let mut queues = members.map(|member| links.add(member).unwrap());
+        queues.iter().for_each(|(_, state)| state.set_connected(true));
+        let fill = |member| (0..10).filter(|_| links.send(member, vec![0; MIB].into())).count();
+        assert_eq!(members.map(fill), [4, 4, 1]);
+        assert!(links.send(members[0], Bytes::from_static(b"heartbeat")));
+        while queues[0].0.try_recv().is_ok() {}
+        assert_eq!(fill(members[0]), 3);
     }
 }

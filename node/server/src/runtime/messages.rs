@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use annulus_core::frame::Ticket;
 use annulus_core::id::{GroupId, MemberId};
-use annulus_core::lane::{Durable, GroupWrite, Operation, Writes};
+use annulus_core::lane::{Durable, GroupWrite, Inspected, Operation, Writes};
 use annulus_core::map::Map;
 use annulus_core::message::PeerMessage;
 use annulus_core::partition::txn::Pointer;
@@ -40,6 +40,10 @@ pub enum LaneInput {
     Recovery(RecoveryStep, oneshot::Sender<()>),
     /// Describe the copies of this lane.
     Survey(oneshot::Sender<BTreeMap<GroupId, GroupCopy>>),
+    /// The result of an inspection.
+    Inspected(Inspected),
+    /// The member stops. The lane acknowledges nothing further, and responds when its WAL is marked as durable.
+    Close(oneshot::Sender<()>),
 }
 
 /// A lane's part in a recovery.
@@ -82,6 +86,8 @@ pub(super) enum WalCommand {
     Rotate(Vec<GroupWrite>, Frozen),
     /// A checkpoint is durable, so older segments can be removed.
     Checkpointed(Checkpointed),
+    /// Mark the WAL as durable, respond, and write nothing further.
+    Close(oneshot::Sender<()>),
 }
 
 /// An abandoned transaction, and the group in which it was found.

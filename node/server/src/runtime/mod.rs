@@ -14,17 +14,24 @@
 //!
 //! - No queue is unbounded. Requests beyond a limit get 429. Replies and messages between members beyond a limit are
 //!   dropped, and their receivers time out.
+//! - Queues of data are bounded in bytes too: see `intake`, `queued` and `links`.
 //! - Events that a lane waits for (syncs, checkpoints) are never dropped. They have their own channel, with capacity
 //!   for all that can be in flight.
 
+mod admission;
 mod checkpoint;
 mod clock;
 mod driver;
+mod health;
 mod inbox;
+mod inspector;
+mod intake;
 mod io_lanes;
 mod lane;
 mod links;
 mod messages;
+pub mod payload;
+mod queued;
 mod replies;
 mod rounds;
 mod shared;
@@ -33,10 +40,11 @@ mod wal;
 
 pub use clock::Clock;
 pub use driver::{LaneHandle, OnFailure};
+pub use health::LaneHealth;
 pub use inbox::InboxFull;
 pub use io_lanes::IoLanes;
 pub use lane::{LaneSetup, spawn};
-pub use links::{LinkQueue, LinkState, Links};
+pub use links::{LinkQueue, LinkState, Links, QueuedFrame};
 pub use messages::{Found, LaneFailure, LaneInput, RecoveryStep, ReplyTo};
 pub use replies::{ReplyBatch, ReplyQueue, Waiters, WaitsFor, thread_of};
 pub use shared::{LaneGauges, Shared};

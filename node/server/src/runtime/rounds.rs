@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use annulus_core::frame::{FrameWriter, Item};
 use annulus_core::id::{GroupId, MemberId, RequestId};
-use annulus_core::lane::{DiskState, Input, Lane, Operation, Output, Pressure, Refusal, Reply, Request};
+use annulus_core::lane::{DiskState, Input, Inspection, Lane, Operation, Output, Pressure, Refusal, Reply, Request};
 use annulus_core::map::Map;
 use annulus_core::message::PeerMessage;
+use annulus_core::partition::check::CHECK_LEVEL;
 use annulus_core::replica::Replica;
 use annulus_core::time::Instant;
 use crossbeam_channel::{Receiver, Sender};
@@ -26,12 +27,14 @@ use slab::Slab;
 use tokio::sync::{mpsc, oneshot};
 
 use super::clock::Clock;
+use super::health::LaneHealth;
 use super::inbox::Inbox;
+use super::intake::Intake;
 use super::links::Links;
 use super::messages::{Found, LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, RecoveryStep, ReplyTo, WalCommand};
 use super::replies::{ReplyBatch, ReplyQueue, thread_of};
 use super::shared::{LaneGauges, Shared};
-use crate::storage::{Disk, Frozen, LaneSpace, LaneState, PacingBypass};
+use crate::storage::{self, Disk, Frozen, LaneSpace, LaneState, PacingBypass};
 
 /// Minimum sleep of the lane's own thread between checks for due snapshot chunks.
 const STREAM_PAUSE: Duration = Duration::from_millis(2);
@@ -45,8 +48,10 @@ pub(super) struct Rounds {
     pub(super) number: u32,
     pub(super) lane: Lane<LaneState>,
     pub(super) inbox: Arc<Inbox>,
+    pub(super) intake: Intake,
     pub(super) events: Receiver<LaneEvent>,
     pub(super) wal: Sender<WalCommand>,
+    pub(super) inspections: Sender<Inspection>,
     /// Destinations of the pending requests, indexed by request id.
     pub(super) waiting: Slab<ReplyTo>,
     /// Pending lock waits, which their clients can cancel.
@@ -111,9 +116,7 @@ impl Rounds {
             self.event(now, event)?;
         }
         let mut sync_waiters = Vec::new();
-        for input in inputs {
-            self.input(now, input, &mut sync_waiters)?;
-        }
+        self.admit(now, inputs, &mut sync_waiters)?;
         let ticked = now >= self.next_tick;
         if ticked {
             self.lane.set_wall_clock(Clock::wall_ms());
@@ -124,13 +127,19 @@ impl Rounds {
             self.next_tick = now + self.tick;
             self.update_gauges(now);
             self.resend_map();
+            self.check_repairable()?;
         }
         self.update_backpressure();
         let output = self.lane.take_output(now)?;
         if let Some(writes) = &output.writes {
             self.written = writes.round();
         }
+        self.intake.end_round(&mut self.lane, output.writes.as_ref());
         self.dispatch(output);
+        for inspection in self.lane.take_inspections(now)? {
+            // The queue has room for all replicas, and the thread empties it several times a second.
+            let _ = self.inspections.send(inspection);
+        }
         if thread == RoundThread::Own && self.lane.sends_snapshots_in(now).is_some_and(|wait| wait.is_zero()) {
             for (to, chunk) in self.lane.send_snapshots(now)? {
                 self.push(to, &Item::Group(chunk));
@@ -146,6 +155,7 @@ impl Rounds {
             }
         }
         self.update_checkpoint_due(now);
+        self.wake_for_waiting();
         Ok(())
     }
 
@@ -193,6 +203,7 @@ impl Rounds {
                     while let Some((_, done)) = self.sync_waiters.pop_front_if(|(round, _)| *round <= proof.round()) {
                         let _ = done.send(());
                     }
+                    self.intake.persisted(proof.round());
                     self.lane.step(now, Input::Persisted(proof))?;
                 }
             }
@@ -214,7 +225,7 @@ impl Rounds {
         Ok(())
     }
 
-    fn input(
+    pub(super) fn input(
         &mut self,
         now: Instant,
         input: LaneInput,
@@ -226,7 +237,7 @@ impl Rounds {
                 reply_to,
                 ..
                 // Operations that need space go to the lane, which rejects them or replays an earlier result.
-            } if self.wal_waits && operation.added_bytes().is_none() => self.refuse(reply_to),
+            } if self.wal_waits && operation.added_bytes().is_none() => self.refuse(reply_to, Refusal::DiskFull),
             LaneInput::Request { group, operation, deadline, reply_to } => {
                 let id = RequestId(self.waiting.insert(reply_to) as u64);
                 if operation.waits_for_lock() {
@@ -269,13 +280,15 @@ impl Rounds {
                 sync_waiters.push(done);
             }
             LaneInput::Survey(reply) => drop(reply.send(self.lane.survey(now))),
+            LaneInput::Inspected(inspected) => self.lane.inspected(now, inspected)?,
+            LaneInput::Close(done) => drop(self.wal.send(WalCommand::Close(done))),
         }
         Ok(())
     }
 
-    /// Rejects a write that would wait for space in the log, and block the reads behind it.
-    fn refuse(&mut self, reply_to: ReplyTo) {
-        let reply = Reply::Refused(Refusal::DiskFull);
+    /// Rejects a write that would wait for memory, or for space in the log, where it would block the reads behind it.
+    pub(super) fn refuse(&mut self, reply_to: ReplyTo, refusal: Refusal) {
+        let reply = Reply::Refused(refusal);
         match reply_to {
             ReplyTo::Local(number) => self.replies[thread_of(number)].send(vec![(number, reply)]),
             ReplyTo::Peer(member, ticket) => self.push(member, &Item::Forwarded { ticket, reply }),
@@ -284,7 +297,7 @@ impl Rounds {
 
     /// Applies backpressure while an overlay fills during a checkpoint. Snapshots wait from three quarters of the
     /// limit. Writes are rejected at the limit, and log entries at twice the limit.
-    fn update_backpressure(&mut self) {
+    pub(super) fn update_backpressure(&mut self) {
         let (disk, free_bytes) = self.space.plan(self.lane.state());
         self.disk = if self.wal_waits || self.checkpoint_waits { DiskState::Full } else { disk };
         self.lane.set_disk(self.disk, free_bytes);
@@ -371,6 +384,19 @@ impl Rounds {
         }
     }
 
+    /// Fails if a damaged replica has a leader of an older release, which never repairs it.
+    fn check_repairable(&self) -> Result<(), LaneFailure> {
+        if self.lane.map().is_none_or(|map| map.level >= CHECK_LEVEL) {
+            return Ok(());
+        }
+        let is_older =
+            |leader| self.links.is_up(leader) && self.links.member_levels().get(&leader) < Some(&CHECK_LEVEL);
+        let stuck = self.lane.replicas().find(|replica| replica.is_damaged() && replica.leader().is_some_and(is_older));
+        let Some(damage) = stuck.and_then(Replica::damage) else { return Ok(()) };
+        let (file, reason) = (format!("lane-{}/state.redb", self.number), damage.reason.clone());
+        Err(LaneFailure::Storage(Box::new(storage::Error::Corrupt { file, offset: 0, reason })))
+    }
+
     /// Sends the applied map again, in case the map queue was full the first time.
     fn resend_map(&self) {
         let Some(map) = self.lane.replica(GroupId::MAP).and_then(Replica::map) else { return };
@@ -380,6 +406,13 @@ impl Rounds {
     }
 
     fn push(&mut self, to: MemberId, item: &Item) {
+        if let Some(bytes) = Links::large_bytes(item) {
+            // The earlier items go first.
+            if let Some(frame) = self.frames.remove(&to) {
+                self.links.send(to, frame.finish());
+            }
+            return self.links.send_large(to, item, bytes);
+        }
         let frame = self.frames.entry(to).or_default();
         frame.push(item);
         if frame.len() >= FRAME_BYTES {
@@ -389,8 +422,8 @@ impl Rounds {
         }
     }
 
-    fn overlay_bytes(&self) -> usize {
-        self.space.overlay_bytes(self.lane.state(), self.overlay_max_bytes)
+    pub(super) fn overlay_bytes(&self) -> usize {
+        self.intake.checkpoint_load(self.space.overlay_bytes(self.lane.state(), self.overlay_max_bytes))
     }
 
     /// Marks a checkpoint as due if the overlay is large or old enough.
@@ -428,6 +461,8 @@ impl Rounds {
         // In the WAL's order the base comes before everything that is applied from now on.
         let _ = self.wal.send(WalCommand::Rotate(base, frozen));
         self.checkpointing = true;
+        self.intake.begin_segment();
+        self.wake_for_waiting();
         self.behind = false;
         self.overlay_since = self.clock.now();
     }
@@ -460,9 +495,12 @@ impl Rounds {
                 open_txns += open as u64;
                 oldest_txn_ms = oldest_ms.max(oldest_txn_ms);
             }
-            settled += usize::from(replica.leader().is_some() && replica.applied().term == replica.term());
+            // The member forwards the requests of a damaged replica, so it stays ready.
+            let is_current = replica.applied().term == replica.term() || replica.is_damaged();
+            settled += usize::from(replica.leader().is_some() && is_current);
         }
         let gauges = self.gauges();
+        gauges.set_health(LaneHealth::of(self.lane.replicas()));
         gauges.hears_writes.store(!self.lane.is_idle(now), Ordering::Relaxed);
         // Lanes share the disk.
         self.pacing_bypass.set(self.shared.gauges.iter().all(|lane| !lane.hears_writes.load(Ordering::Relaxed)));

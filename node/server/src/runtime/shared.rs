@@ -10,6 +10,7 @@ use annulus_core::map::{MAX_PARTITIONS, Map};
 use annulus_core::recovery::Phase;
 use tokio::sync::watch;
 
+use super::health::LaneHealth;
 use crate::router::ReportedLeaders;
 
 /// This member's identity, the newest map, the cached leaders, and the gauges of the lanes.
@@ -69,6 +70,24 @@ pub struct LaneGauges {
     pub syncs: AtomicU64,
     /// Checkpoints that have become durable.
     pub checkpoints: AtomicU64,
+    /// Size of the records that checks have read.
+    pub checked_bytes: AtomicU64,
+    /// `None` before the first tick.
+    health: Mutex<Option<LaneHealth>>,
+}
+
+impl LaneGauges {
+    /// Returns the damage and the checks of the lane's replicas.
+    pub fn health(&self) -> LaneHealth {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
+    }
+
+    /// Publishes a new summary, and logs its news.
+    pub(super) fn set_health(&self, health: LaneHealth) {
+        let mut published = self.health.lock().unwrap_or_else(PoisonError::into_inner);
+        health.log_changes(published.as_ref());
+        *published = Some(health);
+    }
 }
 
 impl Shared {

@@ -1,12 +1,15 @@
 //! The WAL thread of a lane. It appends all queued writes, syncs once, and reports them as durable. If the lane is
 //! free, it also runs the next round.
+//!
+//! Only a later record proves that a record was durable. So after a pause of the writes, and when the member stops, the
+//! thread stores that proof in the identity file.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use annulus_core::lane::{Durable, Writes};
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::driver::Events;
 use super::messages::{LaneEvent, WalCommand};
@@ -14,6 +17,10 @@ use crate::storage::{Checkpointed, Error, Frozen, IdentityFile, Segment, Wal};
 
 /// Retry interval on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
+/// Time without writes after which the last records are marked as durable.
+const PROOF_AFTER: Duration = Duration::from_millis(500);
+/// Interval at which the thread looks whether the lane's files still exist.
+const VERIFY_FILES_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct WalThread {
     pub(super) lane: u32,
@@ -29,12 +36,33 @@ pub(super) struct WalThread {
 impl WalThread {
     /// Runs for the life of the process. A permanent error fails the lane, and nothing is acknowledged after it.
     pub(super) fn run(mut self) {
-        while let Some(command) = self.postponed.pop_front().or_else(|| self.commands.recv().ok()) {
-            if let Err(error) = self.handle(command) {
-                self.events.send(LaneEvent::Failed(Box::new(error)));
-                return;
+        if let Err(error) = self.serve() {
+            self.events.send(LaneEvent::Failed(Box::new(error)));
+        }
+    }
+
+    fn serve(&mut self) -> Result<(), Error> {
+        let mut verified = Instant::now();
+        loop {
+            let next = self.postponed.pop_front().map_or_else(|| self.commands.recv_timeout(PROOF_AFTER), Ok);
+            if verified.elapsed() >= VERIFY_FILES_EVERY || matches!(next, Ok(WalCommand::Rotate(..))) {
+                self.wal.verify_files(self.lane)?;
+                verified = Instant::now();
+            }
+            match next {
+                Ok(WalCommand::Close(done)) => return self.prove_durable().map(|()| done.send(()).unwrap_or_default()),
+                Ok(command) => self.handle(command)?,
+                Err(RecvTimeoutError::Timeout) => self.prove_durable()?,
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
+    }
+
+    /// Writes nothing if the mark is up to date. On a full disk, the next pause tries again.
+    fn prove_durable(&self) -> Result<(), Error> {
+        self.wal
+            .prove_durable(&self.identity, self.lane)
+            .or_else(|error| error.is_disk_full().then_some(()).ok_or(error))
     }
 
     fn handle(&mut self, command: WalCommand) -> Result<(), Error> {
@@ -50,6 +78,10 @@ impl WalThread {
                 let (lane, identity) = (self.lane, Arc::clone(&self.identity));
                 self.retry_while_full(|wal| identity.set_mark(lane, wal.mark(&checkpointed)))?;
                 self.forget_before(checkpointed)
+            }
+            close @ WalCommand::Close(_) => {
+                self.postponed.push_front(close);
+                Ok(())
             }
         }
     }

@@ -28,8 +28,9 @@ use self::record::{BASE, Header, ROUND, encode};
 use super::checkpoint_stages::{Checkpointed, Segment};
 use super::disk::{Disk, DiskFile, write_zeros};
 use super::error::{Error, Result};
-use super::identity::Mark;
+use super::identity::{self, IdentityFile, Mark};
 use super::options::Options;
+use super::volume::STATE_FILE;
 
 /// The WAL of a lane.
 pub struct Wal {
@@ -57,6 +58,19 @@ pub struct Wal {
     /// Sequence of the last record that is durable.
     synced: u64,
     poisoned: bool,
+    dropped: Option<DroppedTail>,
+}
+
+/// Bytes after the last valid record that were removed when the WAL was opened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DroppedTail {
+    pub file: String,
+    pub offset: u64,
+    /// Number of bytes, up to the last one that is not zero.
+    pub bytes: u64,
+    /// Whether they start like the next record. Otherwise they are probably from an earlier use of the file.
+    pub is_record: bool,
 }
 
 impl fmt::Debug for Wal {
@@ -81,7 +95,11 @@ impl Wal {
         let needed = written + record.len() as u64;
         self.allocated = allocate(&*self.file, self.allocated, needed, self.step())
             .map_err(|source| Error::io("extend", self.disk.path(&name), source))?;
-        self.pending.extend_from_slice(&record);
+        if record.len() > KEPT_BUFFER_BYTES && self.pending.is_empty() {
+            self.pending = record.into();
+        } else {
+            self.pending.extend_from_slice(&record);
+        }
         self.appended = sequence;
         Ok(())
     }
@@ -104,6 +122,9 @@ impl Wal {
         self.sync_file()?;
         self.end += self.pending.len() as u64;
         self.pending.clear();
+        if self.pending.capacity() > KEPT_BUFFER_BYTES {
+            self.pending = Vec::new();
+        }
         self.synced = self.appended;
         Ok(())
     }
@@ -180,6 +201,36 @@ impl Wal {
         self.mark_at(checkpointed.number())
     }
 
+    /// Stores a mark that covers all synced records. Damage to them then can't pass for a write that a crash interrupted.
+    pub fn prove_durable(&self, identity: &IdentityFile, lane: u32) -> Result<()> {
+        let checkpoint = identity.get().marks[lane as usize].map_or(0, |mark| mark.checkpoint);
+        identity.set_mark(lane, self.mark_at(checkpoint))
+    }
+
+    /// Fails if the current segment or the lane's state file was deleted. Writes to an open file still succeed then, and are lost.
+    pub fn verify_files(&self, lane: u32) -> Result<()> {
+        let exists =
+            |name: &str| self.disk.exists(name).map_err(|source| Error::io("look for", self.disk.path(name), source));
+        for name in [segment_name(&self.directory, self.current.number), format!("{}/{STATE_FILE}", self.directory)] {
+            if exists(&name)? {
+                continue;
+            }
+            let file = self.disk.path(&name);
+            // Without the identity, the disk may only be unmounted.
+            return Err(if exists(identity::FILE)? {
+                Error::LostState { lane, reason: format!("`{file}` was deleted") }
+            } else {
+                Error::io("find", file, std::io::ErrorKind::NotFound.into())
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes that were removed when the WAL was opened, unless all were zeros.
+    pub fn dropped_tail(&self) -> Option<&DroppedTail> {
+        self.dropped.as_ref()
+    }
+
     pub(super) fn mark_at(&self, checkpoint: u64) -> Mark {
         Mark { checkpoint, segment: self.current.number, sequence: self.synced }
     }
@@ -218,6 +269,8 @@ fn allocate(file: &dyn DiskFile, allocated: u64, needed: u64, step: u64) -> std:
     }
 }
 
+/// A larger buffer for pending records is freed after its sync.
+const KEPT_BUFFER_BYTES: usize = 512 << 10;
 const PREFIX: &str = "wal-";
 /// The step on a disk that is nearly full.
 const SHORT_STEP_BYTES: u64 = 64 << 10;
@@ -261,6 +314,7 @@ impl Wal {
             appended,
             synced: appended,
             poisoned: false,
+            dropped: None,
         }
     }
 }

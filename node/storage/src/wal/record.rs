@@ -43,7 +43,7 @@ pub(super) struct Header {
 
 /// Encodes a record with its length and checksum.
 pub(super) fn encode(header: Header, groups: &[GroupWrite]) -> Bytes {
-    let mut writer = Writer::with_capacity(1024);
+    let mut writer = Writer::with_capacity(1024 + groups.iter().map(estimated_bytes).sum::<usize>());
     writer.u64(0);
     writer.u8(VERSION);
     writer.u8(header.kind);
@@ -57,6 +57,13 @@ pub(super) fn encode(header: Header, groups: &[GroupWrite]) -> Bytes {
     let checksum = checksum(bytes);
     bytes[4..PREFIX_BYTES].copy_from_slice(&checksum.to_le_bytes());
     writer.finish()
+}
+
+/// Returns a little more than the size of a group's entries and records. A buffer that grows needs up to three times its content.
+fn estimated_bytes(write: &GroupWrite) -> usize {
+    let entries = write.entries.iter().map(|entry| 32 + entry.data.len());
+    let records = write.staged.iter().flat_map(|staged| &staged.records);
+    64 + entries.chain(records.map(|(key, value)| 16 + key.len() + value.len())).sum::<usize>()
 }
 
 fn checksum(record: &[u8]) -> u32 {
@@ -127,4 +134,9 @@ pub(super) fn find_synced(bytes: &[u8], range: Range<usize>, segment: u64) -> Op
         place += record.map_or(1, |record| record.length);
     }
     synced
+}
+
+/// Whether invalid bytes start like the record with these numbers. One damaged number leaves the other.
+pub(super) fn resembles(bytes: &[u8], segment: u64, sequence: u64) -> bool {
+    u64_at(bytes, SEGMENT_OFFSET) == Some(segment) || u64_at(bytes, SEGMENT_OFFSET + 8) == Some(sequence)
 }

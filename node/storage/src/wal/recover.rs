@@ -1,7 +1,7 @@
 //! WAL recovery. Replays durable records, truncates a torn tail, and reports lost data as an error.
 //!
-//! A bad record is corruption if it is known to have been durable: a later segment exists, or a later record's `synced`
-//! covers it (see [`super::record`]). Otherwise it is a torn tail.
+//! A bad record is corruption if it is known to have been durable: a later segment exists, a later record's `synced`
+//! covers it (see [`super::record`]), or the lane's mark does. Otherwise it is a torn tail.
 //!
 //! Readable data is not necessarily durable. After a failed sync, the operating system still returns the written data,
 //! and the next sync succeeds without writing it. So recovery rewrites the records that no later `synced` covers,
@@ -10,13 +10,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use annulus_core::bugs::{Bug, planted};
 use annulus_core::lane::GroupWrite;
 
-use super::record::{BASE, ROUND, Record, VERSION, find_synced};
-use super::{Opened, Wal, parse_segment_name, segment_name};
+use super::record::{BASE, ROUND, Record, VERSION, find_synced, resembles};
+use super::{DroppedTail, Opened, Wal, parse_segment_name, segment_name};
 use crate::checkpoint_stages::Segment;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Error, Result};
+use crate::identity::Mark;
 use crate::options::Options;
 
 /// The starting point of a replay.
@@ -27,6 +29,8 @@ pub(crate) struct Start {
     pub(crate) segment: Segment,
     /// Whether the lane may be new. If so, a missing first segment is created.
     pub(crate) fresh: bool,
+    /// The position that the WAL is known to have reached.
+    pub(crate) mark: Option<Mark>,
 }
 
 /// A WAL positioned after its last valid record, and the records to replay.
@@ -61,12 +65,13 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, directory: &str, start: Start, optio
     }
     let mut rounds = Vec::new();
     let mut last: Option<Read> = None;
-    let mut expected = start.segment;
+    let (mut expected, mut dropped) = (start.segment, None);
     for (place, number) in numbers.iter().enumerate() {
         check_present(&**disk, directory, start, expected.number, *number)?;
         let is_last = place + 1 == numbers.len();
         let segment = SegmentFile { disk: &**disk, name: segment_name(directory, *number), expected, is_last };
-        let Some(read) = segment.read(&mut rounds)? else {
+        let Some(read) = segment.read(&mut rounds, &mut dropped)? else {
+            check_mark(start, expected)?;
             // The rotation never finished, so nothing depends on this segment.
             disk.remove(&segment.name).map_err(|source| segment.error("remove", source))?;
             break;
@@ -76,6 +81,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, directory: &str, start: Start, optio
     }
     let (file, current, end, allocated, appended) = match last {
         Some(read) => {
+            check_mark(start, expected)?;
             let name = segment_name(directory, read.segment.number);
             read.write_again().map_err(|source| Error::io("write again", disk.path(&name), source))?;
             (read.file, read.segment, read.end, read.end, read.appended)
@@ -88,7 +94,23 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, directory: &str, start: Start, optio
     disk.sync_directory(directory).map_err(|source| Error::io("sync", disk.path(directory), source))?;
     let first = start.segment.number;
     let opened = Opened { file, current, first, spare, end, allocated, appended };
-    Ok(Recovered { wal: Wal::new(Arc::clone(disk), directory.to_owned(), options, opened), rounds })
+    let mut wal = Wal::new(Arc::clone(disk), directory.to_owned(), options, opened);
+    wal.dropped = dropped;
+    Ok(Recovered { wal, rounds })
+}
+
+/// Fails if the mark covers the first record that is missing. Call it before a file is changed, to keep the evidence.
+fn check_mark(start: Start, next: Segment) -> Result<()> {
+    let is_lost = |mark: &Mark| mark.sequence >= next.sequence || mark.segment >= next.number;
+    let Some(mark) = start.mark.filter(|mark| is_lost(mark) && !planted(Bug::WalTailTrusted)) else { return Ok(()) };
+    let reason = format!(
+        "its WAL was durable up to record {} in segment {}, but ends with record {} in segment {}",
+        mark.sequence,
+        mark.segment,
+        next.sequence - 1,
+        next.number - 1
+    );
+    Err(Error::LostState { lane: start.lane, reason })
 }
 
 fn check_present(disk: &dyn Disk, directory: &str, start: Start, expected: u64, found: u64) -> Result<()> {
@@ -145,8 +167,9 @@ struct SegmentFile<'a> {
 }
 
 impl SegmentFile<'_> {
-    /// Appends the segment's records to `rounds`. Returns `None` if its base was never completed.
-    fn read(&self, rounds: &mut Vec<Vec<GroupWrite>>) -> Result<Option<Read>> {
+    /// Appends the segment's records to `rounds`. Returns `None` if its base was never completed. Sets `dropped` if
+    /// there are other bytes than zeros after them.
+    fn read(&self, rounds: &mut Vec<Vec<GroupWrite>>, dropped: &mut Option<DroppedTail>) -> Result<Option<Read>> {
         let file = self.disk.open(&self.name).map_err(|source| self.error("open", source))?;
         let length = file.len().map_err(|source| self.error("measure", source))?;
         let mut bytes = vec![0; usize::try_from(length).map_err(|_| self.corrupt(0, "it is too large"))?];
@@ -169,6 +192,11 @@ impl SegmentFile<'_> {
             return Err(
                 self.corrupt(end, &format!("record {sequence} is invalid, but later records show that it was durable"))
             );
+        }
+        if self.is_last && used > end {
+            let is_record = resembles(&bytes[end..], self.expected.number, sequence);
+            let (file, offset, bytes) = (self.disk.path(&self.name), end as u64, (used - end) as u64);
+            *dropped = Some(DroppedTail { file, offset, bytes, is_record });
         }
         if end == 0 {
             let begun = !self.is_last;

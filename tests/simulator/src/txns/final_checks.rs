@@ -56,7 +56,9 @@ impl World {
     pub(crate) fn check_known(&self) -> Result<(), RunError> {
         let holder = |group: GroupId| {
             let (voters, _) = self.map.group(group).expect("a group of the map");
-            partition(&self.members[members_index(voters[0])], group).expect("the ring has settled")
+            // A check can find damage after the ring has settled.
+            let intact = voters.iter().find_map(|voter| partition(&self.members[members_index(*voter)], group));
+            intact.expect("the ring has settled")
         };
         let partitions: Vec<_> = self.partitions().map(|group| (group, holder(group))).collect();
         let known_of = |name: &Name| -> KnownBy {
@@ -74,10 +76,10 @@ impl World {
     }
 }
 
-/// Loads a partition from a member's replica, unless that is missing or blank.
+/// Loads a partition from a member's replica, unless that is missing, blank or damaged.
 fn partition(member: &Member, group: GroupId) -> Option<(Partition, &dyn annulus_core::state::State)> {
     let lane = member.lane(group)?;
-    let replica = lane.replica(group).filter(|replica| !replica.is_blank())?;
+    let replica = lane.replica(group).filter(|replica| !replica.is_blank() && !replica.is_damaged())?;
     let partition = Partition::load(lane.state(), replica.table()).expect("the state is readable");
     Some((partition, lane.state()))
 }

@@ -53,7 +53,9 @@ impl Plan {
     /// Draws a workload. Profiles that target other bugs get few transactions, so that these do not hide them.
     pub fn draw(rng: &mut Rng, profile: Profile) -> Self {
         let (txn_clients, think_ms) = match profile {
-            Profile::Transactions | Profile::Moments => (*rng.pick(&[4, 6, 9]), *rng.pick(&[20, 60, 150])),
+            Profile::Transactions | Profile::Moments | Profile::Damage => {
+                (*rng.pick(&[4, 6, 9]), *rng.pick(&[20, 60, 150]))
+            }
             Profile::General => (*rng.pick(&[0, 2, 4]), *rng.pick(&[50, 200])),
             // Write few entries, so that an isolated replica does not fall behind.
             Profile::Bounces => (1, 5000),

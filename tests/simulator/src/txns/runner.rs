@@ -18,6 +18,7 @@ use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply, UnknownCause};
 use annulus_core::partition::txn::{Blocker, Command, Decision, Done, Outcome, Pointer};
 use annulus_core::partition::{self, Many, Partition, lock};
+use annulus_core::state::MemoryState;
 use annulus_core::txn::{Answer, Coordinator, Failure, GroupRequest, Recovery, Seen, Snapshot, Transaction};
 
 use super::agents::{Agent, AgentResult, Call, Caller, Input, Kind, Role, Step, TxnRunner};
@@ -463,7 +464,9 @@ impl Process {
         let Some(replica) = lane.replica(group).filter(|replica| replica.leads() && group != GroupId::MAP) else {
             return;
         };
-        let load = || Partition::load(lane.state(), replica.table()).expect("the state is readable");
+        // A damaged partition holds no keys.
+        let empty = |_| Partition::load(&MemoryState::default(), replica.table()).expect("an empty table is valid");
+        let load = || Partition::load(lane.state(), replica.table()).unwrap_or_else(empty);
         let fault = match operation {
             Operation::Get { key, .. } if load().hides(key).is_some() => Fault::ReadWaited,
             Operation::GetMany { keys, .. } => {

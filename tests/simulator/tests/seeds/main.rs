@@ -3,7 +3,7 @@
 //! - `ANNULUS_SEEDS=200`: number of seeds for `safety_and_liveness_hold_for_every_seed` (default 20). Other tests run a share.
 //! - `ANNULUS_PROFILE=Leases`: the profile for that test (default `General`).
 
-use annulus_simulator::faults::{self, Counters};
+use annulus_simulator::faults::{self, Counters, Fault};
 use annulus_simulator::suite::{QUICK_SEEDS, profile_from_env, run_seed};
 use annulus_simulator::{Profile, Report, moments, seeds};
 
@@ -12,6 +12,19 @@ const SEEDS: u64 = 20;
 /// The folder for saved traces.
 const TRACES: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/simulator");
 
+/// General runs rarely have these faults, so the profile `Damage` must have each.
+const DAMAGE: [Fault; 9] = [
+    Fault::BitFlipped,
+    Fault::BlockZeroed,
+    Fault::SyncedWriteLost,
+    Fault::WriteMisdirected,
+    Fault::WalTailDamaged,
+    Fault::PageRejected,
+    Fault::ReplicaDiffered,
+    Fault::ReplicaRepaired,
+    Fault::VolumeSetAside,
+];
+
 fn seed_count() -> u64 {
     seeds::from_env("ANNULUS_SEEDS").unwrap_or(SEEDS)
 }
@@ -19,12 +32,15 @@ fn seed_count() -> u64 {
 /// Runs `count` seeds. Keeps only a part of each report, because traces are large.
 fn run_seeds<T: Send>(count: u64, profile: Profile, keep: fn(Report) -> T) -> Vec<(u64, Result<T, String>)> {
     let quick: Vec<u64> = QUICK_SEEDS.iter().filter(|(_, of)| *of == profile).map(|(seed, _)| *seed).collect();
-    seeds::each(&seeds::first(count, &quick), |seed| run_seed(seed, profile, TRACES).map(keep))
+    seeds::each(&seeds::first(count, &quick), |seed| {
+        // A panic would otherwise hide its seed, and the results of all others.
+        let panicked = |_| Err(format!("seed {seed} of {profile:?} has panicked"));
+        std::panic::catch_unwind(|| run_seed(seed, profile, TRACES)).unwrap_or_else(panicked).map(keep)
+    })
 }
 
-#[test]
-fn safety_and_liveness_hold_for_every_seed() {
-    let (count, profile) = (seed_count(), profile_from_env());
+/// Asserts that the seeds pass. Returns the faults that they had.
+fn assert_passes(count: u64, profile: Profile) -> Counters {
     let (mut counters, mut answered, mut failures) = (Counters::default(), 0, Vec::new());
     for (seed, ran) in run_seeds(count, profile, |report| (report.counters, report.answered)) {
         match ran {
@@ -38,18 +54,35 @@ fn safety_and_liveness_hold_for_every_seed() {
             }
         }
     }
-    println!("{count} seeds, {answered} operations answered; {counters}");
+    println!("{count} seeds of {profile:?}, {answered} operations answered; {counters}");
     assert!(failures.is_empty(), "seeds {failures:?} failed");
-    for fault in faults::ALL {
+    counters
+}
+
+#[test]
+fn safety_and_liveness_hold_for_every_seed() {
+    let profile = profile_from_env();
+    let counters = assert_passes(seed_count(), profile);
+    for fault in faults::ALL.into_iter().filter(|fault| !DAMAGE.contains(fault)) {
         assert!(profile != Profile::General || counters.of(fault) > 0, "{fault:?} never happened");
+    }
+}
+
+#[test]
+fn damage_is_found_and_repaired() {
+    let counters = assert_passes(seed_count().div_ceil(5).max(SEEDS), Profile::Damage);
+    for fault in DAMAGE {
+        assert!(counters.of(fault) > 0, "{fault:?} never happened");
     }
 }
 
 #[test]
 fn targeted_profiles_pass_without_planted_bugs() {
     let count = seed_count().div_ceil(40);
-    // The other two tests run more seeds of these profiles.
-    let others = Profile::ALL.into_iter().filter(|profile| ![Profile::General, Profile::Moments].contains(profile));
+    // The other tests run more seeds of these profiles.
+    let others = Profile::ALL
+        .into_iter()
+        .filter(|profile| ![Profile::General, Profile::Moments, Profile::Damage].contains(profile));
     let failures: Vec<String> =
         others.flat_map(|profile| run_seeds(count, profile, drop)).filter_map(|(_, ran)| ran.err()).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));

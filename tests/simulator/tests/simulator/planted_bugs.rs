@@ -277,6 +277,26 @@ fn a_moment_with_a_partly_prepared_transaction_is_caught() {
 }
 
 #[test]
+fn a_page_that_is_not_verified_is_caught() {
+    is_caught(Bug::PagesNotVerified, Profile::Damage);
+}
+
+#[test]
+fn a_damaged_wal_tail_that_passes_for_a_crash_is_caught() {
+    is_caught(Bug::WalTailTrusted, Profile::Damage);
+}
+
+#[test]
+fn a_snapshot_that_is_not_verified_is_caught() {
+    is_caught(Bug::SnapshotNotVerified, Profile::Damage);
+}
+
+#[test]
+fn a_check_that_ignores_a_difference_is_caught() {
+    is_caught(Bug::DifferenceIgnored, Profile::Damage);
+}
+
+#[test]
 fn every_known_bug_has_a_test() {
     let source = include_str!("planted_bugs.rs");
     for (name, bug) in bugs::ALL {

@@ -16,7 +16,7 @@ use crate::partition::lock::codec::{read_lock, write_lock};
 use crate::partition::lock::command::{Acquire, Applied, Command, Outcome, View, WaitEnd, WaitingPlace, is_ttl};
 use crate::partition::lock::queue::{Lock, Place};
 use crate::partition::machine::{Error, MAX_PAGE_BYTES, Partition};
-use crate::partition::record::{LOCK, LOCK_EXPIRY, META, expiry_key, lock_key};
+use crate::partition::record::{LOCK, LOCK_EXPIRY, expiry_key, lock_key};
 use crate::state::State;
 
 /// Locks that [`Partition::waiting_places`] reads at once.
@@ -110,13 +110,16 @@ impl Partition {
         if self.meta.waiting == 0 {
             return Ok(());
         }
-        for key in self.lock_keys(state)? {
-            if let Some(mut lock) = self.read_lock(state, &key)?.filter(|lock| lock.waiting() > 0) {
-                let before = std::mem::take(&mut lock.waiting).len();
-                self.put_lock(state, key, lock, Some(before));
+        self.counting(state, |partition, state| {
+            for key in partition.lock_keys(state)? {
+                if let Some(mut lock) = partition.read_lock(state, &key)?.filter(|lock| lock.waiting() > 0) {
+                    let before = std::mem::take(&mut lock.waiting).len();
+                    partition.put_lock(state, key, lock, Some(before));
+                }
             }
-        }
-        state.put(self.table, Bytes::from_static(&[META]), self.meta.encode());
+            Ok(())
+        })?;
+        self.put_meta(state);
         Ok(())
     }
 

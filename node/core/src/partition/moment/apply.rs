@@ -3,15 +3,17 @@
 use std::ops::ControlFlow;
 
 use annulus_types::id::MomentId;
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
-use crate::codec::Reader;
+use crate::codec::{Reader, Writer};
 use crate::partition::machine::{Error, Partition};
 use crate::partition::moment::codec::{decode_moment, encode_moment};
 use crate::partition::moment::command::{Command, MARK_KEPT_MS, Moment, Response};
-use crate::partition::moment::record::{RESULT, SAVED, content_key, content_prefix, moment_key, read_batch};
-use crate::partition::record::{MOMENT, MOMENT_CONTENT, value_key};
+use crate::partition::moment::record::{RESULT, SAVED, content_key, content_prefix, moment_key, read_batch, tally_key};
+use crate::partition::record::{MOMENT, MOMENT_CONTENT, value_key, value_tally};
+use crate::partition::tallies::write_tally;
 use crate::partition::txn::Action;
 use crate::state::State;
 
@@ -41,6 +43,9 @@ impl Partition {
                 let moment =
                     Moment { id, version, clock_ms, deadline_ms, is_settled, bytes, saved_bytes, max_saved_bytes };
                 self.put_moment(state, moment);
+                if let Some(tallies) = self.meta.tallies.filter(|_| self.checks.uncounted.is_none()) {
+                    self.put_moment_tally(state, id, tallies.values);
+                }
                 Ok(Response::Marked { attempts: self.open_attempts(state)?, paused_us: 0 })
             }
             Command::Settle { id, included, keep_ms } => self.settle(state, id, &included, keep_ms),
@@ -103,6 +108,7 @@ impl Partition {
                 state.delete(self.table, result_key);
                 let prepared = Reader::new(result.clone(), "result in a moment").u64();
                 if included.contains(&prepared.map_err(|source| self.damaged(source))?) {
+                    self.replace_in_tally(state, id, &key, &result[size_of::<u64>()..])?;
                     // The record is smaller than the result that it replaces, so it fits.
                     let (before, record) = (state.get(self.table, &saved_key)?, result.slice(size_of::<u64>()..));
                     moment.saved_bytes -= before.map_or(0, |before| stored_bytes(&saved_key, &before));
@@ -114,6 +120,21 @@ impl Partition {
         }
         moment.is_settled = true;
         Ok(self.keep(state, moment, keep_ms))
+    }
+
+    /// Updates the tally of a moment for a key that gets this value record. Call it before the record is saved.
+    fn replace_in_tally(&self, state: &mut dyn State, id: MomentId, key: &[u8], record: &[u8]) -> Result<(), Error> {
+        let Some(mut tally) = self.moment_tally(state, id)? else { return Ok(()) };
+        tally -= value_tally(key, &self.record_in_moment(state, id, key)?).unwrap_or_default();
+        tally += value_tally(key, record).unwrap_or_default();
+        self.put_moment_tally(state, id, tally);
+        Ok(())
+    }
+
+    fn put_moment_tally(&self, state: &mut dyn State, id: MomentId, tally: Tally) {
+        let mut writer = Writer::with_capacity(16);
+        write_tally(&mut writer, tally);
+        state.put(self.table, tally_key(id), writer.finish());
     }
 
     /// Saves the record of a value for the moments that still need it. Call this before the record changes.
@@ -189,6 +210,7 @@ impl Partition {
         if self.removed_until.is_none() {
             self.moments.remove(at);
             state.delete(self.table, moment_key(id));
+            state.delete(self.table, tally_key(id));
         }
         Ok(())
     }
@@ -225,6 +247,7 @@ impl Partition {
         for (moment, size) in self.moments.iter().zip(sizes) {
             assert!(size == moment.saved_bytes || moment.deadline_ms <= self.meta.clock_ms, "saved bytes are counted");
             assert!(size <= moment.max_saved_bytes, "the saved records are within their limit");
+            self.check_moment_tally(state, moment.id)?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use crate::codec::{Reader, Result, Writer};
 use crate::group::{read_position, write_position};
 use crate::partition::codec::{read_key, read_records, read_scan, write_records, write_scan};
 use crate::partition::moment::command::{Attempt, Command, Moment, Read, RecordsQuery, Request, Response};
+use crate::partition::tallies::{read_tally, write_tally};
 use crate::partition::txn::codec as txn;
 
 const RECORD_VERSION: u8 = 1;
@@ -105,6 +106,7 @@ pub fn write_request(writer: &mut Writer, request: &Request) {
             writer.u8(3);
             write_command(writer, command);
         }
+        Request::Read(Read::Tally { id }) => write_kind_and_id(writer, 8, *id),
         Request::Read(Read::List) => writer.u8(4),
         Request::Read(Read::Get { id, key }) => {
             write_kind_and_id(writer, 5, *id);
@@ -135,6 +137,7 @@ pub fn read_request(reader: &mut Reader) -> Result<Request> {
             let query = RecordsQuery { id: read_id(reader)?, since: reader.option(read_id)?, from: reader.bytes()? };
             Request::Read(Read::Records(query))
         }
+        8 => Request::Read(Read::Tally { id: read_id(reader)? }),
         kind => return Err(reader.unknown(kind)),
     })
 }
@@ -178,6 +181,10 @@ pub fn write_response(writer: &mut Writer, response: &Response) {
             writer.u8(11);
             writer.u64(*wait_us);
         }
+        Response::Tally(tally) => {
+            writer.u8(12);
+            writer.option(*tally, write_tally);
+        }
     }
 }
 
@@ -199,6 +206,7 @@ pub fn read_response(reader: &mut Reader) -> Result<Response> {
         9 => Response::Moments { clock_ms: reader.u64()?, moments: reader.list(read_moment)? },
         10 => Response::Records { records: read_records(reader)?, next: reader.option(Reader::bytes)? },
         11 => Response::Throttled { wait_us: reader.u64()? },
+        12 => Response::Tally(reader.option(read_tally)?),
         kind => return Err(reader.unknown(kind)),
     })
 }

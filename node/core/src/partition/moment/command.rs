@@ -3,6 +3,7 @@
 use annulus_types::id::{MomentId, PartitionId};
 use annulus_types::key::Key;
 use annulus_types::record::Record;
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::group::LogPosition;
@@ -77,6 +78,10 @@ pub enum Read {
         scan: Scan,
     },
     Records(RecordsQuery),
+    /// The number and the hash of the moment's values. Requires format level 8.
+    Tally {
+        id: MomentId,
+    },
 }
 
 /// A request for one page of a backup.
@@ -118,6 +123,8 @@ pub enum Response {
         /// The start of the next page, if there is one. A page can be empty.
         next: Option<Bytes>,
     },
+    /// `None` if the partition was not completely counted at the mark.
+    Tally(Option<Tally>),
     /// The rate limit allows the read after this time.
     Throttled {
         wait_us: u64,

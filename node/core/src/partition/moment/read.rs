@@ -5,14 +5,16 @@ use std::ops::ControlFlow;
 use annulus_types::id::MomentId;
 use annulus_types::key::Key;
 use annulus_types::record::{Content, LIST_BYTES, Record};
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 
 use crate::codec;
 use crate::partition::command::{Item, Page, Scan};
 use crate::partition::machine::{Error, Partition};
 use crate::partition::moment::command::{RecordsQuery, Response};
-use crate::partition::moment::record::{SAVED, content_key, read_batch};
-use crate::partition::record::{VALUE, Value, value_key};
+use crate::partition::moment::record::{SAVED, content_key, read_batch, tally_key};
+use crate::partition::record::{VALUE, Value, value_key, value_tally};
+use crate::partition::tallies::read_tally;
 use crate::state::{State, Visit};
 
 /// Number of saved records that are read at once.
@@ -60,6 +62,31 @@ impl Partition {
             Some(Some(since)) if since.version <= moment.version => self.changed_records(state, since.id, query),
             Some(_) => Ok(Response::Gone),
         }
+    }
+
+    /// Returns the number and the hash of the values of a moment.
+    pub fn read_moment_tally(&self, state: &dyn State, id: MomentId, clock_ms: u64) -> Result<Response, Error> {
+        self.readable(id, clock_ms).map_or(Ok(Response::Gone), |_| self.moment_tally(state, id).map(Response::Tally))
+    }
+
+    /// Returns `None` if the partition was not completely counted at the mark.
+    pub(super) fn moment_tally(&self, state: &dyn State, id: MomentId) -> Result<Option<Tally>, Error> {
+        let read = |record| read_tally(&mut codec::Reader::new(record, "tally of a moment"));
+        state.get(self.table, &tally_key(id))?.map(read).transpose().map_err(|source| self.damaged(source))
+    }
+
+    /// Panics if the values of a readable moment do not match its tally.
+    pub(super) fn check_moment_tally(&self, state: &dyn State, id: MomentId) -> Result<(), Error> {
+        let Response::Tally(Some(expected)) = self.read_moment_tally(state, id, self.meta.clock_ms)? else {
+            return Ok(());
+        };
+        let mut found = Tally::default();
+        self.visit_moment(state, id, &[], &mut |key, record| {
+            found += value_tally(key, record).unwrap_or_default();
+            ControlFlow::Continue(())
+        })?;
+        assert_eq!(found, expected, "the values of a moment match its tally");
+        Ok(())
     }
 
     fn all_records(&self, state: &dyn State, query: &RecordsQuery, max_bytes: usize) -> Result<Response, Error> {
@@ -127,7 +154,7 @@ impl Partition {
     }
 
     /// Returns the value record of a key in a moment. It is empty if the key does not exist.
-    fn record_in_moment(&self, state: &dyn State, id: MomentId, key: &[u8]) -> Result<Bytes, Error> {
+    pub(super) fn record_in_moment(&self, state: &dyn State, id: MomentId, key: &[u8]) -> Result<Bytes, Error> {
         match state.get(self.table, &content_key(id, SAVED, key))? {
             Some(saved) => Ok(saved),
             None => Ok(state.get(self.table, &value_key(key))?.unwrap_or_default()),

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use annulus_types::id::MomentId;
 use bytes::Bytes;
 
-use crate::partition::record::{MOMENT, MOMENT_CONTENT};
+use crate::partition::record::{MOMENT, MOMENT_CONTENT, MOMENT_TALLY};
 use crate::state::{Error, State, TableId};
 
 /// The state of a key in the moment.
@@ -26,6 +26,10 @@ pub(super) struct Batch {
 
 pub(super) fn moment_key(id: MomentId) -> Bytes {
     [&[MOMENT][..], &id.0.to_be_bytes()].concat().into()
+}
+
+pub(super) fn tally_key(id: MomentId) -> Bytes {
+    [MOMENT_TALLY, &id.0.to_be_bytes()].concat().into()
 }
 
 /// Returns the prefix of all saved records and results of a moment.

@@ -19,6 +19,7 @@
 //! history-bytes N BYTES              limits the histories of a member
 //! moment N P …      restore N P …     to the replica of pP: see `backups`      await-restore N yes|no
 //! attempt begin ID [max=N]      attempt step      attempt finish      the coordinator of a moment: one phase, or the rest
+//! check N P [start]      count N      inspect N      damage N P      alter N P KEY VALUE      see `checks`
 //! put-map N                          a write to the map group
 //! change N WHAT [fence=F] [epoch=E] [within=D]     a command to the map group, through member N. WHAT is one of:
 //!     members 1,2,4 [zones=0] [weight=3:50]     drain M     undrain M     remove M
@@ -65,7 +66,7 @@ use annulus_core::partition::{Consistency, lock};
 
 use super::arguments::{Arguments, Result, duration};
 use super::world::{Packet, World};
-use super::{backups, map, recovery, script, trace, watches};
+use super::{backups, checks, map, recovery, script, trace, watches};
 
 #[derive(Default)]
 pub struct Player {
@@ -161,7 +162,7 @@ pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Resu
     match command {
         "put" | "delete" | "get" | "scan" | "lock" | "read-lock" | "txn" | "txns" | "get-many" | "read-map"
         | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" | "changes" | "current" | "moment"
-        | "restore" => {
+        | "restore" | "check" => {
             return request(world, command, arguments);
         }
         "cancel" => {
@@ -194,6 +195,7 @@ pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Resu
 
 fn member(world: &mut World, number: u64, command: &str, arguments: &mut Arguments) -> Result<()> {
     match command {
+        "count" | "inspect" | "damage" | "alter" => checks::play(world, number, command, arguments)?,
         "fill" => fill(world, number, arguments)?,
         "persist" => {
             let most = count(arguments)?;
@@ -300,6 +302,7 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
         "change" => (GroupId::MAP, Operation::ChangeMap(intent(arguments)?)),
         "policy" => (GroupId::MAP, policy_operation(arguments)?),
         "changes" | "current" => watches::request(command, arguments)?,
+        "check" => checks::request(arguments)?,
         "plan" => (GroupId::MAP, Operation::ReadPlan),
         "history" => (GroupId::MAP, Operation::ReadHistory { epoch: None }),
         "map-at" => (GroupId::MAP, Operation::ReadHistory { epoch: Some(arguments.number("an epoch")?) }),
@@ -500,6 +503,7 @@ fn status(world: &World) -> Vec<String> {
         };
         for replica in lane.replicas() {
             let role = match replica.leader() {
+                _ if replica.is_damaged() => "is damaged".to_owned(),
                 _ if replica.leads() => "leads".to_owned(),
                 Some(leader) => format!("follows {}", leader.get()),
                 None => "has no leader".to_owned(),

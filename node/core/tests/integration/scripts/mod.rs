@@ -13,6 +13,7 @@
 
 mod arguments;
 mod backups;
+mod checks;
 mod disk;
 mod lane;
 mod map;

@@ -99,6 +99,7 @@ impl Player {
             Read::Scan { id, scan } => {
                 partition.scan_moment(state, id, &scan, clock_ms).map(|page| page.map_or(gone, Reply::Scan))
             }
+            Read::Tally { id } => partition.read_moment_tally(state, id, clock_ms).map(Reply::Moment),
             Read::Records(query) => partition.moment_records(state, &query, clock_ms, usize::MAX).map(Reply::Moment),
         };
         Ok(vec![reply(&found.map_err(|error| error.to_string())?)])

@@ -203,6 +203,7 @@ pub fn reply(reply: &Reply) -> String {
         Reply::Watch(response) => super::watches::response(response),
         Reply::Moment(response) => super::backups::response(response),
         Reply::Restore(status) => super::backups::status(status),
+        Reply::Check(status) => super::checks::status(status),
         Reply::Get(None) => "absent".to_owned(),
         Reply::Get(Some(item)) => format!("{} version {}{}", show(&item.value), item.version, ttl(item.ttl_ms)),
         Reply::Scan(found) => page(found).join("; "),
@@ -240,6 +241,7 @@ pub fn message(message: &PeerMessage) -> String {
             format!("chunk-ok of {} #{} next {next}", position(stream.position), stream.attempt)
         }
         Body::Report(status) => report(status),
+        Body::Check { index, report } => format!("check at {index}: {report:?}"),
         Body::Applied(applied) => format!("applied {}", position(*applied)),
     };
     format!("{} {what}", message.group)
@@ -269,6 +271,9 @@ fn raft(group: GroupId, message: &Message, stamp: u64) -> String {
             let entries: Vec<_> = message.entries.iter().map(|entry| log_entry(group, entry)).collect();
             let entries = if entries.is_empty() { String::new() } else { format!(" [{}]", entries.join(", ")) };
             format!("append t{term} after {log} commit {commit}{entries}")
+        }
+        MessageType::MsgAppendResponse if message.request_snapshot != 0 => {
+            format!("repair-me t{term}, log to {}/{log_term}", message.reject_hint)
         }
         MessageType::MsgAppendResponse if message.reject => {
             format!("append-no t{term} after {index}, try {}", message.reject_hint)
@@ -305,6 +310,7 @@ fn log_entry(group: GroupId, entry: &LogEntry) -> String {
         Ok(Entry { command: Command::ExtendLeases, clock_ms, .. }) => format!("{at} extend leases at {clock_ms}ms"),
         Ok(Entry { command: Command::Lock(command), .. }) => format!("{at} {}", lock_command(&command)),
         Ok(Entry { command: Command::Moment(command), .. }) => format!("{at} {command:?}"),
+        Ok(Entry { command: Command::Check(command), .. }) => format!("{at} {command:?}"),
         Ok(Entry { command: Command::Restore(command), .. }) => format!("{at} {command:?}"),
         Ok(Entry { command: Command::Write(Write { key, change, .. }), .. }) => match change {
             Change::Put { value, .. } | Change::Update { value } => {

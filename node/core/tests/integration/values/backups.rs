@@ -49,7 +49,11 @@ fn restore_command() -> impl Strategy<Value = restore::Command> {
 }
 
 pub fn command() -> impl Strategy<Value = Command> {
-    prop_oneof![moment_command().prop_map(Command::Moment), restore_command().prop_map(Command::Restore)]
+    prop_oneof![
+        moment_command().prop_map(Command::Moment),
+        restore_command().prop_map(Command::Restore),
+        super::checks::command()
+    ]
 }
 
 fn read() -> impl Strategy<Value = Read> {
@@ -61,6 +65,7 @@ fn read() -> impl Strategy<Value = Read> {
         (id(), key()).prop_map(|(id, key)| Read::Get { id, key }),
         (id(), scan).prop_map(|(id, scan)| Read::Scan { id, scan }),
         query.prop_map(Read::Records),
+        id().prop_map(|id| Read::Tally { id }),
     ]
 }
 
@@ -75,6 +80,7 @@ pub fn operation() -> impl Strategy<Value = Operation> {
         10 => request.prop_map(Operation::Moment),
         4 => restore_command().prop_map(Operation::Restore),
         1 => Just(Operation::ReadRestore),
+        2 => super::checks::operation(),
     ]
 }
 
@@ -97,6 +103,7 @@ fn response() -> impl Strategy<Value = Response> {
         (number(), vec(moment(), 0..3)).prop_map(|(clock_ms, moments)| Response::Moments { clock_ms, moments }),
         (records(), option::of(bytes(8))).prop_map(|(records, next)| Response::Records { records, next }),
         number().prop_map(|wait_us| Response::Throttled { wait_us }),
+        option::of(super::checks::tally()).prop_map(Response::Tally),
     ]
 }
 
@@ -109,6 +116,7 @@ pub fn reply() -> impl Strategy<Value = Reply> {
     prop_oneof![
         8 => response().prop_map(Reply::Moment),
         2 => status.prop_map(Reply::Restore),
+        2 => super::checks::reply(),
         1 => Just(Reply::Refused(Refusal::Restoring)),
     ]
 }

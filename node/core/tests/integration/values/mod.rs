@@ -1,6 +1,7 @@
 //! Proptest strategies for every type that has a byte encoding.
 
 pub mod backups;
+mod checks;
 mod watches;
 
 use annulus_core::frame::Ticket;
@@ -456,6 +457,7 @@ pub fn peer_message() -> impl Strategy<Value = PeerMessage> {
             1 => (stream(), any::<u32>()).prop_map(|(stream, next)| Body::ChunkAck { stream, next }),
             2 => report().prop_map(Body::Report),
     1 => position().prop_map(Body::Applied),
+    1 => checks::message(),
         ];
     (any::<u32>(), body).prop_map(|(group, body)| PeerMessage { group: GroupId(group), body })
 }

@@ -16,7 +16,8 @@ use http::StatusCode;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::shared::{deadline, fractional_ms, leader_addresses, problem_of, read_json, to_all};
+use super::shared::{fractional_ms, leader_addresses, problem_of, read_json};
+use crate::http::all_partitions::{deadline, to_all};
 use crate::http::edge::Edge;
 use crate::http::failure;
 use crate::http::json::respond;

@@ -16,6 +16,7 @@ use annulus_core::id::PartitionId;
 use annulus_core::partition::moment::RecordsQuery;
 use annulus_http::{Kind, Problem, Response};
 use annulus_types::record::Record;
+use annulus_types::tally::Tally;
 use bytes::Bytes;
 use futures_util::stream::unfold;
 use hyper::body::Incoming;
@@ -62,11 +63,17 @@ pub(super) async fn write<R: Router>(
         drop((done.send(written), turn));
     });
     spawned.map_err(failed)?;
-    let mut next = Some(Bytes::new());
+    let (mut next, mut found) = (Some(Bytes::new()), Tally::default());
     while let Some(from) = next.filter(|_| !pages.is_closed()) {
         let (query, deadline) = (RecordsQuery { id, since: None, from }, Instant::now() + PAGE_TIMEOUT);
         let records;
         (records, next) = records::read(edge, partition, &query, deadline).await?;
+        found += Tally::of_records(&records);
+        if next.is_none()
+            && let Some(expected) = records::tally(edge, partition, id, deadline).await?
+        {
+            found.verify(expected).map_err(|error| failed(format!("partition {}: {error}", partition.0)))?;
+        }
         // If the upload has failed, its result has the reason.
         let _ = pages.send(Some(records)).await;
     }

@@ -6,10 +6,12 @@ use annulus_api::header;
 use annulus_core::id::{MomentId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::MAX_KEY_BYTES;
+use annulus_core::partition::check::CHECK_LEVEL;
 use annulus_core::partition::moment::{self, Read, RecordsQuery, Request};
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use annulus_types::record::{self, Record};
+use annulus_types::tally::Tally;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -36,8 +38,30 @@ pub(super) async fn get<R: Router>(edge: &Edge<R>, id: MomentId, query: Option<&
     if let Some(next) = next {
         let next = HeaderValue::try_from(URL_SAFE_NO_PAD.encode(next)).expect("base64 is visible ASCII");
         response.headers_mut().insert(header::NEXT, next);
+    } else if since.is_none()
+        && let Some(tally) = tally(edge, partition, id, deadline).await?
+    {
+        let tally = HeaderValue::try_from(tally.to_string()).expect("a tally is visible ASCII");
+        response.headers_mut().insert(header::TALLY, tally);
     }
     Ok(response)
+}
+
+/// Returns the number and the hash that the records of a partition must have in a moment, if they are known.
+pub(super) async fn tally<R: Router>(
+    edge: &Edge<R>,
+    partition: PartitionId,
+    id: MomentId,
+    deadline: Instant,
+) -> Result<Option<Tally>, Problem> {
+    if edge.map()?.level < CHECK_LEVEL {
+        return Ok(None);
+    }
+    let operation = Operation::Moment(Request::Read(Read::Tally { id }));
+    match edge.router.submit(partition.group(), operation, time_left(deadline)).await {
+        Reply::Moment(moment::Response::Tally(tally)) => Ok(tally),
+        reply => Err(problem_of(&reply)),
+    }
 }
 
 /// Checks the number of a partition.

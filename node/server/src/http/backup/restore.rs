@@ -23,7 +23,8 @@ use http::StatusCode;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 
-use super::shared::{deadline, leader_addresses, problem_of, read_json, to_all};
+use super::shared::{leader_addresses, problem_of, read_json};
+use crate::http::all_partitions::{deadline, to_all};
 use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
 use crate::http::json::respond;

@@ -1,33 +1,21 @@
-//! Requests to all partitions, and other helpers of the backup routes.
+//! Helpers of the backup routes.
 
 use std::time::Duration;
 
 use annulus_core::id::PartitionId;
-use annulus_core::lane::{Operation, Reply};
+use annulus_core::lane::Reply;
 use annulus_core::map::Map;
 use annulus_http::Problem;
-use futures_util::StreamExt;
-use futures_util::stream::iter;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
-use crate::http::deadline::time_left;
 use crate::http::edge::Edge;
+use crate::http::failure;
 use crate::http::json::from_json;
-use crate::http::{failure, query};
 use crate::router::Router;
 
-/// Number of partitions that get a request at the same time.
-const CONCURRENCY: usize = 256;
 /// Maximum size of a small JSON body.
 const MAX_BODY_BYTES: usize = 4096;
-
-/// Parses a query that can only have `timeout`.
-pub(super) fn deadline<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Result<Instant, Problem> {
-    let [timeout] = query::parameters(query, ["timeout"])?;
-    Ok(Instant::now() + edge.timeout(timeout)?)
-}
 
 /// Reads a small JSON body. An empty body counts as an object without fields.
 pub(super) async fn read_json<R: Router, T: DeserializeOwned>(
@@ -36,17 +24,6 @@ pub(super) async fn read_json<R: Router, T: DeserializeOwned>(
 ) -> Result<T, Problem> {
     let (body, _reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     from_json(if body.is_empty() { b"{}" } else { &body })
-}
-
-/// Sends an operation to every partition, and returns the replies in the order of the partitions.
-pub(super) async fn to_all<R: Router>(
-    edge: &Edge<R>,
-    deadline: Instant,
-    operation: impl Fn(PartitionId) -> Operation,
-) -> Result<Vec<Reply>, Problem> {
-    let submit =
-        |partition: PartitionId| edge.router.submit(partition.group(), operation(partition), time_left(deadline));
-    Ok(iter((0..edge.map()?.partitions()).map(PartitionId)).map(submit).buffered(CONCURRENCY).collect().await)
 }
 
 /// Returns the problem for a reply that is not the expected one.

@@ -211,6 +211,7 @@ impl Router for Fake {
             | Operation::Watch(_)
             | Operation::Moment(_)
             | Operation::Restore(_)
+            | Operation::Check(_)
             | Operation::ReadRestore => {
                 panic!("a test scripts these")
             }

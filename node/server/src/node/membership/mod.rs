@@ -32,6 +32,7 @@ use tokio::time::{Instant, sleep};
 
 use super::disk_space::disk_space;
 use super::map_file;
+use crate::causes::with_causes;
 use crate::config::Config;
 use crate::router::{BootstrapError, DiskSpace, NodeStatus};
 use crate::runtime::{Clock, LaneGauges, LaneHandle, LaneInput, Links, RecoveryStep, Shared};
@@ -452,6 +453,12 @@ impl Membership {
         Ok(())
     }
 
+    /// Ends the writes of all lanes, and waits until their WALs are marked as durable.
+    pub(super) async fn close_lanes(&self) {
+        // A lane that does not respond has failed, and has logged the reason.
+        let _ = self.query_lanes(LaneInput::Close).await;
+    }
+
     async fn step_lanes(&self, step: RecoveryStep) -> Result<(), String> {
         self.query_lanes(|done| LaneInput::Recovery(step.clone(), done)).await.map(drop)
     }
@@ -527,10 +534,4 @@ async fn create_replicas(lane: &LaneHandle, map: &Arc<Map>) -> Result<(), Bootst
     let busy = || BootstrapError::Unreachable { reason: "a lane is too busy to create its replicas".to_owned() };
     lane.send(LaneInput::Bootstrap(Arc::clone(map), done)).map_err(|_| busy())?;
     durable.await.map_err(|_| busy())
-}
-
-/// Formats an error with its chain of causes.
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

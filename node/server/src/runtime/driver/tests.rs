@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::super::{Clock, IoLanes, LaneSetup, Links, ReplyQueue, ReplyTo, Shared, Waiters, WaitsFor, spawn};
 use super::*;
+use crate::budgets::Budgets;
 use crate::storage::{Directory, Disk, Identity, IdentityFile, Options, open_lane};
 
 /// I/O threads that use the lane at once.
@@ -75,7 +76,8 @@ impl Store {
             identity,
             shared: Arc::new(Shared::new(member(), 1, 1)),
             clock,
-            links: Links::default(),
+            links: Links::new(1 << 20),
+            budgets: Budgets::of_process().of_lane(usize::MAX),
             history_bytes: 1 << 20,
             awaits_restore: false,
             replies,
@@ -85,6 +87,8 @@ impl Store {
             move_bytes_per_second: 1 << 20,
             overlay_max_bytes: 256 << 10,
             overlay_max_age: Duration::from_secs(3600),
+            check_interval: Duration::ZERO,
+            check_bytes_per_second: 1 << 20,
         };
         let lane = spawn(setup, Box::new(|failure| panic!("{failure}"))).unwrap();
         Self { lane, clock, map: Arc::new(map()), _directory: directory }

@@ -1,0 +1,138 @@
+//! Limits the bytes of the inputs that wait for a lane, in its inbox or in its intake, and of the values that wait to be sent.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use annulus_core::lane::{Refusal, Reply};
+use bytes::Bytes;
+
+use super::messages::LaneInput;
+use super::payload::{self, LARGE_BYTES};
+use crate::budgets::LaneBudgets;
+
+/// The waiting inputs of a lane. Writes and appends have separate limits, so that neither kind can exclude the other.
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub(super) writes: Counter,
+    pub(super) appends: Counter,
+    values: Arc<Counter>,
+}
+
+/// A value that counts until its last reference is dropped.
+struct CountedValue {
+    value: Bytes,
+    counter: Arc<Counter>,
+}
+
+/// A number of bytes with a limit.
+#[derive(Debug)]
+pub(super) struct Counter {
+    used: AtomicUsize,
+    limit: usize,
+}
+
+impl Queued {
+    pub(super) fn new(budgets: &LaneBudgets) -> Self {
+        let counter = |limit| Counter { used: AtomicUsize::new(0), limit };
+        let values = Arc::new(counter(budgets.read_values));
+        Self { writes: counter(budgets.queued_writes), appends: counter(budgets.queued_appends), values }
+    }
+
+    /// Counts the large value of a read, or rejects the read if there is no room.
+    pub(super) fn add_reply(&self, reply: &mut Reply) {
+        let Reply::Get(Some(item)) = reply else { return };
+        if item.value.len() < LARGE_BYTES {
+            return;
+        }
+        if self.values.add(item.value.len()) {
+            let value = std::mem::take(&mut item.value);
+            item.value = Bytes::from_owner(CountedValue { value, counter: Arc::clone(&self.values) });
+        } else {
+            *reply = Reply::Refused(Refusal::Busy);
+        }
+    }
+
+    /// Counts an input, and returns `false` for a write without room. Removes appends without room, which their leaders send again.
+    pub(super) fn add(&self, input: &mut LaneInput) -> bool {
+        match input {
+            LaneInput::Request { operation, .. } => {
+                return payload::of_write(operation).is_none_or(|bytes| self.writes.add(bytes));
+            }
+            LaneInput::Peer { messages, .. } => {
+                messages.retain(|message| payload::of_append(message).is_none_or(|bytes| self.appends.add(bytes)));
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Stops counting an input that was not queued.
+    pub(super) fn remove(&self, input: &LaneInput) {
+        match input {
+            LaneInput::Request { operation, .. } => self.writes.remove(payload::of_write(operation).unwrap_or(0)),
+            LaneInput::Peer { messages, .. } => {
+                self.appends.remove(messages.iter().filter_map(payload::of_append).sum());
+            }
+            _ => {}
+        }
+    }
+}
+
+impl AsRef<[u8]> for CountedValue {
+    fn as_ref(&self) -> &[u8] {
+        &self.value
+    }
+}
+
+impl Drop for CountedValue {
+    fn drop(&mut self) {
+        self.counter.remove(self.value.len());
+    }
+}
+
+impl Counter {
+    fn add(&self, bytes: usize) -> bool {
+        let used = self.used.fetch_add(bytes, Ordering::Relaxed);
+        let limit = if bytes < LARGE_BYTES { self.limit + self.limit / 4 } else { self.limit };
+        let fits = payload::fits(used, bytes, limit);
+        if !fits {
+            self.remove(bytes);
+        }
+        fits
+    }
+
+    pub(super) fn remove(&self, bytes: usize) {
+        self.used.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn reads_are_rejected_until_earlier_values_are_dropped() {
+        let queued = Queued::new(&crate::budgets::Budgets::of_process().of_lane(usize::MAX));
+        let read = || {
+            let item = annulus_core::partition::Item { version: 1, value: vec![0; 5 * MIB].into(), ttl_ms: None };
+            let mut reply = Reply::Get(Some(item));
+            queued.add_reply(&mut reply);
+            reply
+        };
+        let first = read();
+        assert!(matches!((&first, read()), (Reply::Get(_), Reply::Refused(Refusal::Busy))));
+        drop(first);
+        assert!(matches!(read(), Reply::Get(_)));
+    }
+
+    #[test]
+    fn large_inputs_leave_room_for_small_ones() {
+        let counter = Counter { used: AtomicUsize::new(0), limit: 4 * MIB };
+        assert_eq!([MIB; 5].map(|bytes| counter.add(bytes)), [true, true, true, true, false]);
+        assert!(counter.add(100));
+        counter.remove(4 * MIB);
+        assert_eq!([8 * MIB; 2].map(|bytes| counter.add(bytes)), [true, false]);
+    }
+}

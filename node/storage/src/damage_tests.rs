@@ -1,0 +1,263 @@
+//! Damages every page of a lane in turn, and checks that no read and no checkpoint uses it.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use annulus_core::id::{GroupId, MemberId};
+use annulus_core::lane::GroupWrite;
+use annulus_core::state::{State, TableId, View};
+use bytes::Bytes;
+
+use super::memory_disk::MemoryDisk;
+use super::*;
+
+const FILE: &str = "lane-0/state.redb";
+const PAGE: usize = 4096;
+/// Without a cache, every read reaches the disk.
+const OPTIONS: Options = Options { cache_bytes: 0, wal_step_bytes: 1024, wal_spares: 0 };
+const FIRST: TableId = TableId { group: GroupId(1), generation: 1 };
+const SECOND: TableId = TableId { group: GroupId(2), generation: 1 };
+/// With long keys, this many records make a tree of three levels.
+const RECORDS: usize = 120;
+
+type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn open(disk: &Arc<MemoryDisk>, mark: Option<Mark>) -> Result<OpenedLane> {
+    open_lane(&(Arc::clone(disk) as Arc<dyn Disk>), 0, mark, &OPTIONS)
+}
+
+fn key(number: usize) -> Bytes {
+    format!("{number:0>600}").into()
+}
+
+fn records(numbers: impl Iterator<Item = usize>, value: u8) -> Records {
+    numbers.map(|number| (key(number).to_vec(), vec![value; 200])).collect()
+}
+
+fn put(lane: &mut OpenedLane, table: TableId, records: &Records) {
+    records.iter().for_each(|(key, value)| lane.state.put(table, key.clone().into(), value.clone().into()));
+}
+
+fn checkpoint(lane: &mut OpenedLane) -> Result<Mark> {
+    let (segment, frozen) = (lane.wal.rotate(&[])?, lane.state.freeze().unwrap());
+    let checkpointed = lane.checkpointer.write(frozen, segment)?;
+    let mark = lane.wal.mark(&checkpointed);
+    lane.state.checkpointed(checkpointed);
+    Ok(mark)
+}
+
+/// Returns the records of a view, or `None` if a read fails.
+fn read(view: &dyn View) -> Option<Records> {
+    let mut records = Records::new();
+    let read = view.range(b"", &mut |key, value| {
+        records.insert(key.to_vec(), value.to_vec());
+        ControlFlow::Continue(())
+    });
+    read.ok().map(|()| records)
+}
+
+/// Asserts that a table has these records, or fails and is marked as damaged. Returns whether it is damaged.
+fn is_right_or_damaged(lane: &OpenedLane, table: TableId, expected: &Records) -> bool {
+    for (key, value) in expected.iter().step_by(7) {
+        assert!(lane.state.get(table, key).ok().is_none_or(|found| found.as_deref() == Some(value)), "a wrong value");
+    }
+    let found = read(&*lane.state.view(table).unwrap());
+    assert!(found.as_ref().is_none_or(|found| found == expected), "wrong records");
+    assert_eq!(found.is_none(), lane.state.damage(table).is_some());
+    found.is_none()
+}
+
+/// A volume after two checkpoints that wrote all records, with the file as of the first one.
+fn volume() -> (Arc<MemoryDisk>, Mark, Vec<u8>) {
+    let disk = Arc::new(MemoryDisk::default());
+    let mut lane = open(&disk, None).unwrap();
+    let mut write = |value| {
+        put(&mut lane, FIRST, &records(0..RECORDS, value));
+        put(&mut lane, SECOND, &records(0..10, value));
+        (checkpoint(&mut lane).unwrap(), disk.read(FILE))
+    };
+    // From the third checkpoint on, pages replace valid older ones.
+    let [.., (_, earlier), (mark, _)] = [1, 2, 3, 9].map(&mut write);
+    (disk.after_kill(), mark, earlier)
+}
+
+/// Returns the file with each kind of damage to each of its pages.
+fn damaged_files(file: &[u8], earlier: &[u8]) -> Vec<Vec<u8>> {
+    let used: Vec<usize> = (0..file.len()).step_by(PAGE).filter(|at| file[*at] != 0).collect();
+    let replaced = |at: usize, page: &[u8]| [&file[..at], page, &file[at + PAGE..]].concat();
+    let damaged = used.iter().enumerate().map(|(number, &at)| {
+        let mut flipped = file.to_vec();
+        flipped[at + number * 37 % 200] ^= 1 << (number % 8);
+        let (old, other) = (earlier.get(at..at + PAGE).unwrap_or(&[0; PAGE]), used[(number + 1) % used.len()]);
+        [flipped, replaced(at, &[0; PAGE]), replaced(at, old), replaced(at, &file[other..other + PAGE])]
+    });
+    damaged.flatten().collect()
+}
+
+#[test]
+fn no_damage_of_a_page_gives_a_wrong_result() {
+    let (disk, mark, earlier) = volume();
+    let (mut tables, mut volumes) = (0, 0);
+    for damaged in damaged_files(&disk.read(FILE), &earlier) {
+        let disk = disk.after_kill();
+        disk.write(FILE, damaged);
+        match open(&disk, Some(mark)) {
+            Ok(lane) => {
+                let first = is_right_or_damaged(&lane, FIRST, &records(0..RECORDS, 9));
+                let second = is_right_or_damaged(&lane, SECOND, &records(0..10, 9));
+                assert!(!(first && second), "one page belongs to one table");
+                tables += usize::from(first || second);
+            }
+            Err(error) => {
+                assert!(error.is_damage(), "{error:?}");
+                volumes += 1;
+            }
+        }
+    }
+    assert!(tables >= 100 && volumes >= 4, "{tables} tables and {volumes} volumes were damaged");
+}
+
+/// The deletions make redb merge pages with their siblings, which no read has seen before.
+#[test]
+fn a_checkpoint_never_builds_on_a_damaged_page_and_a_new_table_replaces_it() {
+    let (disk, mark, earlier) = volume();
+    let (kept, mut repaired) = (records((0..RECORDS).filter(|number| number % 40 > 36), 9), 0);
+    for damaged in damaged_files(&disk.read(FILE), &earlier).into_iter().skip(1).step_by(4) {
+        let disk = disk.after_kill();
+        let mut lane = open(&disk, Some(mark)).unwrap();
+        let header = disk.read(FILE)[..PAGE].to_vec();
+        disk.write(FILE, [&header, &damaged[PAGE..]].concat());
+        (0..RECORDS).filter(|number| number % 40 <= 36).for_each(|number| lane.state.delete(FIRST, key(number)));
+        let Ok(mark) = checkpoint(&mut lane).inspect_err(|error| assert!(error.is_damage(), "{error:?}")) else {
+            continue;
+        };
+        let disk = disk.after_kill();
+        let Ok(mut lane) = open(&disk, Some(mark)) else { continue };
+        if !is_right_or_damaged(&lane, FIRST, &kept) {
+            continue;
+        }
+        assert!(!is_right_or_damaged(&lane, SECOND, &records(0..10, 9)));
+        // The second round deletes the damaged table, which the first one has kept as evidence.
+        for _ in 0..2 {
+            lane.state.set_aside(FIRST);
+            put(&mut lane, FIRST, &kept);
+            let mark = checkpoint(&mut lane).unwrap();
+            assert!(!is_right_or_damaged(&open(&disk.after_kill(), Some(mark)).unwrap(), FIRST, &kept));
+        }
+        repaired += 1;
+    }
+    assert!(repaired >= 30, "only {repaired} tables were repaired");
+}
+
+#[test]
+fn no_bit_of_the_header_gives_a_wrong_result() {
+    let (disk, mark, _) = volume();
+    let file = disk.read(FILE);
+    for bit in (0..64 * 8).chain((64 * 8..320 * 8).step_by(13)) {
+        let (disk, mut damaged) = (disk.after_kill(), file.clone());
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        disk.write(FILE, damaged);
+        match open(&disk, Some(mark)) {
+            Ok(lane) => assert!(!is_right_or_damaged(&lane, SECOND, &records(0..10, 9))),
+            Err(error) => assert!(error.is_damage(), "bit {bit}: {error:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_truncated_file_is_damage() {
+    let (disk, mark, _) = volume();
+    let file = disk.read(FILE);
+    for length in [0, 5, 100, PAGE, 3 * PAGE + 1, file.len() / 4] {
+        let disk = disk.after_kill();
+        disk.write(FILE, file[..length].to_vec());
+        let error = open(&disk, Some(mark)).unwrap_err();
+        assert!(error.is_damage(), "length {length}: {error:?}");
+    }
+}
+
+#[test]
+fn only_a_view_of_the_disk_finds_damage_behind_the_cache() {
+    let (disk, mark, _) = volume();
+    let options = Options { cache_bytes: 8 << 20, ..OPTIONS };
+    let lane = open_lane(&(Arc::clone(&disk) as Arc<dyn Disk>), 0, Some(mark), &options).unwrap();
+    let expected = Some(records(0..RECORDS, 9));
+    assert_eq!(read(&*lane.state.view(FIRST).unwrap()), expected);
+    assert_eq!(read(&*lane.state.disk_view(FIRST).unwrap()), expected);
+    let mut file = disk.read(FILE);
+    let places: Vec<usize> = (0..file.len() - 600).filter(|at| file[*at..].starts_with(&key(77))).collect();
+    places.into_iter().for_each(|at| file[at] ^= 1);
+    disk.write(FILE, file);
+    assert_eq!(read(&*lane.state.view(FIRST).unwrap()), expected);
+    assert_eq!(read(&*lane.state.disk_view(FIRST).unwrap()), None);
+    assert!(lane.state.damage(FIRST).unwrap().contains("of `/volume/lane-0/state.redb` does not have its checksum"));
+    assert!(lane.state.get(FIRST, &key(1)).is_err() && lane.state.damage(SECOND).is_none());
+}
+
+/// redb finds the damaged leaves through its cached copies of their damaged parents.
+#[test]
+fn a_table_whose_pages_are_all_damaged_can_be_deleted() {
+    let (disk, mark, _) = volume();
+    let options = Options { cache_bytes: 1 << 20, ..OPTIONS };
+    let mut lane = open_lane(&(Arc::clone(&disk) as Arc<dyn Disk>), 0, Some(mark), &options).unwrap();
+    assert!(lane.state.get(FIRST, &key(0)).unwrap().is_some());
+    let mut file = disk.read(FILE);
+    for page in file.chunks_mut(PAGE).filter(|page| page.windows(500).any(|bytes| bytes == [b'0'; 500])) {
+        page.fill(0);
+    }
+    disk.write(FILE, file);
+    lane.state.clear(FIRST);
+    checkpoint(&mut lane).unwrap();
+    assert_eq!(read(&*lane.state.view(FIRST).unwrap()), Some(Records::new()));
+}
+
+#[test]
+fn a_read_error_is_damage_only_if_it_repeats() {
+    let (disk, mark, _) = volume();
+    for (failing_reads, is_check) in [(1, false), (1, true), (2, false), (2, true)] {
+        let disk = disk.after_kill();
+        let lane = open(&disk, Some(mark)).unwrap();
+        let view = if is_check { lane.state.disk_view(FIRST) } else { lane.state.view(FIRST) }.unwrap();
+        disk.settings().failing_reads = failing_reads;
+        assert_eq!(read(&*view), None);
+        assert_eq!(lane.state.damage(FIRST).is_some(), failing_reads == 2, "{failing_reads} reads fail");
+    }
+}
+
+#[test]
+fn a_bad_page_of_the_catalog_is_damage_of_the_volume_and_of_no_table() {
+    let (disk, mark, _) = volume();
+    let lane = open(&disk, Some(mark)).unwrap();
+    let mut file = disk.read(FILE);
+    let places: Vec<usize> = (0..file.len()).filter(|at| file[*at..].starts_with(b"00000001.00000001")).collect();
+    places.into_iter().for_each(|at| file[at] ^= 1);
+    disk.write(FILE, file);
+    assert_eq!(read(&*lane.state.disk_view(FIRST).unwrap()), Some(records(0..RECORDS, 9)));
+    assert!(open(&disk.after_kill(), Some(mark)).unwrap_err().is_damage());
+}
+
+#[test]
+fn damage_to_the_last_record_of_a_wal_is_lost_state_once_it_is_proven() {
+    const SEGMENT: &str = "lane-0/wal-0000000000000001";
+    let disk = Arc::new(MemoryDisk::default());
+    let identity = Identity::new(MemberId::new(1).unwrap(), "one".to_owned(), 1);
+    let identity = IdentityFile::create(Arc::clone(&disk) as Arc<dyn Disk>, identity).unwrap();
+    let mut lane = open(&disk, None).unwrap();
+    let end_of_base = lane.wal.segment_bytes();
+    lane.wal.append(&[GroupWrite::new(GroupId(1))]).unwrap();
+    lane.wal.sync().unwrap();
+    lane.wal.prove_durable(&identity, 0).unwrap();
+    let mut damaged = disk.read(SEGMENT);
+    damaged[usize::try_from(lane.wal.segment_bytes()).unwrap() - 1] ^= 1;
+    disk.write(SEGMENT, damaged.clone());
+
+    let error = open(&disk, identity.get().marks[0]).unwrap_err();
+    assert!(matches!(error, Error::LostState { .. }), "{error:?}");
+    assert_eq!(disk.read(SEGMENT), damaged, "the evidence is kept");
+
+    let unproven = open(&disk, Some(lane.mark)).unwrap();
+    let tail = unproven.wal.dropped_tail().unwrap();
+    assert_eq!((tail.offset, tail.offset + tail.bytes, tail.is_record), (end_of_base, lane.wal.segment_bytes(), true));
+    assert_eq!(open(&disk.after_kill(), Some(lane.mark)).unwrap().wal.dropped_tail(), None);
+}

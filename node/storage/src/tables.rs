@@ -1,0 +1,171 @@
+//! Reads the tables of a lane as of one checkpoint.
+//!
+//! # Invariants
+//!
+//! - No result is returned from a table that is marked as damaged. The mark is checked after each call to redb.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use annulus_core::id::GroupId;
+use annulus_core::state::{Error as StateError, TableId, Visit};
+use bytes::Bytes;
+use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableHandle};
+
+use super::error::{Error, Result};
+use super::page::Link;
+use super::store::unseal;
+use super::store_file::{Damage, Reading, StoreFile};
+use super::tree::Trees;
+
+/// The damage of each table that exists.
+pub(super) type Damages = BTreeMap<TableId, Damage>;
+
+/// The name of a table: the group and the generation in hexadecimal digits.
+pub(super) fn table_name(table: TableId) -> String {
+    format!("{:08x}.{:08x}", table.group.0, table.generation)
+}
+
+/// Returns the table with this name. The lane's metadata and the evidence have names of other forms.
+pub(super) fn parse_table_name(name: &str) -> Option<TableId> {
+    let (group, generation) = name.split_once('.')?;
+    let number = |text: &str| u32::from_str_radix(text, 16).ok();
+    let table = TableId { group: GroupId(number(group)?), generation: number(generation)? };
+    (table_name(table) == name).then_some(table)
+}
+
+/// All tables as of one checkpoint, each opened once.
+#[derive(Debug, Default)]
+pub(super) struct Tables {
+    tables: BTreeMap<TableId, Arc<StoredTable>>,
+    /// Length of the file.
+    pub(super) bytes: u64,
+}
+
+impl Tables {
+    /// Opens every table as of the last commit, and adds the new ones to `damages`.
+    pub(super) fn open(database: &Arc<Database>, store: &Arc<StoreFile>, damages: &mut Damages) -> Result<Self> {
+        // The catalog belongs to all tables, so a bad page in it must not count as damage of one of them.
+        let roots = store.trees().roots(store.header().tables).map_err(|bad| match store.diagnose(bad) {
+            Ok(reason) => Error::Corrupt { file: store.path.clone(), offset: 0, reason },
+            Err(source) => Error::io("read", &store.path, source),
+        })?;
+        let mut read = || -> std::result::Result<BTreeMap<TableId, Arc<StoredTable>>, redb::Error> {
+            let transaction = database.begin_read()?;
+            let mut tables = BTreeMap::new();
+            for handle in transaction.list_tables()? {
+                let Some(table) = parse_table_name(handle.name()) else { continue };
+                let damage = Arc::clone(damages.entry(table).or_default());
+                // This reads the table's root. With a placeholder in the catalog, it would not find the table, and fail.
+                let open = || transaction.open_table(TableDefinition::new(handle.name()));
+                let records = Reading::Table(Arc::clone(&damage)).during(open)?;
+                let (store, _database) = (Arc::clone(store), Arc::clone(database));
+                let root = roots.get(handle.name().as_bytes()).copied();
+                tables.insert(table, Arc::new(StoredTable { table, records, damage, root, store, _database }));
+            }
+            Ok(tables)
+        };
+        let tables = read().map_err(|source| Error::store("read", &store.path, source))?;
+        let tables = Self { tables, bytes: store.len().map_err(|source| Error::io("measure", &store.path, source))? };
+        tables.verify_own().map(|()| tables)
+    }
+
+    pub(super) fn get(&self, table: TableId) -> Option<&Arc<StoredTable>> {
+        self.tables.get(&table)
+    }
+
+    /// Reads the lane's own tables, which no check reads. No other member has a copy of them, so their damage is an error.
+    fn verify_own(&self) -> Result<()> {
+        for table in self.tables.values().filter(|stored| stored.table.is_of_lane()) {
+            let Err(error) = table.range_on_disk(&[], &mut |_, _| ControlFlow::Continue(())) else { continue };
+            let file = table.store.path.clone();
+            return Err(match table.damage() {
+                Some(reason) => Error::Corrupt { file, offset: 0, reason: reason.to_owned() },
+                None => Error::io("read", file, std::io::Error::other(error.reason)),
+            });
+        }
+        Ok(())
+    }
+}
+
+/// One table as of one checkpoint. It keeps its pages from being reused for as long as it lives.
+pub(super) struct StoredTable {
+    table: TableId,
+    records: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    damage: Damage,
+    /// `None` if the table is empty.
+    root: Option<Link>,
+    store: Arc<StoreFile>,
+    /// Reads fail once the database is closed, so it stays open while a table does.
+    _database: Arc<Database>,
+}
+
+impl fmt::Debug for StoredTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StoredTable").field(&self.table).finish()
+    }
+}
+
+impl StoredTable {
+    /// Describes the first damage that was found.
+    pub(super) fn damage(&self) -> Option<&str> {
+        self.damage.get().map(String::as_str)
+    }
+
+    /// The record under a key.
+    pub(super) fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, StateError> {
+        let sealed = Reading::Table(Arc::clone(&self.damage)).during(|| self.records.get_owned(key));
+        let sealed = self.checked(sealed)?;
+        sealed.map(|sealed| self.unseal(key, sealed.value()).map(Bytes::copy_from_slice)).transpose()
+    }
+
+    /// Visits the records with `from <= key < to` in key order.
+    pub(super) fn range(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: Visit<'_>,
+    ) -> std::result::Result<(), StateError> {
+        Reading::Table(Arc::clone(&self.damage)).during(|| {
+            let mut records = self.checked(match to {
+                Some(to) => self.records.range_owned::<&[u8]>(from..to),
+                None => self.records.range_owned::<&[u8]>(from..),
+            })?;
+            while let Some((key, sealed)) = self.checked(records.next().transpose())? {
+                if visit(key.value(), self.unseal(key.value(), sealed.value())?).is_break() {
+                    break;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Visits the records with `from <= key` in key order. Reads every page from the device, also if it is cached.
+    pub(super) fn range_on_disk(&self, from: &[u8], visit: Visit<'_>) -> std::result::Result<(), StateError> {
+        let trees = Trees { reads_device: true, ..self.store.trees() };
+        let read = trees.range(self.root, from, &mut |key, sealed| match self.unseal(key, sealed) {
+            Ok(value) => visit(key, value),
+            Err(_) => ControlFlow::Break(()),
+        });
+        self.checked(read.or_else(|bad| self.store.diagnose(bad).map(|reason| drop(self.damage.set(reason)))))
+    }
+
+    /// Returns the result of a read, unless the table is damaged.
+    fn checked<T>(&self, result: std::result::Result<T, impl fmt::Display>) -> std::result::Result<T, StateError> {
+        let error = |reason| StateError { group: self.table.group, reason };
+        match self.damage() {
+            Some(reason) => Err(error(reason.to_owned())),
+            None => result.map_err(|source| error(format!("table {}: {source}", table_name(self.table)))),
+        }
+    }
+
+    fn unseal<'a>(&self, key: &[u8], sealed: &'a [u8]) -> std::result::Result<&'a [u8], StateError> {
+        unseal(key, sealed).ok_or_else(|| {
+            // The text has no key, because the status shows it to subjects that may not read keys.
+            let reason = || format!("a record in `{}` does not have its checksum", self.store.path);
+            StateError { group: self.table.group, reason: self.damage.get_or_init(reason).clone() }
+        })
+    }
+}
