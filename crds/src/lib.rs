@@ -13,6 +13,7 @@
 pub mod backup;
 mod convert;
 pub mod inject;
+pub mod integrity;
 #[cfg(feature = "kubernetes")]
 mod manifests;
 #[cfg(not(feature = "kubernetes"))]

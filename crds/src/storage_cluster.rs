@@ -15,6 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{FinalBackup, Progress, Restore};
+use crate::integrity::IntegrityStatus;
 #[cfg(not(feature = "kubernetes"))]
 use crate::objects::{Condition, EnvVar, ResourceRequirements, Toleration};
 use crate::security::{Access, Clients, Security, SecurityStatus, Tls, TlsClients};
@@ -323,6 +324,16 @@ pub struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::duration")]
     pub election_timeout: Option<String>,
+    /// Time in which the store verifies and compares all replicas once. 0s turns these checks off. Default: 24h.
+    /// Example: 7d.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::duration")]
+    pub check_interval: Option<String>,
+    /// Maximum bytes per second that are read for these checks. `kubectl annulus check` reads 16 times as fast.
+    /// Default: 4MiB. Example: 16MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::size")]
+    pub check_rate: Option<String>,
     /// Log level (error, warn, info, debug, trace or off), or a comma-separated list of filters. Default: info.
     /// Example: info,annulus_node=debug.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -333,7 +344,16 @@ pub struct Settings {
 impl Settings {
     /// Returns an environment variable for each field that is set.
     pub fn variables(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
-        let Self { max_value_bytes, max_connections, cache_bytes, max_move_rate, election_timeout, log_level } = self;
+        let Self {
+            max_value_bytes,
+            max_connections,
+            cache_bytes,
+            max_move_rate,
+            election_timeout,
+            check_interval,
+            check_rate,
+            log_level,
+        } = self;
         let size = |size: &Option<String>| size.as_deref().map(quantity::normalize_setting);
         let all = [
             ("ANNULUS_LOG_LEVEL", log_level.clone()),
@@ -342,6 +362,8 @@ impl Settings {
             ("ANNULUS_CACHE_BYTES", size(cache_bytes)),
             ("ANNULUS_MAX_MOVE_RATE", size(max_move_rate)),
             ("ANNULUS_ELECTION_TIMEOUT", election_timeout.clone()),
+            ("ANNULUS_CHECK_INTERVAL", check_interval.clone()),
+            ("ANNULUS_CHECK_RATE", size(check_rate)),
         ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }
@@ -498,6 +520,9 @@ pub struct StorageClusterStatus {
     /// Security settings that are in effect. Absent until the operator has checked them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
+    /// Checks of the replicas, and the damage that members have found. Absent until a member reports them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub integrity: Option<IntegrityStatus>,
     /// Progress of spec.restore. Absent if the store was created without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<Progress>,
@@ -515,6 +540,7 @@ pub struct StorageClusterStatus {
     ///   (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the
     ///   condition is False (SingleReplica).
     /// - DiskPressure: a member's disk is nearly full.
+    /// - DataIntact: no replica is known to be damaged, and no replicas are known to differ.
     /// - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few
     ///   members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk,
     ///   StoreRefuses).
@@ -613,6 +639,7 @@ pub struct PlanStatus {
     /// - `FinalBackup`: the deletion waits for the backup of spec.finalBackup.
     /// - `MemberNotReady`: another member is not ready.
     /// - `MemberBehind`: another member has no contact with its peers, or has an outdated member list.
+    /// - `ReplicaDamaged`: a damaged replica must be repaired first.
     ///
     /// These remain until you act, or until a failed node or member recovers:
     ///

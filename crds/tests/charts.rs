@@ -513,6 +513,18 @@ fn members_are_not_reported_lost_while_the_store_is_available() {
 }
 
 #[test]
+fn the_alerts_about_damage_use_metrics_of_the_operator() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../operator/src/integrity_metrics.rs");
+    let (source, documents) = (std::fs::read_to_string(source).unwrap(), rendered(EVERYTHING));
+    for name in ["AnnulusDamageNotRepaired", "AnnulusDamageFound", "AnnulusPartitionDisputed", "AnnulusCheckOverdue"] {
+        let alert = alerts(&documents).iter().find(|alert| alert["alert"] == name).expect(name);
+        let words = alert["expr"].as_str().unwrap().split(['(', ')', '{']);
+        let metrics: Vec<&str> = words.filter_map(|word| word.strip_prefix("annulus_operator_")).collect();
+        assert!(!metrics.is_empty() && metrics.iter().all(|it| source.contains(&format!("(\"{it}\","))), "{alert:#}");
+    }
+}
+
+#[test]
 fn the_runbook_url_is_optional_and_works_with_reused_values() {
     let (enabled, url) = ("metrics.alerts.enabled=true", "metrics.alerts.runbookUrl=https://docs.example/a%20b");
     let without_url = rendered(&[enabled]);

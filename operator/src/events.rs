@@ -2,6 +2,7 @@
 //!
 //! A failure to publish is logged and never fails a round.
 
+use annulus_crds::integrity::{DamageStatus, IntegrityStatus};
 use annulus_crds::{StorageCluster, StorageClusterStatus};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource;
@@ -10,6 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::model::Observed;
 use crate::plan::{Action, Passes, Plan};
+use crate::status::{describe_damage, describe_disputes, describe_last_check};
 use crate::text::shortened;
 use crate::validate::Problem;
 
@@ -94,6 +96,47 @@ fn changes(
     let is_new = subject(now) != subject(before);
     if let Some(wait) = planned.wait.as_ref().filter(|wait| is_new && wait.gate.passes() == Passes::WithHelp) {
         notices.push(warning(wait.gate.name(), &wait.message));
+    }
+    if let Some(integrity) = &now.integrity {
+        notices.extend(damage_changes(&before.integrity.clone().unwrap_or_default(), integrity));
+    }
+    notices
+}
+
+/// Reports each damage, repair, dispute and quarantine once. Damage that was repaired between two rounds gets both of its events.
+fn damage_changes(before: &IntegrityStatus, now: &IntegrityStatus) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    let mut add = |kind, reason: &str, note: String| {
+        notices.push((kind, reason.to_owned(), format!("{note}. {}", describe_last_check(now))));
+    };
+    let known = |damage: &DamageStatus| {
+        let is_same = |known: &&DamageStatus| {
+            (&known.member, known.partition, &known.found_at) == (&damage.member, damage.partition, &damage.found_at)
+        };
+        before.damage.iter().find(is_same)
+    };
+    let found = now.damage.iter().filter(|damage| known(damage).is_none());
+    if let Some((first, places)) = found.clone().next().zip(describe_damage(found)) {
+        let note = format!("damage was found at {} ({}): {places}. Inspect these disks", first.found_at, first.reason);
+        add(EventType::Warning, "DamageFound", note);
+    }
+    let repaired = now.damage.iter().filter(|it| it.repaired && known(it).is_none_or(|known| !known.repaired));
+    if let Some(places) = describe_damage(repaired) {
+        add(EventType::Normal, "DamageRepaired", format!("the store has repaired the damage of {places}"));
+    }
+    let disputed = now.disputed.iter().filter(|it| before.disputed.iter().all(|known| known.partition != it.partition));
+    if let Some(note) = describe_disputes(disputed) {
+        add(EventType::Warning, "PartitionDisputed", note);
+    }
+    for volume in &now.quarantines {
+        if !before.quarantines.iter().any(|it| it.member == volume.member && it.found_at == volume.found_at) {
+            let note = format!(
+                "{} found damage in its volume ({}), moved the files to {}, and joins the store with a new id. Inspect its disk, then \
+                 delete that folder",
+                volume.member, volume.reason, volume.folder
+            );
+            add(EventType::Warning, "VolumeQuarantined", note);
+        }
     }
     notices
 }

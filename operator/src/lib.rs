@@ -26,6 +26,7 @@ pub mod context;
 pub mod events;
 pub mod health;
 pub mod inject;
+pub mod integrity_metrics;
 pub mod lease;
 pub mod metrics;
 pub mod model;

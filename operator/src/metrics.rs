@@ -16,6 +16,7 @@ use prometheus_client::registry::Registry;
 
 use crate::backups::metrics::BackupMetrics;
 use crate::inject::sidecars::{self, ByVersion};
+use crate::integrity_metrics::IntegrityMetrics;
 use crate::process::Process;
 use crate::queue::Key;
 use crate::requests::Requests;
@@ -76,10 +77,11 @@ pub struct Metrics {
     versions: Mutex<BTreeMap<Key, ByVersion>>,
     injections: Family<Injection, Counter>,
     backups: BackupMetrics,
+    integrity: IntegrityMetrics,
 }
 
 /// The conditions that every cluster has.
-const CONDITIONS: [&str; 9] = [
+const CONDITIONS: [&str; 10] = [
     "Available",
     "Progressing",
     "Degraded",
@@ -89,6 +91,7 @@ const CONDITIONS: [&str; 9] = [
     "DiskPressure",
     "ScaleDownBlocked",
     annulus_crds::security::CONDITION,
+    annulus_crds::integrity::CONDITION,
 ];
 
 /// Reasons for which a store is not available although nothing is wrong with it.
@@ -117,6 +120,7 @@ impl Default for Metrics {
             versions: Mutex::default(),
             injections: Family::default(),
             backups: BackupMetrics::default(),
+            integrity: IntegrityMetrics::default(),
         };
         let mut whole = metrics.registry.lock().unwrap_or_else(PoisonError::into_inner);
         whole.register_collector(Box::new(Process));
@@ -141,6 +145,7 @@ impl Default for Metrics {
         registry.register("sidecars_missing", missing, metrics.missing.clone());
         registry.register("injections", "Pods reviewed by the webhook, by outcome", metrics.injections.clone());
         metrics.backups.register(registry);
+        metrics.integrity.register(registry);
         drop(whole);
         metrics
     }
@@ -168,6 +173,11 @@ impl Metrics {
     /// Returns the metrics of backup schedules.
     pub fn backups(&self) -> &BackupMetrics {
         &self.backups
+    }
+
+    /// Returns the metrics of checks and damage.
+    pub fn integrity(&self) -> &IntegrityMetrics {
+        &self.integrity
     }
 
     /// Updates the metrics of a cluster from its status.
@@ -250,6 +260,7 @@ impl Metrics {
     /// Removes all series of a deleted cluster.
     pub fn forget(&self, key: &Key) {
         self.set_gate(key, "");
+        self.integrity.forget(key);
         self.record_sidecars(key, &ByVersion::new(), 0);
         let (namespace, cluster) = key.clone();
         for condition in CONDITIONS {

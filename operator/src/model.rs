@@ -105,6 +105,8 @@ pub struct Known {
     pub unheard_since_s: Option<i64>,
     /// Whether it has left the map.
     pub has_left: bool,
+    /// Partitions whose replicas on this member were damaged. `None` is the map.
+    pub damaged: BTreeSet<Option<u32>>,
 }
 
 /// A member's Kubernetes objects and the status that it reports.
@@ -270,10 +272,13 @@ impl Cluster {
             || status.members.iter().any(|member| !member.id.is_empty());
         let known = status.members.iter().map(|member| {
             let since = member.unheard_since.as_ref().and_then(|at| at.parse::<Timestamp>().ok());
+            let damage = status.integrity.iter().flat_map(|integrity| &integrity.damage);
+            let damage = damage.filter(|damage| damage.member == member.name && !damage.repaired);
             let known = Known {
                 id: member.id.parse().ok(),
                 unheard_since_s: since.map(Timestamp::as_second),
                 has_left: member.state == "Left",
+                damaged: damage.map(|damage| damage.partition.and_then(|it| u32::try_from(it).ok())).collect(),
             };
             (member.name.clone(), known)
         });

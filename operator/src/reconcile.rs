@@ -189,6 +189,7 @@ async fn publish_status(
     // Update the metrics first, so that alerts fire even if the status cannot be written.
     let key = (observed.cluster.namespace.clone(), observed.cluster.name.clone());
     context.metrics.record_status(&key, &now);
+    context.metrics.integrity().record(&key, &now, &observed.cluster.spec.settings);
     context.metrics.record_sidecars(&key, &observed.sidecars, observed.missing_sidecars);
     if now != before {
         // Do not warn that a deleted cluster is unavailable.

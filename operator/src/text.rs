@@ -1,6 +1,24 @@
 //! Formats and shortens logs and errors for use in events and the status.
 
+use std::collections::BTreeSet;
+
 const ELLIPSIS: &str = " … ";
+/// Maximum number of partitions that one message names.
+const MAX_NAMED_PARTITIONS: usize = 16;
+
+/// Names replicas by their partitions, such as `the map and partitions 3, 5`. `None` is the map.
+pub fn replicas(partitions: impl IntoIterator<Item = Option<i64>>) -> String {
+    let mut partitions: BTreeSet<Option<i64>> = partitions.into_iter().collect();
+    let map = if partitions.remove(&None) { "the map and " } else { "" };
+    let named = partitions.iter().flatten().take(MAX_NAMED_PARTITIONS).map(i64::to_string);
+    let named = named.collect::<Vec<_>>().join(", ");
+    match partitions.len() {
+        0 => "the map".to_owned(),
+        1 => format!("{map}partition {named}"),
+        2..=MAX_NAMED_PARTITIONS => format!("{map}partitions {named}"),
+        count => format!("{map}partitions {named} and {} more", count - MAX_NAMED_PARTITIONS),
+    }
+}
 
 /// Cuts the middle out of a text that exceeds `max_bytes`. The end is kept, because it usually has the cause.
 pub fn shortened(text: &str, max_bytes: usize) -> String {

@@ -879,6 +879,16 @@ spec:
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
                     type: string
+                  checkInterval:
+                    description: 'Time in which the store verifies and compares all replicas once. 0s turns these checks off. Default: 24h. Example: 7d.'
+                    maxLength: 32
+                    pattern: ^[0-9]+(ms|s|m|h|d)$
+                    type: string
+                  checkRate:
+                    description: 'Maximum bytes per second that are read for these checks. ''kubectl annulus check'' reads 16 times as fast. Default: 4MiB. Example: 16MiB.'
+                    maxLength: 32
+                    pattern: ^([0-9]+(\.[0-9]+)?[KMG]iB|[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i|[eE][0-9]+)?)$
+                    type: string
                   electionTimeout:
                     description: 'Time that a replica waits for its leader before it starts an election. Default: 500ms. Example: 2s.'
                     maxLength: 32
@@ -1114,6 +1124,7 @@ spec:
                   - ZonesBalanced: the members are spread evenly over the zones.
                   - QuorumAtRisk: a partition has lost its quorum (QuorumLost), or will lose it if another member fails (NoneToSpare). NoneToSpare is normal while one of three members restarts. With replicationFactor 1, the condition is False (SingleReplica).
                   - DiskPressure: a member's disk is nearly full.
+                  - DataIntact: no replica is known to be damaged, and no replicas are known to differ.
                   - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk, StoreRefuses).
                   - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
                   - Restored: the store has received all keys of the backup. Only with spec.restore.
@@ -1194,6 +1205,88 @@ spec:
                 description: Image of the members.
                 nullable: true
                 type: string
+              integrity:
+                description: Checks of the replicas, and the damage that members have found. Absent until a member reports them.
+                nullable: true
+                properties:
+                  damage:
+                    description: Damaged replicas, followed by repaired ones whose damage was found in the last 24 hours. At most 128.
+                    items:
+                      description: Damage of one replica.
+                      properties:
+                        foundAt:
+                          default: ''
+                          description: Time at which the member found the damage.
+                          type: string
+                        member:
+                          default: ''
+                          description: Name of the member that has the replica.
+                          type: string
+                        partition:
+                          description: Number of the partition. Absent for the replica of the map.
+                          format: int64
+                          nullable: true
+                          type: integer
+                        reason:
+                          default: ''
+                          description: Description of the damage.
+                          type: string
+                        repaired:
+                          default: false
+                          description: Whether the replica was copied again.
+                          type: boolean
+                      type: object
+                    type: array
+                  disputed:
+                    description: Partitions whose replicas differ, without a majority that agrees. At most 128.
+                    items:
+                      description: A partition whose replicas differ.
+                      properties:
+                        members:
+                          default: []
+                          description: Names of the members that report the difference.
+                          items:
+                            type: string
+                          type: array
+                        partition:
+                          default: 0
+                          description: Number of the partition.
+                          format: int64
+                          type: integer
+                      type: object
+                    type: array
+                  lastCompleteCheck:
+                    description: Time since which all replicas of every partition have been verified, as of lastChecked. Absent before the first complete check.
+                    nullable: true
+                    type: string
+                  quarantines:
+                    description: Damaged volumes whose files were set aside. An entry remains until its folder is deleted. At most 128.
+                    items:
+                      description: A damaged volume whose files were set aside.
+                      properties:
+                        folder:
+                          default: ''
+                          description: Folder on the volume that has the damaged files.
+                          type: string
+                        foundAt:
+                          default: ''
+                          description: Time at which the member found the damage.
+                          type: string
+                        member:
+                          default: ''
+                          description: Name of the member that has the volume.
+                          type: string
+                        reason:
+                          default: ''
+                          description: Description of the damage.
+                          type: string
+                        rejoined:
+                          default: false
+                          description: Whether the member has joined the store again.
+                          type: boolean
+                      type: object
+                    type: array
+                type: object
               lastChecked:
                 description: Time at which the operator last checked the store. It is updated about once per minute. If it is older than 3 minutes, no operator is active.
                 nullable: true
@@ -1335,6 +1428,7 @@ spec:
                       - 'FinalBackup': the deletion waits for the backup of spec.finalBackup.
                       - 'MemberNotReady': another member is not ready.
                       - 'MemberBehind': another member has no contact with its peers, or has an outdated member list.
+                      - 'ReplicaDamaged': a damaged replica must be repaired first.
 
                       These remain until you act, or until a failed node or member recovers:
 

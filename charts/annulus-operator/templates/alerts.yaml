@@ -45,6 +45,39 @@ spec:
       annotations:
         summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has been degraded for 15 minutes" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusDegraded" "A member is not ready, and the operator has not been able to repair or replace it. Run `kubectl describe storagecluster {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
+    - alert: AnnulusDamageNotRepaired
+      expr: max by (namespace, cluster, member, partition) (annulus_operator_cluster_damage_timestamp_seconds{repaired="false"})
+      for: 15m
+      labels:
+        severity: critical
+      annotations:
+        summary: {{ "Damage on {{ $labels.member }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} is not repaired (partition: {{ $labels.partition }})" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusDamageNotRepaired" "The damaged data has not been copied again for 15 minutes, so the store has fewer replicas of it. Do not stop other members. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause and what to do.") | nindent 8 }}
+    - alert: AnnulusDamageFound
+      expr: count by (namespace, cluster, member) (max by (namespace, cluster, member, partition) (annulus_operator_cluster_damage_timestamp_seconds) > time() - 24 * 3600)
+      for: 1m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "{{ $labels.member }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has found damaged data in the last 24 hours" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusDamageFound" "The store repairs damage by itself, but the disk may be failing. Inspect it. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the partitions and the damage.") | nindent 8 }}
+    - alert: AnnulusPartitionDisputed
+      expr: max by (namespace, cluster, partition, members) (annulus_operator_cluster_disputed_partition) == 1
+      for: 1m
+      labels:
+        severity: critical
+      annotations:
+        summary: {{ "The replicas of partition {{ $labels.partition }} of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} differ, and no majority agrees" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusPartitionDisputed" "The partition keeps serving on {{ $labels.members }}, but its responses may depend on its leader. Make a backup with `kubectl annulus backup {{ $labels.cluster }} --namespace {{ $labels.namespace }}`.") | nindent 8 }}
+    # The value is the time of the last complete check, or 0 before the first one.
+    - alert: AnnulusCheckOverdue
+      expr: max by (namespace, cluster) (annulus_operator_cluster_last_check_timestamp_seconds) and (max by (namespace, cluster) (annulus_operator_cluster_check_overdue_timestamp_seconds) < time())
+      for: 1h
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has had no complete check of its replicas{{ if $value }} since {{ $value | humanizeTimestamp }}{{ end }}" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusCheckOverdue" "No check was complete for twice spec.settings.checkInterval, so damage may be unnoticed. Run `kubectl annulus check {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to check now, or to see the cause.") | nindent 8 }}
     - alert: AnnulusNeedsHelp
       expr: max by (namespace, cluster, gate) (annulus_operator_cluster_waits{gate=~"StoreLost|StoreUnreachable|SeveralStores|MassFailure|ForeignVolume|DiskSpace|VolumeNotBound|DrainRefused|StoreRefuses|HeldByOthers|NodeDown|FinalBackup"}) == 1
       for: 10m

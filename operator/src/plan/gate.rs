@@ -40,6 +40,8 @@ pub enum Gate {
     MemberNotReady,
     /// A member is unreachable for its peers or has an older map.
     MemberBehind,
+    /// A damaged replica must be repaired first.
+    ReplicaDamaged,
     /// A partition would lose its quorum.
     QuorumAtRisk,
     /// At least half of the members are unreachable, which suggests a network or zone outage.
@@ -69,7 +71,7 @@ pub enum Passes {
 
 impl Gate {
     /// Every gate, for tests and documentation.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::Paused,
         Self::DeletionProtected,
         Self::FinalBackup,
@@ -87,6 +89,7 @@ impl Gate {
         Self::MovesUnderWay,
         Self::MemberNotReady,
         Self::MemberBehind,
+        Self::ReplicaDamaged,
         Self::QuorumAtRisk,
         Self::MassFailure,
         Self::ReplacementBudget,
@@ -115,6 +118,7 @@ impl Gate {
             Self::MovesUnderWay => ("MovesUnderWay", Passes::Soon),
             Self::MemberNotReady => ("MemberNotReady", Passes::ByItself),
             Self::MemberBehind => ("MemberBehind", Passes::ByItself),
+            Self::ReplicaDamaged => ("ReplicaDamaged", Passes::ByItself),
             Self::QuorumAtRisk => ("QuorumAtRisk", Passes::WithHelp),
             Self::MassFailure => ("MassFailure", Passes::WithHelp),
             Self::ReplacementBudget => ("ReplacementBudget", Passes::WithHelp),

@@ -9,6 +9,7 @@ use annulus_crds::annotations;
 
 use super::changes::{Step, Wait};
 use super::create::zone;
+use super::damage::Damaged;
 use super::gate::Gate;
 use super::quorum::{holders_of_lost, is_heard};
 use super::room::{Held, room_for};
@@ -167,18 +168,28 @@ impl Membership {
         MemberListUpdate { step, held: held.map(|held| held.wait) }
     }
 
-    /// Returns the removals that the store would reject or that would fill the remaining disks.
-    fn held(&self, observed: &Observed, view: &StoreView, leaves: &[MemberSpec]) -> Option<Held> {
-        if let Some(refused) = observed.refused(Step::SET_MEMBERS).next() {
-            return held_by_refusal(observed, view, leaves, refused);
-        }
+    /// Returns the removals that the store would reject, that would fill the remaining disks, or that must wait for a repair.
+    fn held(&self, observed: &Observed, view: &StoreView, all: &[MemberSpec]) -> Option<Held> {
         // A member that restarted without data replaces itself and needs no check.
         let leaves: Vec<&MemberSpec> =
-            leaves.iter().filter(|leaves| !self.specs.iter().any(|spec| spec.name == leaves.name)).collect();
-        if leaves.is_empty() {
-            return None;
+            all.iter().filter(|leaves| !self.specs.iter().any(|spec| spec.name == leaves.name)).collect();
+        let mut held = match observed.refused(Step::SET_MEMBERS).next() {
+            Some(refused) => held_by_refusal(observed, view, all, refused),
+            None if leaves.is_empty() => return None,
+            None => self
+                .check_enough_undrained(view, &leaves)
+                .and_then(|()| room_for(observed, view, &leaves, &self.specs))
+                .err(),
+        };
+        let damaged = Damaged::of(observed, view);
+        let leaving = view.plan.members.iter().filter(|it| leaves.iter().any(|spec| spec.id == it.id.to_string()));
+        // A lost member can't help with a repair.
+        for member in leaving.filter(|member| is_healthy(observed, member)) {
+            if let Err(wait) = damaged.check(member.id, &format!("removing {}", member.name)) {
+                held.get_or_insert(Held { ids: BTreeSet::new(), wait }).ids.insert(member.id);
+            }
         }
-        self.check_enough_undrained(view, &leaves).and_then(|()| room_for(observed, view, &leaves, &self.specs)).err()
+        held
     }
 
     /// Checks that enough undrained members remain for the replication factor.

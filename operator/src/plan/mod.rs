@@ -18,6 +18,7 @@
 //! - A settled cluster has an empty plan.
 //! - A step deletes at most one pod or claim, unless the whole cluster is being deleted.
 //! - No volume is deleted while its member is in the map of a running store, or has a pod.
+//! - While a replica is damaged, no step restarts, drains or removes a running member with an undamaged replica of that partition.
 //!
 //! # Why `annulus dev -f` does not use this planner
 //!
@@ -27,6 +28,7 @@
 mod adopt;
 mod changes;
 mod create;
+mod damage;
 mod gate;
 mod membership;
 mod objects;
@@ -44,6 +46,7 @@ mod teardown;
 use crate::model::{Observed, Refused};
 
 pub use changes::{Action, Plan, Step, Stop, Wait};
+pub use damage::Damaged;
 pub use gate::{Gate, Passes};
 pub use objects::last_ordinal;
 pub use quorum::{HEARD_MS, at_risk, is_heard, lasts};

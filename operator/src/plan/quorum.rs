@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use annulus_client::MemberId;
 use annulus_client::admin::PlannedMember;
 
+use super::damage::Damaged;
 use crate::model::{Member, Observed, StoreView};
 
 /// A member counts as unreachable after this time without a report to the map leader.
@@ -49,10 +50,12 @@ fn voting(observed: &Observed, view: &StoreView) -> BTreeMap<MemberId, bool> {
 pub fn at_risk(observed: &Observed, view: &StoreView) -> (usize, usize) {
     let voting = voting(observed, view);
     let (mut lost, mut last) = (0, 0);
-    for assignment in view.ring.assignments() {
+    let damaged = Damaged::of(observed, view);
+    for (partition, assignment) in (0..).zip(view.ring.assignments()) {
         let voters = assignment.replicas.len();
         let (mut left, mut lasting) = (0, 0);
-        for lasts in assignment.replicas.iter().filter_map(|id| voting.get(id)) {
+        let undamaged = assignment.replicas.iter().filter(|id| !damaged.contains(**id, Some(partition)));
+        for lasts in undamaged.filter_map(|id| voting.get(id)) {
             left += 1;
             lasting += usize::from(*lasts);
         }

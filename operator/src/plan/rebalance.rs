@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 
+use super::damage::Damaged;
 use super::membership::staying;
 use super::quorum::is_heard;
 use super::roll;
@@ -46,6 +47,7 @@ pub(super) fn next<'a>(observed: &Observed, view: &'a StoreView) -> Option<(&'a 
         && cluster.remove.is_empty()
         && usize::try_from(cluster.spec.replicas) == Ok(members.len())
         && members.iter().all(is_well)
+        && Damaged::of(observed, view).is_empty()
         && roll::next(observed, view).is_none();
     let uneven = uneven(observed, view).filter(|_| cluster.spec.topology.rebalance && is_quiet)?;
     let in_zone = members.into_iter().filter(|member| member.zone == uneven.crowded.0);

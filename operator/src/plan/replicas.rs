@@ -5,6 +5,7 @@ use annulus_client::admin::PlannedMember;
 use annulus_crds::annotations;
 
 use super::changes::{Step, Wait};
+use super::damage::Damaged;
 use super::gate::Gate;
 use super::room::room_for_more;
 use crate::model::{Observed, StoreView};
@@ -27,6 +28,8 @@ pub(super) fn step(observed: &Observed, view: &StoreView) -> Result<Option<Step>
             return too_few(observed, view, wanted, holders.len(), &drained);
         }
         room_for_more(observed, view, now, wanted)?;
+    } else {
+        Damaged::of(observed, view).check_all("lowering spec.replicationFactor")?;
     }
     Ok(Some(Step::SetReplicationFactor { epoch: view.plan.epoch, from: now, to: wanted }))
 }

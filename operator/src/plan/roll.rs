@@ -3,6 +3,7 @@
 use annulus_client::admin::PlannedMember;
 
 use super::changes::{Step, Wait};
+use super::damage::Damaged;
 use super::gate::Gate;
 use super::membership::staying;
 use super::objects::is_outdated;
@@ -51,6 +52,9 @@ pub(super) fn step(observed: &Observed, view: &StoreView, is_replacing: bool) ->
             victim.name
         );
         return Err(Wait::new(Gate::QuorumAtRisk, Some(&victim.name), message));
+    }
+    if may_vote {
+        Damaged::of(observed, view).check(victim.id, &format!("restarting {}", victim.name))?;
     }
     Ok(Some(Step::Roll { member: victim.name.clone(), uid: pod.uid.clone() }))
 }

@@ -10,6 +10,7 @@ use annulus_crds::storage_cluster::WhenScaled;
 
 use super::changes::{Action, Plan, Step, Wait};
 use super::create::{discard, foreign, is_empty};
+use super::damage::Damaged;
 use super::gate::Gate;
 use super::membership::{self, Membership};
 use super::objects::{create_members, ensure_objects};
@@ -56,6 +57,7 @@ pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {
     waits.extend(resize_wait);
     waits.extend(moves(view));
     waits.extend(membership::staying(view).into_iter().find_map(|member| why_unhealthy(observed, member)));
+    waits.extend(Damaged::of(observed, view).check_all("a restart of another member").err());
     plan.evictable = evictable(observed, view, &plan);
     plan.wait = if plan.step.is_some() { None } else { waits.into_iter().next() };
     plan
@@ -113,6 +115,9 @@ fn drain(observed: &Observed, view: &StoreView) -> Result<Option<Step>, Wait> {
     }
     if let Some(refused) = observed.refused(Step::DRAIN).next() {
         return Err(Wait::refused(refused, &[&member.name], &format!("draining {}", member.name)));
+    }
+    if is_heard(member) {
+        Damaged::of(observed, view).check(member.id, &format!("draining {}", member.name))?;
     }
     Ok(Some(Step::Drain { member: member.name.clone() }))
 }
@@ -217,5 +222,5 @@ fn evictable(observed: &Observed, view: &StoreView, plan: &Plan) -> u32 {
     let is_healthy = |actual: &Member| actual.is_ready() && actual.has_volume();
     let all_healthy =
         staying.iter().all(|member| is_heard(member) && observed.members.get(&member.name).is_some_and(is_healthy));
-    u32::from(is_quiet && all_healthy)
+    u32::from(is_quiet && all_healthy && Damaged::of(observed, view).is_empty())
 }

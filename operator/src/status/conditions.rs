@@ -4,15 +4,17 @@ use annulus_access::Clients;
 use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 use annulus_crds::backup::phases;
+use annulus_crds::integrity::{self, IntegrityStatus};
 use annulus_crds::storage_cluster::MemberStatus;
 use annulus_crds::{StorageClusterStatus, security};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use super::description::describe;
+use super::integrity::{describe_damage, describe_disputes, describe_last_check, describe_volumes, is_recent};
 use super::members::{loses_volume, member_problem, resize_trouble, restarting};
 use crate::model::{Leftovers, Member, Observed, StoreView};
-use crate::plan::{Passes, Plan, at_risk, uneven};
+use crate::plan::{Damaged, Passes, Plan, at_risk, uneven};
 use crate::security::blocker::Reason;
 use crate::validate::Problem;
 
@@ -54,6 +56,7 @@ pub(super) fn conditions(
         zones_balanced(observed, view),
         quorum_at_risk(observed, view, lost, last),
         disk_pressure(observed, before),
+        data_intact(observed, status.integrity.as_ref()),
         scale_down_blocked(plan, problems),
         security_ready(observed, before),
     ];
@@ -208,10 +211,12 @@ fn quorum_at_risk(observed: &Observed, view: Option<&StoreView>, lost: usize, la
         };
     }
     let (names, only_restart) = restarting(observed, view);
-    let names = match names.as_slice() {
-        [] => "some members".to_owned(),
-        names => names.iter().take(NAMED).copied().collect::<Vec<_>>().join(", "),
-    };
+    let damaged = Damaged::of(observed, view);
+    let only_restart = only_restart && damaged.names().next().is_none();
+    let damaged =
+        damaged.names().filter(|name| !names.contains(name)).map(|name| format!("the damaged replicas of {name}"));
+    let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).chain(damaged).take(NAMED).collect();
+    let names = if names.is_empty() { "some members".to_owned() } else { names.join(", ") };
     if lost > 0 {
         let lost = partitions(lost, "has", "have");
         let message = format!(
@@ -276,6 +281,34 @@ fn disk_pressure(observed: &Observed, before: &StorageClusterStatus) -> Finding 
         fullest / PERCENT_STEP * PERCENT_STEP
     );
     Finding::new(kind, true, "NearlyFull", message)
+}
+
+fn data_intact(observed: &Observed, status: Option<&IntegrityStatus>) -> Finding {
+    let kind = integrity::CONDITION;
+    let Some(status) = status else { return Finding::unknown(kind, "no member reports checks of its data") };
+    let places = |is_repaired: bool| {
+        let volumes = status.quarantines.iter().filter(|it| it.rejoined == is_repaired);
+        let volumes = describe_volumes(volumes.filter(|it| !is_repaired || is_recent(&it.found_at, observed.now_s)));
+        let replicas = describe_damage(status.damage.iter().filter(|damage| damage.repaired == is_repaired));
+        replicas.into_iter().chain(volumes).reduce(|replicas, volumes| format!("{replicas}; {volumes}"))
+    };
+    let damaged = places(false).map(|places| {
+        format!(
+            "damage is not repaired yet: {places}. The store copies the data again while a majority of undamaged replicas is running. \
+             Without one, bring back the missing members, run `{}`, or restore a backup",
+            observed.cluster.recover_command()
+        )
+    });
+    let (holds, reason, message) = match (describe_disputes(status.disputed.iter()), damaged, places(true)) {
+        (Some(disputed), Some(damaged), _) => (false, "Disputed", format!("{disputed}. Also, {damaged}")),
+        (Some(disputed), None, _) => (false, "Disputed", disputed),
+        (None, Some(damaged), _) => (false, "Damaged", damaged),
+        (None, None, Some(places)) => {
+            (true, "Repaired", format!("damage of the last 24 hours is repaired: {places}. Inspect these disks"))
+        }
+        (None, None, None) => (true, "NoDamage", "no member reports damage".to_owned()),
+    };
+    Finding::new(kind, holds, reason, format!("{message}. {}", describe_last_check(status)))
 }
 
 fn progressing(plan: &Plan, problems: &[Problem], failure: Option<&str>) -> Finding {

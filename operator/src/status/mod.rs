@@ -1,10 +1,11 @@
 //! The status of a StorageCluster: a pure function of what was observed and planned.
 //!
-//! Each write of the status starts another round. So values that change all the time, the time of the last check and disk usage, are
+//! Each write of the status starts another round. So values that change all the time, the times of checks and disk usage, are
 //! only updated together with another change, or once per minute.
 
 mod conditions;
 mod description;
+mod integrity;
 mod members;
 
 use annulus_client::MemberState;
@@ -18,6 +19,7 @@ use crate::plan::{Action, Plan, Step, last_ordinal};
 use crate::validate::Problem;
 
 pub use description::describe;
+pub use integrity::{describe_damage, describe_disputes, describe_last_check};
 pub use members::restarting;
 
 /// Age of the last check at which the status is written again, also without another change.
@@ -55,6 +57,7 @@ pub fn status(
         .to_owned(),
         image: Some(observed.cluster.image.clone()),
         last_ordinal: i64::try_from(numbered(plan, failure).max(last_ordinal(observed))).unwrap_or(i64::MAX),
+        integrity: integrity::status(observed, &members, before.integrity.as_ref()),
         members,
         plan: plan_status(plan, store, failure),
         sidecars: sidecars::status(&observed.sidecars, observed.missing_sidecars, sidecars::VERSION),
@@ -67,6 +70,11 @@ pub fn status(
     if status != *before || is_check_due(observed, before) {
         status.last_checked = Timestamp::from_second(observed.now_s).map(|now| now.to_string()).ok();
         members::update_disks(observed, &mut status.members);
+        if let Some(integrity) = &mut status.integrity {
+            integrity::update_last_check(observed, &status.members, integrity);
+            // A condition repeats that time.
+            status.conditions = conditions::conditions(observed, plan, problems, failure, &status, before);
+        }
     }
     status
 }

@@ -4,6 +4,7 @@
 //!  planner ────▶ world ──▶ nodes ─▶ store   single plans, each checked by plan_safety, with faults
 //!  reconciler ─▶ scene ──▶ nodes ─▶ store   whole rounds against a simulated API server, with a crash after every write
 //!  objects ────▶ scene                  the same, while users edit or delete the cluster's own objects
+//!  damage ─────▶ scene                  the same, while members report damaged replicas
 //!  watching ───▶ nodes                  the whole process, while its watches break
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
 //!  access, certificates, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
@@ -20,6 +21,7 @@ mod adopting;
 mod backup_jobs;
 mod backups;
 mod certificates;
+mod damage;
 mod injecting;
 mod member_security;
 mod nodes;

@@ -12,7 +12,7 @@ use annulus_operator::model::StoreView;
 use annulus_operator::stores::{self, NodeAddress, Stores};
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::member_security::Security;
 use crate::store::Store;
@@ -40,6 +40,8 @@ struct Inner {
     /// Member id and whether it has joined, by the id of a volume's data.
     disks: BTreeMap<String, (MemberId, bool)>,
     usage: Usage,
+    /// The field `integrity` of the status by member name. A text makes the request fail.
+    integrity: BTreeMap<String, Value>,
     /// Number of status and map requests.
     request_count: u64,
     /// Number of member lists that will arrive after a change of the map.
@@ -76,6 +78,11 @@ impl Nodes {
     /// Sets the disk usage that members report.
     pub fn set_usage(&self, usage: Usage) {
         self.lock().usage = usage;
+    }
+
+    /// Sets the checks and the damage that a member reports. With a text, its status requests fail.
+    pub fn set_integrity(&self, member: &str, integrity: Value) {
+        self.lock().integrity.insert(member.to_owned(), integrity);
     }
 
     /// Reads or changes the store. Returns `None` before its bootstrap.
@@ -174,13 +181,17 @@ impl Stores for Nodes {
             if self.security().frozen.contains(&name) {
                 std::future::pending::<()>().await;
             }
+            let integrity = self.lock().integrity.get(&name).cloned();
+            if let Some(Value::String(reason)) = integrity {
+                return Err(stores::Error::Unreachable(reason));
+            }
             let security = self.security().report(&name);
             let cluster = self.lock().store.as_ref().map(|store| store.map.cluster.to_string()).filter(|_| is_member);
             let Usage { disks, data_bytes } = &self.lock().usage;
             let (total, free) = disks.get(&name).or(disks.get("")).copied().unzip();
             let status = json!({
                 "id": id.to_string(), "name": name, "cluster": cluster, "version": "1", "security": security,
-                "disk_bytes_total": total, "disk_bytes_free": free, "data_bytes": data_bytes,
+                "disk_bytes_total": total, "disk_bytes_free": free, "data_bytes": data_bytes, "integrity": integrity,
             });
             Ok(serde_json::from_value(status).unwrap())
         })
