@@ -10,6 +10,7 @@
 mod args;
 mod backup;
 mod bulk;
+mod check;
 mod data;
 mod export;
 mod history;
@@ -78,6 +79,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Plan(plan) => block_on(plan::run(plan)),
         Command::History(history) => block_on(history::run(history)),
         Command::Status(status) => block_on(status::run(status)),
+        Command::Check(check) => block_on(check::run(check)),
         Command::Certs(certs) => certs::run(&certs),
         Command::Access(access) => block_on(access::run(access)),
         Command::Security(security) => block_on(settings::run(security)),

@@ -1,4 +1,4 @@
-//! `annulus status`: whether the store accepts writes, and the health of each member.
+//! `annulus status`: whether the store accepts writes, and the health of each member and its data.
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use annulus_client::node::{Disk, Nodes};
 use annulus_client::{Client, MemberId, Ring, state_text};
 use annulus_command::exit::Failure;
+use annulus_command::integrity::{Findings, Platform, Presence};
 use annulus_command::output::{self, Format};
 use annulus_command::{plan, ring, troubleshooting};
 use annulus_security::reports::Reports;
@@ -48,16 +49,21 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     let mut ring = Ring::clone(&*client.ring().await?);
     let nodes = client.nodes();
-    let (health, security) = tokio::join!(check_health(&nodes, &ring), Reports::collect(&nodes, &ring));
+    let (health, security, findings) =
+        tokio::join!(check_health(&nodes, &ring), Reports::collect(&nodes, &ring), Findings::collect(&nodes, &ring));
+    let findings = findings.recent(unix_time());
     replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_WAIT)).await;
     learn_leaders(&nodes, &mut ring, &health).await;
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
-        Format::Json => write_json(&mut out, &ring, &health, &security)?,
-        Format::Text => write_text(&mut out, &ring, &health, &security)?,
+        Format::Json => write_json(&mut out, &ring, &health, &security, &findings)?,
+        Format::Text => write_text(&mut out, &ring, &health, &security, &findings)?,
     }
     out.flush()?;
-    check_leaders(&ring).map_err(|failure| failure.see(troubleshooting::NO_LEADER))
+    match findings.problem() {
+        Some(problem) if ring.leaderless() == 0 => Err(Failure::Damaged(problem)),
+        _ => check_leaders(&ring).map_err(|failure| failure.see(troubleshooting::NO_LEADER)),
+    }
 }
 
 /// Fails if partitions have no leader, or may have none.
@@ -146,7 +152,13 @@ async fn is_ready(nodes: &Nodes, address: &str) -> bool {
     }
 }
 
-fn write_text(out: &mut dyn Write, ring: &Ring, health: &[Health], security: &Reports) -> io::Result<()> {
+fn write_text(
+    out: &mut dyn Write,
+    ring: &Ring,
+    health: &[Health],
+    security: &Reports,
+    findings: &Findings,
+) -> io::Result<()> {
     let partitions = ring.partitions();
     let (leaderless, unknown) = (ring.leaderless(), ring.unknown_leaders());
     let led = partitions as usize - leaderless - unknown;
@@ -179,7 +191,10 @@ fn write_text(out: &mut dyn Write, ring: &Ring, health: &[Health], security: &Re
     let remedy = (leaderless > 0).then(|| {
         "A partition needs a majority of its members. If their data is permanently lost, run `annulus members recover`.".to_owned()
     });
-    let advice = last_copies.into_iter().chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice());
+    let is_denied = findings.0.iter().all(|report| report.presence == Presence::Denied) && !findings.0.is_empty();
+    let denied = is_denied.then(|| "Checks and damage are shown only with the right `admin`.".to_owned());
+    let damage = findings.last_check().into_iter().chain(denied).chain(findings.paragraphs(&Platform::Processes));
+    let advice = damage.chain(last_copies).chain(remedy).chain(full_disks(ring, health)).chain(ring.replica_advice());
     for line in advice.chain(security.summary()).chain(security.warnings(0, unix_time())) {
         writeln!(out, "\n{line}")?;
     }
@@ -216,7 +231,13 @@ fn full_disks(ring: &Ring, health: &[Health]) -> Option<String> {
     })
 }
 
-fn write_json(out: &mut dyn Write, ring: &Ring, health: &[Health], security: &Reports) -> io::Result<()> {
+fn write_json(
+    out: &mut dyn Write,
+    ring: &Ring,
+    health: &[Health],
+    security: &Reports,
+    findings: &Findings,
+) -> io::Result<()> {
     let members = ring::by_name(ring).into_iter().zip(health).map(|(member, health)| {
         json!({
             "id": member.id.to_string(), "name": member.name, "zone": member.zone, "state": state_text(member.state),
@@ -229,7 +250,7 @@ fn write_json(out: &mut dyn Write, ring: &Ring, health: &[Health], security: &Re
         "cluster": ring.cluster.to_string(), "epoch": ring.epoch, "partitions": ring.partitions(),
         "leaderless": ring.leaderless(), "unknown_leaders": ring.unknown_leaders(),
         "replication_factor": ring.replication_factor, "resizing": ring.resizing(), "replica_advice": ring.replica_advice(),
-        "members": members.collect::<Vec<_>>(),
+        "members": members.collect::<Vec<_>>(), "integrity": findings.to_json(),
         "security": {"members": security.to_json(), "warnings": security.warnings(0, unix_time())},
     });
     writeln!(out, "{status}")
@@ -265,8 +286,8 @@ mod tests {
             let disk = Some(Disk { free_bytes, total_bytes });
             let health = [Health { alive: true, ready: true, disk }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default()).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default()).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
             let text = String::from_utf8(text).unwrap();
             assert_eq!(text.contains("Disks are full or nearly full"), reported.is_some(), "{text}");
             assert!(text.contains(reported.unwrap_or_default()), "{text}");
@@ -309,8 +330,8 @@ mod tests {
             let ring = ring(&leaders);
             let health = [Health { alive: true, ready: true, disk: None }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
-            write_text(&mut text, &ring, &health, &Reports::default()).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default()).unwrap();
+            write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
             assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));

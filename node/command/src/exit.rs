@@ -7,6 +7,8 @@
 //! | 2 | usage error: nothing was changed |
 //! | 3 | outcome unknown: the write may have been applied, or `status` could not determine whether partitions have leaders |
 //! | 4 | unavailable: nothing was changed, and a retry may succeed |
+//! | 5 | `check` found damage, and the store has repaired it |
+//! | 6 | `check` or `status` found damage that is not repaired, or replicas that differ without a majority |
 //!
 //! `--conflict-exit-code` and `--lost-exit-code` replace 1 for failed conditions and lost locks.
 //!
@@ -55,6 +57,12 @@ pub enum Failure {
     /// The store cannot serve the request now.
     #[error("{0}")]
     Unavailable(String),
+    /// A check found damage, and the store has repaired it.
+    #[error("{0}")]
+    Repaired(String),
+    /// Damage is not repaired, or replicas differ and no majority agrees.
+    #[error("{0}")]
+    Damaged(String),
     /// Exit with this code and print nothing, for example to pass on a child's exit code.
     #[error("the command exited with code {0}")]
     Code(u8),
@@ -77,6 +85,8 @@ impl Failure {
             | Self::LockLost(message)
             | Self::Usage(message)
             | Self::OutcomeUnknown(message)
+            | Self::Repaired(message)
+            | Self::Damaged(message)
             | Self::Unavailable(message) => *message = format!("{message}\n  {}", troubleshooting::link(entry)),
             Self::Code(_) | Self::OutputClosed => {}
         }
@@ -100,6 +110,8 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::OutcomeUnknown(_) => 3,
             Self::Unavailable(_) => 4,
+            Self::Repaired(_) => 5,
+            Self::Damaged(_) => 6,
             Self::Code(code) => return ExitCode::from(*code),
             Self::OutputClosed => return ExitCode::SUCCESS,
         };

@@ -16,10 +16,12 @@ macro_rules! eprintln {
     }};
 }
 
+pub mod check;
 pub mod connect;
 pub mod credentials;
 pub mod exit;
 pub mod input;
+pub mod integrity;
 pub mod live;
 pub mod membership;
 pub mod output;

@@ -27,7 +27,8 @@ A recovery can't be undone:
   - If all remaining members missed a change of the security policy, revoked access returns. Check `annulus security` afterwards.
   - New versions and tokens are higher by at least 2^32.
   - Copies that are behind are removed. Until they are created again, another lost member can take the only copy with it.
-  - Lost members must be stopped, and must not start with their old data. The store rejects them, but they could form a second one.";
+  - Damaged copies are removed. Copy the data folders first if you may need what is left of them.";
+const LOST_MEMBERS: &str = "Lost members must be stopped, and must not start with their old data. The store rejects them, but they could form a second one.";
 
 /// Options of a recovery, also on Kubernetes.
 #[derive(Debug, Args)]
@@ -118,12 +119,10 @@ fn describe(preview: &Preview, consequence: &str) -> Vec<String> {
     } else if rows.is_empty() {
         lines.push("All partitions have a quorum, but the member list has no quorum.".to_owned());
     }
-    lines.extend([
-        summary(preview, &preview.partitions),
-        String::new(),
-        CONSEQUENCES.to_owned(),
-        format!("  - {consequence}"),
-    ]);
+    lines.extend([summary(preview, &preview.partitions), String::new(), CONSEQUENCES.to_owned()]);
+    if preview.members.iter().any(|member| member.lost.is_some()) {
+        lines.extend([LOST_MEMBERS, consequence].map(|text| format!("  - {text}")));
+    }
     lines
 }
 

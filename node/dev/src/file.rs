@@ -181,6 +181,8 @@ fn field(variable: &str) -> &'static [&'static str] {
         "ANNULUS_CACHE_BYTES" => &["spec", "settings", "cacheBytes"],
         "ANNULUS_MAX_MOVE_RATE" => &["spec", "settings", "maxMoveRate"],
         "ANNULUS_ELECTION_TIMEOUT" => &["spec", "settings", "electionTimeout"],
+        "ANNULUS_CHECK_INTERVAL" => &["spec", "settings", "checkInterval"],
+        "ANNULUS_CHECK_RATE" => &["spec", "settings", "checkRate"],
         _ => &["spec", "settings"],
     }
 }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
@@ -218,11 +219,19 @@ impl Processes {
         }
     }
 
-    /// Waits for the first member to exit, which is an error during startup.
+    /// Waits for the first member to exit, which is an error during startup. One with a damaged volume starts again, empty.
     pub(crate) async fn first_exit(&mut self) -> Failure {
         loop {
-            if let Event::Exited(ended) = self.event().await {
+            let Event::Exited(ended) = self.event().await else { continue };
+            let Some(member) =
+                self.members.get_mut(&ended.number).filter(|it| it.early_exits == 0 && is_marked(&it.place))
+            else {
                 return self.startup_failure(&ended);
+            };
+            member.early_exits += 1;
+            eprintln!("{}", self.exit_message(&ended, false));
+            if let Err(failure) = self.start(ended.number) {
+                return failure;
             }
         }
     }
@@ -247,6 +256,8 @@ impl Processes {
         let Some((place, _)) = self.member(ended.number) else { return String::new() };
         let next = if no_restart {
             "not restarting it (--no-restart). To start it, press Ctrl-C and run `annulus dev` again"
+        } else if is_marked(place) {
+            "its volume is damaged, so it restarts empty, and keeps the old files in a folder `quarantine-N`"
         } else {
             "restarting it"
         };
@@ -276,6 +287,11 @@ impl Processes {
         request(StopRequest::Kill);
         all_ended.await;
     }
+}
+
+/// Whether the member has marked its volume as damaged (see docs/storage.md).
+fn is_marked(member: &Place) -> bool {
+    member.data.join("damaged").exists()
 }
 
 fn command(program: &Path, member: &Place, log: File) -> io::Result<Command> {

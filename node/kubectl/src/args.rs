@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use annulus_command::input;
 use annulus_command::output::Format;
 use annulus_command::recovery::Confirm;
 use annulus_command::troubleshooting::DOCUMENTATION;
+use annulus_command::{check, input};
 use clap::{Args, Parser, Subcommand};
 use k8s_openapi::jiff::Timestamp;
 
@@ -16,7 +16,9 @@ Exit codes:
   1  Rejected: not found or forbidden
   2  Usage error; nothing was changed
   3  Outcome unknown; the change may have been applied
-  4  Store or API server unavailable";
+  4  Store or API server unavailable
+  5  Damage was found and repaired (check)
+  6  Damage is not repaired (check, status)";
 
 /// This program as a plugin of kubectl: installed as `kubectl-annulus`, it is run as `kubectl annulus`.
 #[derive(Debug, Parser)]
@@ -56,6 +58,8 @@ pub(crate) struct Target {
 pub(crate) enum KubeCommand {
     /// Show the health of a store and its members, and the operator's next step
     Status(Status),
+    /// Verify and compare all replicas now; the store repairs the damage that it finds
+    Check(Check),
     /// Show pending steps and replica moves, and what blocks them
     Plan(Plan),
     /// Move all replicas and leaders off members, without removing the members
@@ -89,8 +93,9 @@ pub(crate) struct ClusterName {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exits with 4 when the store is not available. Besides the StorageCluster, the command checks the operator's Lease, the \
-                        pods, the members and the StorageAccess resources. Checks that lack a permission are skipped and listed."
+    after_help = "Exits with 4 when the store is not available, and with 6 if damage is not repaired or replicas differ. Besides the \
+                        StorageCluster, the command checks the operator's Lease, the pods, the \
+                        members and the StorageAccess resources. Checks that lack a permission are skipped and listed."
 )]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -101,6 +106,15 @@ pub(crate) struct Status {
     /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = check::EXIT_CODES)]
+pub(crate) struct Check {
+    #[command(flatten)]
+    pub(crate) selection: ClusterName,
+    #[command(flatten)]
+    pub(crate) options: check::Options,
 }
 
 #[derive(Debug, Args)]

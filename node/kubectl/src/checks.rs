@@ -4,6 +4,7 @@
 //!  Deployment of the operator ──▶ its Lease     is an operator working?
 //!  pods of the store ──┐
 //!  the members ────────┴────────▶ MemberCheck   is the member ready, and how full is its disk?
+//!  the members ─────────────────▶ Findings      is their data damaged?
 //!  one ready member ────────────▶ its ring      does every partition have a leader?
 //!  StorageAccess resources ─────▶ Rejected      which of them grant nothing?
 //! ```
@@ -15,13 +16,16 @@ use std::time::Duration;
 
 use annulus_api::route::Route;
 use annulus_client::Ring;
+use annulus_client::check::Integrity;
+use annulus_command::integrity::{Findings, Presence, Report};
 use annulus_crds::labels;
+use annulus_crds::storage_cluster::MemberStatus;
 use futures_util::stream::{self, StreamExt};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::{Instant, sleep};
 
 use crate::access::{Accesses, Rejected};
@@ -49,6 +53,8 @@ pub(crate) struct Checks {
     /// `None` if the check was skipped or no member responded.
     pub(crate) partitions_without_leader: Option<usize>,
     pub(crate) rejected_accesses: Vec<Rejected>,
+    #[serde(serialize_with = "serialize_findings")]
+    pub(crate) integrity: Findings,
     /// Checks that could not run, with the reason.
     pub(crate) unchecked: Vec<String>,
     /// Time of the checks by the clock of the API server.
@@ -73,10 +79,17 @@ pub(crate) struct MemberCheck {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct AdminStatus {
+    id: String,
+    cluster: Option<String>,
+    integrity: Option<Integrity>,
     ready: bool,
     not_ready: Vec<String>,
     disk_bytes_free: Option<u64>,
     disk_bytes_total: Option<u64>,
+}
+
+fn serialize_findings<S: Serializer>(findings: &Findings, serializer: S) -> Result<S::Ok, S::Error> {
+    findings.to_json().serialize(serializer)
 }
 
 impl Checks {
@@ -90,10 +103,11 @@ impl Checks {
         let (operator, members, accesses) =
             tokio::join!(operator::check(server, cluster, now), members(server, cluster, &store), accesses);
         let (operator, mut unchecked) = operator;
-        let (members, missing) = members;
+        let (members, findings, missing) = members;
+        let integrity = findings.recent(now.as_second());
         let rejected_accesses = accesses.rejected();
         unchecked.extend(missing.into_iter().chain(accesses.unsearched));
-        let mut checks = Self { operator, members, rejected_accesses, unchecked, now, ..Self::default() };
+        let mut checks = Self { operator, members, rejected_accesses, integrity, unchecked, now, ..Self::default() };
         checks.status_is_old = cluster.status.is_some()
             && (matches!(checks.operator, Operator::Stopped { .. }) || cluster.is_unchecked_at(now));
         if checks.status_is_old || checks.contradicts(cluster) {
@@ -114,17 +128,17 @@ impl Checks {
     }
 }
 
-/// Checks the pod and the status endpoint of every member. Also returns the checks that could not run.
+/// Checks the pod and the status endpoint of every member. Also returns their damage, and the checks that could not run.
 async fn members(
     server: &Server,
     cluster: &Cluster,
     store: &Members<'_>,
-) -> (BTreeMap<String, MemberCheck>, Vec<String>) {
+) -> (BTreeMap<String, MemberCheck>, Findings, Vec<String>) {
     let (pods, mut unchecked) = match pods(server, cluster).await {
         Ok(pods) => (Some(pods), Vec::new()),
         Err(error) => (None, vec![format!("pods of the members: {error}")]),
     };
-    let known = cluster.members().iter().filter(|member| member.state != "Left").map(|member| member.name.clone());
+    let known = current(cluster).map(|member| member.name.clone());
     let names: BTreeSet<String> = known.chain(pods.iter().flat_map(|pods| pods.keys().cloned())).collect();
     let targets = names.iter().filter(|name| pods.as_ref().is_none_or(|pods| pods.contains_key(*name)));
     let results: BTreeMap<&String, Result<AdminStatus, String>> = stream::iter(targets)
@@ -142,7 +156,39 @@ async fn members(
         let reported = results.get(name).filter(|_| is_reachable);
         Some((name.clone(), check(pod, reported)?))
     });
-    (checks.collect(), unchecked)
+    let no_pod = Err("it has no pod".to_owned());
+    let reports = current(cluster).map(|member| report(member, results.get(&member.name).unwrap_or(&no_pod)));
+    (checks.collect(), Findings(reports.collect()), unchecked)
+}
+
+/// Requests the damage of every member.
+pub(crate) async fn findings(cluster: &Cluster, store: &Members<'_>) -> Findings {
+    let reports = stream::iter(current(cluster)).map(async |it| report(it, &fetch_status(store, &it.name).await));
+    Findings(reports.buffered(CONCURRENCY).collect().await)
+}
+
+/// The members that have not left the store.
+fn current(cluster: &Cluster) -> impl Iterator<Item = &MemberStatus> {
+    cluster.members().iter().filter(|member| member.state != "Left")
+}
+
+fn report(member: &MemberStatus, status: &Result<AdminStatus, String>) -> Report {
+    let presence = match status {
+        Ok(status) if status.cluster.is_none() && !member.id.is_empty() && status.id != member.id => Presence::Empty,
+        Ok(status) if status.ready => Presence::Ready,
+        Ok(_) => Presence::NotReady,
+        Err(reason) => Presence::Silent(reason.clone()),
+    };
+    Report {
+        name: member.name.clone(),
+        id: member.id.parse().ok(),
+        admin_address: String::new(),
+        is_joining: member.state == "Joining",
+        // The counts are 0 while the operator can't read the map.
+        has_partitions: member.replicas > 0 || matches!(member.state.as_str(), "Active" | "Unreachable"),
+        presence,
+        integrity: status.as_ref().ok().and_then(|status| status.integrity.clone()),
+    }
 }
 
 /// Pods of the store by name.

@@ -6,6 +6,7 @@
 //!  drain, undrain ──▶ a drain annotation  ─┐
 //!  pause, resume  ──▶ a field of its spec ─┴─▶ the operator acts
 //!  sidecars       ◀── pods that have one or request one, and the sidecars' locks
+//!  check          ──▶ a member, which requests it from every partition
 //!  recover        ──▶ a member, because the operator never decides to lose data
 //!  backup, restore ─▶ a new StorageBackup or StorageCluster
 //!  report         ◀── resources, logs and metrics
@@ -23,11 +24,13 @@ mod access;
 mod archive;
 mod args;
 mod backup;
+mod check;
 mod checks;
 mod cluster;
 mod connect;
 mod credentials;
 mod drain;
+mod integrity;
 mod members;
 mod missing_sidecars;
 mod operator;
@@ -56,6 +59,7 @@ pub async fn run(kube: Kube) -> Result<(), Failure> {
     let server = Server::find(&kube.target).await?;
     match kube.command {
         KubeCommand::Status(status) => status::run(&server, &status).await,
+        KubeCommand::Check(arguments) => check::run(&server, &arguments).await,
         KubeCommand::Plan(plan) => plan::run(&server, &plan).await,
         KubeCommand::Drain(named) => drain::run(&server, &named, drain::Action::Drain).await,
         KubeCommand::Undrain(named) => drain::run(&server, &named, drain::Action::Undrain).await,

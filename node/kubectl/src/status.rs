@@ -21,7 +21,7 @@ use crate::checks::{Checks, MemberCheck};
 use crate::cluster::{Cluster, Disk};
 use crate::connect::Server;
 use crate::operator::{Operator, ago};
-use crate::{args, security};
+use crate::{args, integrity, security};
 
 /// Refresh interval of `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +45,8 @@ pub(crate) async fn run(server: &Server, arguments: &args::Status) -> Result<(),
         return watch(server, arguments, view).await;
     }
     write(&view, arguments.output)?;
-    availability(&view)
+    availability(&view)?;
+    integrity::result(&view.cluster, &view.checks.integrity)
 }
 
 /// Refreshes the status until the process is interrupted. Without a terminal, prints only changes.
@@ -178,12 +179,14 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     if let Some(image) = &status.image {
         lines.push(format!("image: {image}"));
     }
+    lines.extend(integrity::last_check(cluster, &checks.integrity));
     lines.extend(status.security.iter().flat_map(security::settings));
     lines.extend(next(status.plan.as_ref()));
     if !cluster.drain.is_empty() {
         lines.push(format!("draining or drained: {}", cluster.drain.iter().cloned().collect::<Vec<_>>().join(", ")));
     }
     let mut notes = notes(cluster, status);
+    notes.extend(integrity::notes(cluster, &checks.integrity));
     notes.extend(status.security.iter().flat_map(|status| security::warnings(status, &checks.rejected_accesses)));
     if !notes.is_empty() {
         lines.push(String::new());

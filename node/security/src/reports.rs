@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use annulus_access::{Clients, MemberSecurity, Tls};
-use annulus_client::node::Nodes;
+use annulus_client::node::{Nodes, Status};
 use annulus_client::{Error, Member, Ring};
 use annulus_command::{output, ring};
 use futures_util::future::join_all;
@@ -21,7 +21,12 @@ impl Reports {
     pub async fn collect(nodes: &Nodes, ring: &Ring) -> Self {
         let fetch = async |member: &Member| {
             let Some(address) = &member.admin_address else { return (member.name.clone(), Ok(None)) };
-            (member.name.clone(), nodes.status(address).await.map(|status| status.security()))
+            // After the loss of a volume, the node at this address is not the member, and has no policy.
+            let of_member = |status: Status| match status.id == member.id {
+                true => Ok(status.security()),
+                false => Err(Error::UnexpectedAnswer { reason: format!("the node at {address} has another id") }),
+            };
+            (member.name.clone(), nodes.status(address).await.and_then(of_member))
         };
         Self(join_all(ring::by_name(ring).into_iter().map(fetch)).await)
     }
@@ -92,6 +97,7 @@ impl Reports {
                 vec![name.clone(), policy_version.to_string(), plain_links.to_string(), expiry, trusted.join(",")]
             }
             Ok(None) => vec![name.clone(), "older release".to_owned()],
+            Err(Error::UnexpectedAnswer { .. }) => vec![name.clone(), "another node responds".to_owned()],
             Err(_) => vec![name.clone(), "no response".to_owned()],
         });
         output::table(

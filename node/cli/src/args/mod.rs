@@ -13,6 +13,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use annulus_bench::Bench;
+use annulus_command::check;
 use annulus_command::connect::Connect;
 use annulus_command::exit::ExitCodes;
 use annulus_command::output::Format;
@@ -42,7 +43,9 @@ Exit codes:
   1  Rejected: not found, conflict or failed condition
   2  Usage error; nothing was changed
   3  Outcome unknown; the write may have been applied
-  4  Store unavailable";
+  4  Store unavailable
+  5  Damage was found and repaired (check)
+  6  Damage is not repaired (check, status)";
 
 /// Run, use and manage Annulus, a distributed key-value store.
 #[derive(Debug, Parser)]
@@ -90,7 +93,7 @@ impl Cli {
 }
 
 /// Command names of other stores and shells, each with the command to suggest.
-const COMMAND_SUGGESTIONS: [(&str, &str); 11] = [
+const COMMAND_SUGGESTIONS: [(&str, &str); 12] = [
     ("set", "put"),
     ("list", "scan"),
     ("ls", "scan"),
@@ -102,6 +105,7 @@ const COMMAND_SUGGESTIONS: [(&str, &str); 11] = [
     ("dump", "export"),
     ("restore", "backup restore"),
     ("snapshot", "backup"),
+    ("scrub", "check"),
 ];
 
 /// Returns the long name of `argument` if it is an option of [`Connect`].
@@ -216,6 +220,8 @@ pub(crate) enum Command {
     History(History),
     /// Show the health of the store and its members
     Status(Status),
+    /// Verify and compare all replicas now; the store repairs the damage that it finds
+    Check(Check),
     /// Create or renew a CA and the certificates of members and users
     Certs(Certs),
     /// Manage access rules and tokens
@@ -298,7 +304,7 @@ pub(crate) struct History {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 4 if a partition has no leader. Keys in that partition cannot be written. Exits with 3 if no \
-     member knows whether a partition has a leader."
+     member knows whether a partition has a leader. Exits with 6 if damage is not repaired, or if replicas differ."
 )]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -306,6 +312,15 @@ pub(crate) struct Status {
     /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) output: Format,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = check::EXIT_CODES)]
+pub(crate) struct Check {
+    #[command(flatten)]
+    pub(crate) options: check::Options,
+    #[command(flatten)]
+    pub(crate) connect: Connect,
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Commands against a fake store: stdout, stderr and exit codes.
 
+mod damage;
 #[path = "../../../client/tests/fake/mod.rs"]
 mod fake;
 mod input;

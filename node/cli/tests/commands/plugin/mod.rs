@@ -2,6 +2,7 @@
 
 mod backups;
 mod clusters;
+mod damage;
 mod environment;
 mod fixture;
 mod security;
