@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use annulus_core::map::level::SUPPORTED;
-use annulus_harness::{Events, Http, Load, Store, print_note, until};
+use annulus_harness::{Events, Http, Load, Store, annulus, print_note, until};
 
 /// Bytes before the map in a member's copy: magic and checksum (`docs/storage.md`).
 const MAP_HEADER_BYTES: usize = 12;
@@ -86,6 +86,7 @@ async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
     load.until_progress(100).await;
     let mut events = Events::open(&address, "prefix=watched", listing["id"].as_str()).await;
     while events.change().await.data["key"] != "watched" {}
+    assert_verified(&store).await;
 
     if older_level < SUPPORTED {
         assert_rejected(&mut store, &load, &older).await;
@@ -96,6 +97,14 @@ async fn an_upgrade_can_be_reverted_until_the_format_level_rises() {
         }
     }
     assert_eq!(load.end().await.violations(), []);
+}
+
+/// Checks that the replicas agree, although both releases have written them and their checksums.
+async fn assert_verified(store: &Store) {
+    let mut check = annulus();
+    check.args(["check", "--endpoint", &store.addresses(&[0, 1, 2]).join(",")]);
+    let output = tokio::task::spawn_blocking(move || check.output()).await.expect("no panic").expect("it starts");
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// Checks that a release with a lower format level can't run in the upgraded store.

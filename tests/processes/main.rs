@@ -3,7 +3,9 @@
 //! They use `ANNULUS_BIN`, or else the binary in their target directory.
 
 mod backups;
+mod damage;
 mod dev;
+mod memory;
 mod ring;
 mod security;
 mod sidecar;

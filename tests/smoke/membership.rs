@@ -52,3 +52,24 @@ async fn a_store_recovers_from_the_loss_of_its_majority() {
     assert_eq!(shell.run("get k", 0).0, "v");
     shell.run("put k w", 0);
 }
+
+#[tokio::test]
+async fn status_names_an_empty_volume_and_the_command_that_repairs_it() {
+    let mut store = Store::of(3).await;
+    let (endpoint, folder) = (store.addresses(&[0]).remove(0), tempfile::tempdir().unwrap());
+    let shell = Shell { endpoint, folder: folder.path(), credentials: Credentials::default() };
+    shell.run("security set --tls-clients Off", 0);
+    store.end(2).await;
+    std::fs::remove_dir_all(store.data(2)).unwrap();
+    store.start(2);
+    store.until_known(2).await;
+    // The exit code depends on elections that may still be in progress.
+    let status = || String::from_utf8(shell.start("status").wait_with_output().unwrap().stdout).unwrap();
+    let (shown, command) = (status(), format!("members add {}", store.spec(2).admin_address));
+    assert!(shown.contains("node-3 restarted with an empty data folder"), "{shown}");
+    assert!(shown.contains(&format!("`annulus {command}`")) && !shown.contains("node-3 uses version"), "{shown}");
+
+    shell.run(&command, 0);
+    store.until_ready(2).await;
+    assert!(!status().contains("empty data folder"));
+}

@@ -180,7 +180,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "shellcheck",
-        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/compatibility/released",
+        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/campaign tests/compatibility/released",
         needs: &[Tool::Shellcheck],
         ..CHECK
     },
@@ -238,6 +238,7 @@ pub(crate) const STEPS: &[Step] = &[
 pub(crate) const SEPARATE_CHECKS: &[(&str, &str)] = &[
     ("the store on a Kubernetes cluster", ".ci/kubernetes"),
     ("a Kubernetes store updated from an older release", "ANNULUS_OLDER_TAG=TAG .ci/kubernetes releases"),
+    ("the long campaign of faults", "tests/campaign"),
     ("known vulnerabilities", "cargo deny check advisories"),
 ];
 

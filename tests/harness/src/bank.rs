@@ -213,7 +213,7 @@ async fn retry_until_decided(http: &Http, addresses: &[String], turn: usize, bod
         match response.as_ref().map(|response| response.status) {
             Some(200) => return response.expect("a response").json()["committed"] == true,
             // A retry is safe on any member, because the id makes the transfer idempotent.
-            Some(409 | 429 | 503 | 504) | None => sleep(PAUSE).await,
+            Some(409 | 429 | 503 | 504 | 507) | None => sleep(PAUSE).await,
             Some(status) => panic!("{status} {}", response.expect("a response").text()),
         }
         assert!(

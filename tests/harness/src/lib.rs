@@ -10,6 +10,7 @@
 //!  load_server ─ runs a Load and a Dataset in a pod, controlled over HTTP
 //!  Counter ─ an application that counts under a lock ─▶ its sidecar
 //!  Machine ─ suspends the processes that run on it
+//!  Cgroup ─ limits the memory and the disk of a member
 //!  Bank, Contest ─ transaction and lock workloads with their own checks ─▶ members
 //! ```
 //!
@@ -17,11 +18,13 @@
 //! outlives its test, even if the test fails.
 
 mod bank;
+mod cgroup;
 mod child;
 mod counter;
 mod credentials;
 mod dataset;
 mod dev;
+mod disk_faults;
 mod events;
 mod history;
 mod http;
@@ -39,11 +42,13 @@ mod wait;
 
 pub use self::http::{Failure, Http, HttpResponse};
 pub use bank::Bank;
+pub use cgroup::Cgroup;
 pub use child::{ChildGuard, annulus};
 pub use counter::{Count, Counter};
 pub use credentials::Credentials;
 pub use dataset::Dataset;
 pub use dev::{Dev, Member};
+pub use disk_faults::{SmallDisk, flip_bits_in_use};
 pub use events::{Event, Events};
 pub use history::{History, Outcome, Seen, Violation};
 pub use load::{Calls, Load, LoadConfig};

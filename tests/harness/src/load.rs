@@ -333,7 +333,7 @@ impl Route {
                     (Outcome::Acknowledged(response.version().expect("the response has a version")), String::new())
                 }
                 // These promise that nothing was changed.
-                Ok(response) if matches!(response.status, 429 | 503) => (Outcome::Refused, response.text()),
+                Ok(response) if matches!(response.status, 429 | 503 | 507) => (Outcome::Refused, response.text()),
                 Ok(response) if response.status == 504 => (Outcome::Unknown, response.text()),
                 Ok(response) => panic!("{key}: unexpected status {} for a put: {}", response.status, response.text()),
                 Err(failure @ Failure::NotSent(_)) => (Outcome::Refused, failure.to_string()),

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use crate::cgroup::Cgroup;
 use crate::child::{self, ChildGuard, annulus};
 use crate::http::{Http, HttpResponse};
 use crate::ports::free_ports;
@@ -41,6 +42,8 @@ const DATASET_VALUE_BYTES: usize = 16 * 1024;
 /// creation. Dropping the store kills its processes and deletes its data.
 pub struct Store {
     nodes: Vec<Node>,
+    /// Control groups of the first nodes. They are dropped after the nodes.
+    cgroups: Vec<Cgroup>,
     cluster: String,
     first_port: u16,
     folder: TempDir,
@@ -77,18 +80,33 @@ impl Store {
 
     /// Starts a store with one member per entry of `zones`, and waits until it is ready.
     pub async fn with(zones: &[&str], environment: &[(&'static str, &'static str)]) -> Self {
-        Self::bootstrapped(zones, environment, None).await
+        Self::bootstrapped(zones, environment, None, (PARTITIONS, Vec::new())).await
     }
 
     /// Starts a store whose members run the binary of an older release.
     pub async fn of_release(program: &Path, members: usize) -> Self {
-        Self::bootstrapped(&vec![""; members], &[], Some(program)).await
+        Self::bootstrapped(&vec![""; members], &[], Some(program), (PARTITIONS, Vec::new())).await
+    }
+
+    /// Starts a store with one member in each control group.
+    pub async fn in_cgroups(
+        cgroups: Vec<Cgroup>,
+        partitions: u32,
+        environment: &[(&'static str, &'static str)],
+    ) -> Self {
+        Self::bootstrapped(&vec![""; cgroups.len()], environment, None, (partitions, cgroups)).await
+    }
+
+    /// Returns the control group of a node.
+    pub fn cgroup(&self, index: usize) -> &Cgroup {
+        &self.cgroups[index]
     }
 
     async fn bootstrapped(
         zones: &[&str],
         environment: &[(&'static str, &'static str)],
         program: Option<&Path>,
+        (partitions, cgroups): (u32, Vec<Cgroup>),
     ) -> Self {
         let turn = Turn::shared().await;
         let folder = TempDir::with_prefix("annulus-").expect("create a temporary directory");
@@ -97,14 +115,14 @@ impl Store {
         let (environment, http) = (environment.to_vec(), Http::default());
         let program = program.map(Path::to_path_buf);
         let mut store =
-            Self { nodes: Vec::new(), cluster, first_port, folder, environment, program, http, _turn: turn };
+            Self { nodes: Vec::new(), cgroups, cluster, first_port, folder, environment, program, http, _turn: turn };
         for (number, zone) in zones.iter().enumerate() {
             store.add_node(&format!("node-{}", number + 1), zone).await;
         }
         let members: Vec<&MemberSpec> = store.nodes.iter().map(|node| &node.spec).collect();
         let copies = members.len().min(3);
         let body = json!({
-            "cluster": store.cluster, "partitions": PARTITIONS, "replication_factor": copies, "members": members,
+            "cluster": store.cluster, "partitions": partitions, "replication_factor": copies, "members": members,
         });
         let response = store.admin_request(0, Method::POST, "/admin/v1/bootstrap", None, body.to_string()).await;
         assert!((200..300).contains(&response.status), "{}", response.text());
@@ -113,7 +131,7 @@ impl Store {
         }
         until("every group has a leader", WAIT_LIMIT, async || {
             let leads: u64 = store.try_plan(0).await?.members.iter().map(|member| member.leads).sum();
-            (leads == u64::from(PARTITIONS) + 1).then_some(())
+            (leads == u64::from(partitions) + 1).then_some(())
         })
         .await;
         if store.program.is_none() {
@@ -234,6 +252,9 @@ impl Store {
         assert!(node.process.is_none(), "the process is already running");
         let log = File::options().append(true).create(true).open(&node.log).expect("open the log file");
         let mut command = node.program.as_deref().map_or_else(annulus, Command::new);
+        if let Some(cgroup) = self.cgroups.get(index) {
+            command = cgroup.command(&command);
+        }
         command.args(["node", "--name", &node.spec.name, "--data"]).arg(&node.data);
         command.args(["--client-listen", &node.spec.client_address, "--peer-listen", &node.spec.peer_address]);
         command.args(["--admin-listen", &node.spec.admin_address]);
@@ -254,6 +275,14 @@ impl Store {
     /// Kills a node (SIGKILL), and waits until it is gone.
     pub fn kill(&mut self, index: usize) {
         drop(self.nodes[index].process.take().expect("the process runs"));
+    }
+
+    /// Starts the nodes again that have exited by themselves, as a supervisor does. Returns their number.
+    pub fn restart_exited(&mut self) -> usize {
+        let has_exited = |node: &mut Node| node.process.take_if(|process| process.ended().is_some()).is_some();
+        let exited: Vec<usize> = (0..self.nodes.len()).filter(|index| has_exited(&mut self.nodes[*index])).collect();
+        exited.iter().for_each(|index| self.start(*index));
+        exited.len()
     }
 
     /// Returns the process id of a running node.

@@ -162,3 +162,17 @@ async fn a_member_whose_data_was_deleted_rejoins_with_a_new_id() {
     load.until_progress(100).await;
     assert_eq!(load.end().await.violations(), []);
 }
+
+#[tokio::test]
+async fn the_store_starts_although_a_volume_is_damaged() {
+    let mut dev = Dev::ready().await;
+    let old = dev.members().swap_remove(1);
+    assert!(dev.interrupt(STOP_TIMEOUT).await.success());
+    fs::write(old.data.join("lane-0/state.redb"), [0; 8192]).expect("overwrite the file");
+    dev.start();
+    let has_settled = async || dev.output().contains("The ring has settled").then_some(());
+    until("dev reports that the ring has settled", WAIT_LIMIT, has_settled).await;
+    dev.until_ready().await;
+    assert!(dev.output().contains("its volume is damaged") && old.data.join("quarantine-1").exists());
+    assert_ne!(dev.members()[1].id, old.id);
+}

@@ -106,7 +106,7 @@ async fn a_member_with_an_emptied_volume_rejoins_with_a_new_id() {
 }
 
 #[tokio::test]
-async fn a_damaged_volume_is_quarantined_only_if_configured() {
+async fn a_damaged_volume_is_kept_or_quarantined_as_configured() {
     let mut store = Store::slow(3).await;
     let load = Load::on(store.addresses(&[0, 1, 2]));
     load.until_progress(100).await;
@@ -114,7 +114,7 @@ async fn a_damaged_volume_is_quarantined_only_if_configured() {
     store.end(2).await;
     flip_bits(&store.data(2).join("lane-0/state.redb"));
 
-    // By default, the member only refuses to start.
+    store.set_environment(2, &[("ANNULUS_ON_DAMAGE", "stop")]);
     store.start(2);
     assert!(!store.until_exited(2).await.success());
     assert!(!store.data(2).join("quarantine-1").exists() && !store.data(2).join("damaged").exists());

@@ -55,6 +55,7 @@ fn samples(route: Route, method: &str) -> Vec<(&'static str, &'static str, Value
         Route::Moments => one(path, json!({"keep_ms": 1})),
         Route::Moment => one("/v1/moments/0000000000000001", Value::Null),
         Route::AdminMoments => one("/admin/v1/moments?timeout=never", Value::Null),
+        Route::AdminCheck => one("/admin/v1/check?timeout=never", Value::Null),
         Route::AdminMoment => one("/admin/v1/moments/none", Value::Null),
         Route::AdminRecords => one("/admin/v1/moments/none/records", Value::Null),
         Route::AdminMember => one("/admin/v1/members/none", Value::Null),

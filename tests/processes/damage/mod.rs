@@ -1,0 +1,6 @@
+//! Damaged disks: no wrong response, no incomplete copy, and a repair without a person.
+
+mod campaign;
+mod flips;
+mod repairs;
+mod scene;
