@@ -39,7 +39,7 @@ impl Cgroup {
             let disk = own_group("blkio").and_then(|own| Folder::create(&own).ok());
             Self { memory: Folder::create(&own)?, disk, is_version_2: false }
         } else {
-            // In version 2, a group with processes can't limit groups below it. So the parent is usually further up.
+            // In version 2, a group with processes can't limit groups below it. So the parent is usually higher up.
             let own = own_group("").ok_or_else(|| io::Error::other("this process has no control group"))?;
             let limits_memory = |group: &&Path| {
                 fs::read_to_string(group.join("cgroup.subtree_control")).is_ok_and(|text| text.contains("memory"))

@@ -108,7 +108,7 @@ impl Replica {
         self.is_repairing(now) && !self.health.is_suspect
     }
 
-    /// Asks the followers for their findings, and proposes the verdict when it expects no further one.
+    /// Asks the followers for their findings, and proposes the verdict when it expects no other one.
     pub(super) fn compare(&mut self, now: Instant, round: &mut Round) {
         let Some(checks) = self.proposable_checks(now).filter(|_| self.is_checking()) else { return };
         let must_hurry = checks.is_requested && !checks.is_urgent;

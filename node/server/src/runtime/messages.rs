@@ -42,7 +42,7 @@ pub enum LaneInput {
     Survey(oneshot::Sender<BTreeMap<GroupId, GroupCopy>>),
     /// The result of an inspection.
     Inspected(Inspected),
-    /// The member stops. The lane acknowledges nothing further, and responds when its WAL is marked as durable.
+    /// The member stops. The lane acknowledges nothing more, and responds when its WAL is marked as durable.
     Close(oneshot::Sender<()>),
 }
 
@@ -86,7 +86,7 @@ pub(super) enum WalCommand {
     Rotate(Vec<GroupWrite>, Frozen),
     /// A checkpoint is durable, so older segments can be removed.
     Checkpointed(Checkpointed),
-    /// Mark the WAL as durable, respond, and write nothing further.
+    /// Mark the WAL as durable, respond, and write nothing more.
     Close(oneshot::Sender<()>),
 }
 
