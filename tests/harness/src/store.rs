@@ -277,12 +277,11 @@ impl Store {
         drop(self.nodes[index].process.take().expect("the process runs"));
     }
 
-    /// Starts the nodes again that have exited by themselves, as a supervisor does. Returns their number.
-    pub fn restart_exited(&mut self) -> usize {
+    /// Starts the nodes whose processes have exited.
+    pub fn restart_exited(&mut self) {
         let has_exited = |node: &mut Node| node.process.take_if(|process| process.ended().is_some()).is_some();
         let exited: Vec<usize> = (0..self.nodes.len()).filter(|index| has_exited(&mut self.nodes[*index])).collect();
         exited.iter().for_each(|index| self.start(*index));
-        exited.len()
     }
 
     /// Returns the process id of a running node.
