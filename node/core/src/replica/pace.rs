@@ -86,7 +86,7 @@ pub struct Pace {
     pauses: bool,
     /// End of the last window with a client write.
     wrote_at: Option<Instant>,
-    /// Size of the unacknowledged chunks for one member at which the lane reads no more for it.
+    /// Size of the unacknowledged chunks for one member at which the lane stops reading chunks for it.
     pub(crate) max_unacknowledged_bytes: usize,
 }
 
