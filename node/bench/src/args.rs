@@ -52,6 +52,9 @@ pub struct Bench {
     #[arg(long, default_value_t = 100_000, value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..1_000_000_000_000))]
     pub(crate) keys: u64,
+    /// Text before the number of each key and lock
+    #[arg(long, default_value = "bench/", value_name = "TEXT")]
+    pub(crate) prefix: String,
     /// Write every key once before measuring
     #[arg(long)]
     pub(crate) fill: bool,

@@ -7,8 +7,8 @@ use rand::RngExt;
 const MAX_SEARCHED_KEYS: u64 = 1 << 18;
 
 /// Returns the benchmark key with this number.
-pub(crate) fn key(number: u64) -> String {
-    format!("bench/{number:012}")
+pub(crate) fn key(prefix: &str, number: u64) -> String {
+    format!("{prefix}{number:012}")
 }
 
 /// Key numbers grouped by partition. Only partitions with at least two keys are included.
@@ -17,10 +17,10 @@ pub(crate) struct KeysByPartition(Vec<Vec<u64>>);
 
 impl KeysByPartition {
     /// Groups the first `keys` keys, up to [`MAX_SEARCHED_KEYS`].
-    pub(crate) fn find(ring: &Ring, keys: u64) -> Self {
+    pub(crate) fn find(ring: &Ring, prefix: &str, keys: u64) -> Self {
         let mut together = vec![Vec::new(); ring.partitions() as usize];
         for number in 0..keys.min(MAX_SEARCHED_KEYS) {
-            together[ring.partition_of(key(number).as_bytes()).0 as usize].push(number);
+            together[ring.partition_of(key(prefix, number).as_bytes()).0 as usize].push(number);
         }
         together.retain(|numbers| numbers.len() > 1);
         Self(together)

@@ -34,7 +34,7 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn new(arguments: &Arc<args::Bench>, value: Bytes, keys_by_partition: KeysByPartition) -> Arc<Self> {
-        let lock_name = format!("bench/queue-{:016x}", rand::random::<u64>());
+        let lock_name = format!("{}queue-{:016x}", arguments.prefix, rand::random::<u64>());
         Arc::new(Self {
             arguments: Arc::clone(arguments),
             value,

@@ -24,7 +24,7 @@ impl Load {
         let mut schedule = Schedule::new(&self.arguments, number);
         let mut succeeded = 0;
         while self.should_continue(until) {
-            let name = key(rand::rng().random_range(0..self.arguments.keys));
+            let name = key(&self.arguments.prefix, rand::rng().random_range(0..self.arguments.keys));
             let began = schedule.next().await;
             let acquiring = client.lock(name).ttl(LEASE).wait(self.time_left(until)).acquire();
             let result = match timeout_at((until + GRACE_PERIOD).into(), acquiring).await {

@@ -51,7 +51,7 @@ impl Load {
         let mut schedule = Schedule::new(&self.arguments, number);
         let mut succeeded = 0;
         while self.should_continue(until) {
-            let key = key(rand::rng().random_range(0..self.arguments.keys));
+            let key = key(&self.arguments.prefix, rand::rng().random_range(0..self.arguments.keys));
             let put = match self.arguments.op {
                 Operation::Put => true,
                 Operation::Mixed => turn.is_multiple_of(2),
@@ -108,9 +108,9 @@ impl Load {
                 return Ok(());
             }
             // Writing the same value twice is harmless, so retry after an unknown outcome.
-            let mut put = client.put(key(number), self.value.clone()).await;
+            let mut put = client.put(key(&self.arguments.prefix, number), self.value.clone()).await;
             if matches!(put, Err(Error::OutcomeUnknown { .. })) {
-                put = client.put(key(number), self.value.clone()).await;
+                put = client.put(key(&self.arguments.prefix, number), self.value.clone()).await;
             }
             put?;
         }

@@ -71,7 +71,7 @@ fn keys_by_partition(arguments: &args::Bench, ring: &Ring) -> Result<KeysByParti
         Operation::Txn | Operation::Rmw if arguments.keys < 2 => {
             Err(Failure::Usage("--keys must be at least 2, because each transaction uses two keys".into()))
         }
-        Operation::TxnOne => Some(KeysByPartition::find(ring, arguments.keys))
+        Operation::TxnOne => Some(KeysByPartition::find(ring, &arguments.prefix, arguments.keys))
             .filter(|keys_by_partition| !keys_by_partition.is_empty())
             .ok_or_else(|| Failure::Usage("no two keys are in the same partition; increase --keys".into())),
         _ => Ok(KeysByPartition::default()),

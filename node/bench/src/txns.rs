@@ -22,7 +22,7 @@ impl Load {
                 Operation::TxnOne => self.keys_by_partition.draw(),
                 _ => two_of(self.arguments.keys),
             };
-            let [one, other] = keys.map(key);
+            let [one, other] = keys.map(|number| key(&self.arguments.prefix, number));
             let request = client.txn().put(one, &self.value).put(other, &self.value);
             let began = schedule.next().await;
             // Retries use the same transaction id.
@@ -48,7 +48,7 @@ impl Load {
         let mut schedule = Schedule::new(&self.arguments, number);
         let mut succeeded = 0;
         while self.should_continue(until) {
-            let keys = two_of(self.arguments.keys).map(key);
+            let keys = two_of(self.arguments.keys).map(|number| key(&self.arguments.prefix, number));
             let began = schedule.next().await;
             let Ok(result) = timeout_at((until + GRACE_PERIOD).into(), self.rmw(&client, &keys)).await else { break };
             match result {
