@@ -120,10 +120,12 @@ pub enum Bug {
     SnapshotNotVerified,
     /// A check accepts a replica whose records differ from those of the majority.
     DifferenceIgnored,
+    /// A leader sends the entries that it has kept on its disk without their content.
+    StoredEntriesEmpty,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 45] = [
+pub const ALL: [(&str, Bug); 46] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -169,6 +171,7 @@ pub const ALL: [(&str, Bug); 45] = [
     ("wal-tail-trusted", Bug::WalTailTrusted),
     ("snapshot-not-verified", Bug::SnapshotNotVerified),
     ("difference-ignored", Bug::DifferenceIgnored),
+    ("stored-entries-empty", Bug::StoredEntriesEmpty),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -25,6 +25,11 @@ impl TableId {
     /// The lane's table with the latest [`Damage`](crate::replica::Damage) of each group.
     pub const DAMAGE: Self = Self { group: GroupId(u32::MAX), generation: 1 };
 
+    /// Returns the table in which a leader keeps entries for lagging followers.
+    pub fn log_of(group: GroupId) -> Self {
+        Self { group, generation: u32::MAX }
+    }
+
     /// Whether the table belongs to the lane, and not to a group.
     pub fn is_of_lane(self) -> bool {
         self.group == Self::GROUPS.group
@@ -42,7 +47,7 @@ pub struct Error {
 /// Callback of `range`. Returning `Break` ends the iteration.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// The records of a lane's groups. Synchronous; the caller is the only writer.
+/// The records of a lane's groups. Synchronous; the caller is the only writer. No key may start with the byte 0xff.
 pub trait State {
     /// Returns the current record under `key`.
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Error>;
@@ -68,6 +73,8 @@ pub trait State {
     fn set_aside(&mut self, table: TableId) {
         self.clear(table);
     }
+    /// Allows the stored formats of this [level](crate::map::level).
+    fn set_format_level(&mut self, _level: u16) {}
 }
 
 /// An immutable view of a table, from which a snapshot is streamed.

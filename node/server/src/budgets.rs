@@ -34,7 +34,7 @@ pub struct Budgets {
     pub bodies: usize,
     /// Replies to listings that are in flight.
     pub replies: usize,
-    /// Cache of a lane's redb file, unless the configuration has one.
+    /// Upper bound on [`LaneBudgets::cache`].
     pub cache: usize,
     /// Frames that wait to be sent, for all other members together.
     pub links: usize,
@@ -63,6 +63,8 @@ pub struct LaneBudgets {
     pub snapshot_chunks: usize,
     /// Large values that the lane has read, until they are sent.
     pub read_values: usize,
+    /// Cache of the redb file, unless the configuration has a size. A checkpoint needs half as much again to sort its writes.
+    pub cache: usize,
     /// Changes since the last checkpoint, unless the configuration has a size.
     pub overlay: usize,
     /// A checkpoint is due when the WAL has grown by this much. A restart reads the WAL into memory.
@@ -120,6 +122,7 @@ impl Budgets {
             undurable: 2 * proposed,
             snapshot_chunks: proposed,
             read_values: 8 * proposed,
+            cache: self.cache.min(share / 6).max(4 * MIB),
             overlay: (share / 32).clamp(2 * MIB, 32 * MIB),
             segment: (share / 24).clamp(4 * MIB, 256 * MIB),
             log: LogBudget {
@@ -182,12 +185,13 @@ mod tests {
     fn the_budgets_of_all_lanes_fit_the_limit_on_a_large_machine() {
         for mib in (256..=16 * 1024).step_by(32) {
             let budgets = Budgets::of(Some(MemoryLimit { bytes: (mib * MIB) as u64, is_of_group: true }));
-            let Budgets { bodies, replies, cache, links, history, .. } = budgets;
+            let Budgets { bodies, replies, links, history, .. } = budgets;
             let lanes = budgets.lanes(128);
-            let LaneBudgets { queued_writes, queued_appends, unapplied, overlay, log, .. } = budgets.of_lane(lanes);
+            let LaneBudgets { queued_writes, queued_appends, unapplied, cache, overlay, log, .. } =
+                budgets.of_lane(lanes);
             // The active and the frozen overlay can each reach twice their size.
             let changes = unapplied + 4 * overlay + log.everyone_bytes + log.needed_bytes;
-            let lane = cache + queued_writes + queued_appends + changes;
+            let lane = cache + cache / 2 + queued_writes + queued_appends + changes;
             assert!(bodies + replies + links + history + lanes * lane <= mib * MIB * 9 / 10, "{mib} MiB");
         }
     }

@@ -390,7 +390,7 @@ impl Partial {
             max_connections: self.max_connections.unwrap_or(Count(4096)),
             overlay,
             on_damage: self.on_damage.unwrap_or_default(),
-            cache_bytes: self.cache_bytes.unwrap_or(Size(budgets.cache as u64)),
+            cache_bytes: self.cache_bytes.unwrap_or(Size(lane.cache as u64)),
             max_move_rate: self.max_move_rate.unwrap_or(Size(4 * GIB)),
             check_interval: self.check_interval.unwrap_or(Span(DAY_MS)),
             check_rate: self.check_rate.unwrap_or(Size(4 * MIB)),

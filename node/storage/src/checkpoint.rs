@@ -24,18 +24,28 @@
 //! This relies on the order of the channel: the base follows every round that it includes, and precedes all others. A
 //! WAL with several writer threads would need another way to guarantee that order.
 
+use std::io;
 use std::sync::Arc;
 
 use redb::Database;
 
-use super::checkpoint_stages::{Checkpointed, Frozen, Segment};
+use super::checkpoint_stages::{Checkpointed, FollowUp, Frozen, Segment};
 use super::commit::Commit;
 use super::disk::Disk;
 use super::error::{Error, Result};
 use super::store::Metadata;
-use super::store_file::{PacingBypass, StoreFile};
+use super::store_file::{PacingBypass, Released, StoreFile};
 use super::tables::{Damages, Tables};
 use super::volume::{LaneSpace, Volume};
+
+/// A file keeps unused pages up to this size, and up to 1/N of its used pages, in addition to those that checkpoints reuse.
+const KEPT_BYTES: u64 = 1 << 20;
+const KEPT_DIVISOR: u64 = 32;
+/// Maximum number of ranges that one checkpoint releases, unless space is short. Each takes a system call, which delays the next
+/// checkpoint.
+const MAX_RELEASED_RANGES: usize = 4096;
+/// The lane still reads from the previous checkpoint, so replaced pages are unused only after this many more.
+const CHECKPOINTS_TO_FREE: u8 = 2;
 
 /// Writes a lane's checkpoints.
 #[derive(Debug)]
@@ -48,6 +58,18 @@ pub struct Checkpointer {
     pub(super) volume: Volume,
     /// Bytes of unused pages that the file system did not take back.
     pub(super) reusable: u64,
+    pub(super) recent: Recent,
+}
+
+/// The last checkpoints, which decide how many unused pages the file keeps.
+#[derive(Debug, Default)]
+pub(super) struct Recent {
+    /// Bytes that the last one has written.
+    written_bytes: u64,
+    /// Number of checkpoints until all replaced pages are unused.
+    until_free: u8,
+    /// Whether the last one has left unused pages for the next one to release.
+    is_releasing: bool,
 }
 
 impl Checkpointer {
@@ -81,24 +103,41 @@ impl Checkpointer {
             ..self.metadata
         };
         let is_short_of_space = self.volume.is_short_of_space();
-        let commit =
-            Commit { database: &self.database, store: &self.store, damages: &mut self.damages, is_short_of_space };
-        commit.run(&frozen.overlay, metadata).map_err(|source| Error::store("checkpoint", &self.store.path, source))?;
-        self.metadata = metadata;
-        if self.reusable > 0 || self.volume.is_short_of_space() {
-            // The checkpoint is durable without this. The next one tries again.
-            let _ = self.release_unused();
-        }
-        let tables = Tables::open(&self.database, &self.store, &mut self.damages)?;
-        Ok(Checkpointed { tables, segment, number: metadata.checkpoint })
+        let Frozen { overlay, allows_pieces } = frozen;
+        let (database, store, before) = (&self.database, &self.store, self.store.written_bytes());
+        let commit = Commit { database, store, damages: &mut self.damages, is_short_of_space, allows_pieces };
+        self.metadata =
+            commit.run(&overlay, metadata).map_err(|source| Error::store("checkpoint", &store.path, source))?;
+        let written_bytes = self.store.written_bytes() - before;
+        let busy_bytes = written_bytes + std::mem::replace(&mut self.recent.written_bytes, written_bytes);
+        // The checkpoint is durable without this. After an error, the next one tries again.
+        self.recent.is_releasing = if self.reusable > 0 || self.volume.is_short_of_space() {
+            self.release(0, usize::MAX).unwrap_or_default()
+        } else {
+            self.release_surplus(busy_bytes).unwrap_or_default()
+        };
+        self.recent.until_free =
+            if overlay.is_empty() { self.recent.until_free.saturating_sub(1) } else { CHECKPOINTS_TO_FREE };
+        let follow_up = match self.recent {
+            Recent { is_releasing: true, .. } => FollowUp::Soon,
+            Recent { until_free: 0, .. } => FollowUp::NotNeeded,
+            Recent { .. } => FollowUp::Useful,
+        };
+        let tables = Tables::open(&self.database, &self.store, &mut self.damages, self.metadata.has_pieces)?;
+        Ok(Checkpointed { tables, segment, number: metadata.checkpoint, follow_up })
     }
 
-    /// Returns the space of deleted records to the file system. It is free two checkpoints after the deletion, because
-    /// the lane still reads from the previous checkpoint.
-    pub(super) fn release_unused(&mut self) -> Result<()> {
-        let kept = self.store.release_unused();
-        let kept = kept.map_err(|source| Error::io("release unused pages of", &self.store.path, source))?;
-        self.volume.set_reusable(std::mem::replace(&mut self.reusable, kept), kept);
-        Ok(())
+    /// Releases unused pages if there are many more than the next checkpoints need. `busy_bytes` is what the last two have written.
+    fn release_surplus(&mut self, busy_bytes: u64) -> io::Result<bool> {
+        let (used_bytes, unused_bytes) = self.store.usage()?;
+        let has_surplus = unused_bytes > busy_bytes + KEPT_BYTES + used_bytes / KEPT_DIVISOR;
+        if has_surplus || self.recent.is_releasing { self.release(busy_bytes, MAX_RELEASED_RANGES) } else { Ok(false) }
+    }
+
+    /// Returns the space of unused pages to the file system, except `kept_bytes`. Returns whether `max_ranges` were too few.
+    pub(super) fn release(&mut self, kept_bytes: u64, max_ranges: usize) -> io::Result<bool> {
+        let Released { unsupported_bytes, is_partial } = self.store.release_unused(kept_bytes, max_ranges)?;
+        self.volume.set_reusable(std::mem::replace(&mut self.reusable, unsupported_bytes), unsupported_bytes);
+        Ok(is_partial)
     }
 }

@@ -10,6 +10,7 @@ use super::tables::Tables;
 #[derive(Debug)]
 pub struct Frozen {
     pub(super) overlay: Arc<Overlay>,
+    pub(super) allows_pieces: bool,
 }
 
 impl Frozen {
@@ -34,9 +35,25 @@ pub struct Checkpointed {
     pub(super) tables: Tables,
     pub(super) segment: Segment,
     pub(super) number: u64,
+    pub(super) follow_up: FollowUp,
+}
+
+/// Whether another checkpoint would return space to the file system, even without changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FollowUp {
+    NotNeeded,
+    /// It frees the pages that the last checkpoints have replaced.
+    Useful,
+    /// It continues to release pages that are already unused.
+    Soon,
 }
 
 impl Checkpointed {
+    /// Returns whether the lane should write another checkpoint, even without changes.
+    pub fn follow_up(&self) -> FollowUp {
+        self.follow_up
+    }
+
     /// Returns the segment at which replay starts. Earlier segments can be dropped.
     pub fn segment(&self) -> Segment {
         self.segment

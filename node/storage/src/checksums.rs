@@ -8,6 +8,11 @@
 //!
 //! - A page is accepted only if this process wrote the same bytes there, or a chain of checksums leads to it from the header.
 //! - A write replaces an entry, and a parent never does. The parents of an open transaction have outdated checksums.
+//!
+//! # Why some writes are skipped
+//!
+//! At a commit, redb reads each changed page again to compute its checksum, and then writes it again. All pages of a checkpoint
+//! that is larger than redb's cache would reach the disk twice.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -32,6 +37,8 @@ struct Known {
     blocks: Vec<Option<Box<[u32; BLOCK_ENTRIES]>>>,
     /// By offset, for the few pages that do not have the default layout.
     layouts: BTreeMap<u64, Layout>,
+    /// The end and the whole hash of each written page that the open transaction has read again, by offset.
+    reread: BTreeMap<u64, (u64, u64)>,
 }
 
 impl Checksums {
@@ -40,16 +47,26 @@ impl Checksums {
         self.known().header
     }
 
-    /// Records bytes that redb has written.
-    pub(super) fn written(&self, offset: u64, bytes: &[u8]) {
+    /// Records bytes that redb writes. Returns `false` if the file already has them.
+    pub(super) fn written(&self, offset: u64, bytes: &[u8]) -> bool {
         if offset == 0 {
             self.known().header = Header::parse(bytes).unwrap_or_default();
-            return;
+            return true;
         }
-        let entry = written_entry(bytes);
-        let mut known = self.known();
-        *known.entry(offset) = entry;
+        let (hash, mut known) = (XxHash3_64::oneshot(bytes), self.known());
+        let end = offset + bytes.len() as u64;
+        let is_same = known.reread.get(&offset) == Some(&(end, hash));
+        while let Some((&start, _)) = known.reread.range(..end).next_back().filter(|(_, (end, _))| *end > offset) {
+            known.reread.remove(&start);
+        }
+        *known.entry(offset) = written_entry(hash);
         known.layouts.remove(&offset);
+        !is_same
+    }
+
+    /// Call this when the file may change without a write.
+    pub(super) fn forget_reread(&self) {
+        self.known().reread.clear();
     }
 
     /// Returns whether the header is valid, and records its roots.
@@ -61,13 +78,17 @@ impl Checksums {
         true
     }
 
-    /// Returns whether a page has its expected content, and records the checksums of its children.
-    pub(super) fn verify(&self, offset: u64, bytes: &[u8]) -> bool {
+    /// Returns whether a page has its expected content, and records the checksums of its children. `may_be_rewritten`: a commit reads it.
+    pub(super) fn verify(&self, offset: u64, bytes: &[u8], may_be_rewritten: bool) -> bool {
         let mut known = self.known();
         let (expected, layout) = (*known.entry(offset), known.layouts.get(&offset).copied().unwrap_or_default());
         drop(known);
         if expected & WRITTEN != 0 {
-            return written_entry(bytes) == expected;
+            let hash = XxHash3_64::oneshot(bytes);
+            if may_be_rewritten && written_entry(hash) == expected {
+                self.known().reread.insert(offset, (offset + bytes.len() as u64, hash));
+            }
+            return written_entry(hash) == expected;
         }
         let is_expected = |page: &Page| page.checksum().map(linked_entry) == Some(expected);
         let Some(page) = Page::parse(bytes, layout).filter(is_expected) else { return false };
@@ -105,8 +126,8 @@ impl Known {
     }
 }
 
-fn written_entry(page: &[u8]) -> u32 {
-    lowest_bits(XxHash3_64::oneshot(page).into()) | WRITTEN
+fn written_entry(hash: u64) -> u32 {
+    lowest_bits(hash.into()) | WRITTEN
 }
 
 fn linked_entry(checksum: u128) -> u32 {
@@ -115,4 +136,25 @@ fn linked_entry(checksum: u128) -> u32 {
 
 fn lowest_bits(checksum: u128) -> u32 {
     u32::try_from(checksum & u128::from(u32::MAX)).expect("the other bits are cleared")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_is_skipped_only_if_the_file_still_has_the_same_page() {
+        let (checksums, page) = (Checksums::default(), [7; 8192]);
+        let rewrites_after = |between: &dyn Fn()| {
+            assert!(checksums.written(16384, &page) && checksums.verify(16384, &page, true));
+            between();
+            checksums.written(16384, &page)
+        };
+        assert!(!rewrites_after(&|| ()));
+        assert!(!rewrites_after(&|| _ = checksums.written(24576, &[1; 4096])));
+        for (offset, bytes) in [(16384, 8192), (20480, 4096), (8192, 16384)] {
+            assert!(rewrites_after(&|| _ = checksums.written(offset, &vec![1; bytes])), "{bytes} bytes at {offset}");
+        }
+        assert!(rewrites_after(&|| checksums.forget_reread()));
+    }
 }

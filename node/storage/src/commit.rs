@@ -12,8 +12,9 @@ use annulus_core::state::TableId;
 use redb::{Database, Error, TableDefinition, TableHandle, WriteTransaction};
 
 use super::overlay::{Overlay, OverlayTable};
-use super::store::{Damaged, Metadata, seal};
+use super::store::{Damaged, Metadata};
 use super::store_file::{Reading, StoreFile};
+use super::table_writer::{TableWriter, is_damaged};
 use super::tables::{Damages, table_name};
 
 /// Prefix of the name of the table that is kept as evidence.
@@ -25,11 +26,12 @@ pub(super) struct Commit<'a> {
     pub(super) store: &'a StoreFile,
     pub(super) damages: &'a mut Damages,
     pub(super) is_short_of_space: bool,
+    pub(super) allows_pieces: bool,
 }
 
 impl Commit<'_> {
-    /// Writes the changes and the metadata durably.
-    pub(super) fn run(self, overlay: &Overlay, metadata: Metadata) -> Result<(), Error> {
+    /// Writes the changes and the metadata durably. Returns the metadata as it was written.
+    pub(super) fn run(self, overlay: &Overlay, mut metadata: Metadata) -> Result<Metadata, Error> {
         // Each repetition skips at least one more table.
         loop {
             let mut transaction = self.database.begin_write()?;
@@ -38,7 +40,7 @@ impl Commit<'_> {
             let damaged = self.damaged(overlay);
             self.remove_cleared(&transaction, overlay)?;
             for (table, changes) in &overlay.tables {
-                self.write_table(&transaction, *table, changes)?;
+                metadata.has_pieces |= self.write_table(&transaction, *table, changes)?;
             }
             if self.damaged(overlay) != damaged {
                 transaction.abort()?;
@@ -47,7 +49,7 @@ impl Commit<'_> {
             metadata.write(&transaction, &damaged)?;
             transaction.commit()?;
             self.damages.retain(|table, _| !is_cleared(overlay, *table));
-            return Ok(());
+            return Ok(metadata);
         }
     }
 
@@ -91,25 +93,21 @@ impl Commit<'_> {
         Ok(())
     }
 
-    fn write_table(&self, transaction: &WriteTransaction, table: TableId, changes: &OverlayTable) -> Result<(), Error> {
+    /// Returns whether it has written pieces.
+    fn write_table(
+        &self,
+        transaction: &WriteTransaction,
+        table: TableId,
+        changes: &OverlayTable,
+    ) -> Result<bool, Error> {
         // No replica could repair the lane's own tables, or a table that this transaction creates.
         let damage = self.damages.get(&table).filter(|_| !changes.cleared && !table.is_of_lane());
-        let is_damaged = || damage.is_some_and(|damage| damage.get().is_some());
-        if changes.records.is_empty() || is_damaged() {
-            return Ok(());
+        if changes.records.is_empty() || is_damaged(damage) {
+            return Ok(false);
         }
         let name = table_name(table);
-        let mut records = transaction.open_table(definition(&name))?;
-        let mut write = || {
-            for (key, value) in changes.records.iter().take_while(|_| !is_damaged()) {
-                let key = key.bytes();
-                match value {
-                    Some(value) => drop(records.insert(&key[..], seal(key, value).as_slice())?),
-                    None => drop(records.remove(&key[..])?),
-                }
-            }
-            Ok(())
-        };
+        let writer = TableWriter::new(transaction.open_table(definition(&name))?, damage);
+        let write = || writer.write(changes, self.allows_pieces);
         match damage {
             Some(damage) => Reading::Table(Arc::clone(damage)).during(write),
             None => write(),

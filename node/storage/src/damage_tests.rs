@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::GroupWrite;
+use annulus_core::map::level::SUPPORTED;
 use annulus_core::state::{State, TableId, View};
 use bytes::Bytes;
 
@@ -24,15 +25,18 @@ const RECORDS: usize = 120;
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn open(disk: &Arc<MemoryDisk>, mark: Option<Mark>) -> Result<OpenedLane> {
-    open_lane(&(Arc::clone(disk) as Arc<dyn Disk>), 0, mark, &OPTIONS)
+    let mut lane = open_lane(&(Arc::clone(disk) as Arc<dyn Disk>), 0, mark, &OPTIONS)?;
+    lane.state.set_format_level(SUPPORTED);
+    Ok(lane)
 }
 
 fn key(number: usize) -> Bytes {
     format!("{number:0>600}").into()
 }
 
+/// Some of the values have pieces.
 fn records(numbers: impl Iterator<Item = usize>, value: u8) -> Records {
-    numbers.map(|number| (key(number).to_vec(), vec![value; 200])).collect()
+    numbers.map(|number| (key(number).to_vec(), vec![value; if number % 19 == 0 { 6000 } else { 200 }])).collect()
 }
 
 fn put(lane: &mut OpenedLane, table: TableId, records: &Records) {
@@ -116,6 +120,31 @@ fn no_damage_of_a_page_gives_a_wrong_result() {
         }
     }
     assert!(tables >= 100 && volumes >= 4, "{tables} tables and {volumes} volumes were damaged");
+}
+
+/// New keys between the stored ones are inserted with a cursor, and large values get new pieces.
+#[test]
+fn a_checkpoint_never_inserts_next_to_a_damaged_page() {
+    let (disk, mark, earlier) = volume();
+    let after = |number| (0..12).map(move |last| [&key(number)[..], &[last]].concat());
+    let mut added: Records = [3, 60, RECORDS - 1].into_iter().flat_map(after).map(|key| (key, vec![5; 200])).collect();
+    added.extend([1, 19, 38].map(|number| (key(number).to_vec(), vec![5; 2500])));
+    let expected: Records = records(0..RECORDS, 9).into_iter().chain(added.clone()).collect();
+    let mut found = 0;
+    for damaged in damaged_files(&disk.read(FILE), &earlier).into_iter().skip(1).step_by(4) {
+        let disk = disk.after_kill();
+        let mut lane = open(&disk, Some(mark)).unwrap();
+        disk.write(FILE, [&disk.read(FILE)[..PAGE], &damaged[PAGE..]].concat());
+        put(&mut lane, FIRST, &added);
+        match checkpoint(&mut lane) {
+            Ok(_) => {
+                found += usize::from(lane.state.damage(FIRST).is_some());
+                is_right_or_damaged(&lane, FIRST, &expected);
+            }
+            Err(error) => assert!(error.is_damage(), "{error:?}"),
+        }
+    }
+    assert!(found >= 8, "checkpoints found only {found} damaged pages");
 }
 
 /// The deletions make redb merge pages with their siblings, which no read has seen before.

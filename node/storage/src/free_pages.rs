@@ -17,22 +17,26 @@ const ALLOCATOR_TABLE: &str = "allocator_state";
 const REGION: u8 = 3;
 const TRANSACTION: u8 = 5;
 
-/// Returns the sorted byte ranges of the unused pages, or `None` if they can't be determined.
-pub(super) fn free_ranges(trees: Trees<'_>, header: Header) -> Option<Vec<Range<u64>>> {
-    let (mut ranges, mut saved_by, mut is_valid) = (Vec::new(), None, true);
-    let table = trees.root(header.system, ALLOCATOR_TABLE).ok()?;
-    let read = trees.range(table, &[], &mut |key, value| {
-        match key.first() {
-            Some(&REGION) => {
-                is_valid &= u32_at(key, 1).and_then(|region| add_free(region, value, &mut ranges)).is_some()
-            }
-            Some(&TRANSACTION) => saved_by = u64_at(value, 0),
-            _ => {}
-        }
-        ControlFlow::Continue(())
+/// Visits the byte ranges of the unused pages in ascending order. Visits none if they can't be determined.
+pub(super) fn visit_free(trees: Trees<'_>, header: Header, visit: &mut dyn FnMut(Range<u64>) -> ControlFlow<()>) {
+    let Ok(table) = trees.root(header.system, ALLOCATOR_TABLE) else { return };
+    let mut saved_by = None;
+    let read = trees.range(table, &[TRANSACTION], &mut |key, value| {
+        saved_by = u64_at(value, 0).filter(|_| key.first() == Some(&TRANSACTION));
+        ControlFlow::Break(())
     });
-    ranges.sort_unstable_by_key(|range| range.start);
-    (read.is_ok() && is_valid && saved_by == Some(header.transaction)).then(|| joined(ranges))
+    if read.is_err() || saved_by != Some(header.transaction) {
+        return;
+    }
+    // The regions before a bad page were verified, so the error changes nothing.
+    let _ = trees.range(table, &[], &mut |key, value| {
+        let mut ranges = Vec::new();
+        if key.first() != Some(&REGION) || u32_at(key, 1).and_then(|at| add_free(at, value, &mut ranges)).is_none() {
+            return ControlFlow::Continue(());
+        }
+        ranges.sort_unstable_by_key(|range| range.start);
+        joined(ranges).into_iter().try_for_each(&mut *visit)
+    });
 }
 
 fn joined(ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
@@ -58,9 +62,9 @@ fn add_free(region: u32, bitmaps: &[u8], ranges: &mut Vec<Range<u64>>) -> Option
         let level = if height < 2 { 4 + 4 * height } else { u32_at(bitmap, 4 * (height - 1))? as usize };
         let pages = u32_at(bitmap, level)?;
         let words = bitmap.get(level + 4..)?;
-        for page in 0..pages {
-            let byte = *words.get(page as usize / 8)?;
-            if byte >> (page % 8) & 1 == 0 {
+        for (byte, first) in words.get(..pages.div_ceil(8) as usize)?.iter().zip((0..).step_by(8)) {
+            let is_free = |page: &u32| byte >> (page % 8) & 1 == 0;
+            for page in (first..pages.min(first + 8)).take_while(|_| *byte != u8::MAX).filter(is_free) {
                 let offset = offset_of(order, u64::from(region), u64::from(page));
                 ranges.push(offset..offset + (PAGE_BYTES << order));
             }

@@ -29,6 +29,7 @@ mod directory;
 mod disk;
 mod error;
 mod free_pages;
+mod holes;
 mod identity;
 #[cfg(test)]
 mod memory_disk;
@@ -36,22 +37,28 @@ mod options;
 mod overlay;
 mod overlay_key;
 mod page;
+mod pieces;
+mod seal;
+#[cfg(test)]
+mod space_tests;
 mod state;
 mod store;
 mod store_file;
+mod table_writer;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod volume;
 mod wal;
+mod write_buffer;
 
 use std::sync::Arc;
 
 use annulus_core::lane::GroupWrite;
 
 pub use self::checkpoint::Checkpointer;
-pub use self::checkpoint_stages::{Checkpointed, Frozen, Segment};
+pub use self::checkpoint_stages::{Checkpointed, FollowUp, Frozen, Segment};
 pub use self::directory::Directory;
 pub use self::disk::{Disk, DiskFile, Space};
 pub use self::error::{Error, Result};
@@ -65,6 +72,7 @@ pub use self::tree::pages_in_use;
 pub use self::volume::{LaneSpace, RESERVE, Volume, WeakVolume};
 pub use self::wal::{DroppedTail, Wal};
 
+use self::checkpoint::Recent;
 use self::store::Metadata;
 use self::tables::{Damages, Tables, parse_table_name};
 use self::volume::LANE_PREFIX;
@@ -109,10 +117,11 @@ pub fn open_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, options: &
     let found = wal.mark_at(metadata.checkpoint);
     let damaged = damaged.into_iter().filter_map(|(name, reason)| Some((parse_table_name(&name)?, reason)));
     let mut damages: Damages = damaged.map(|(table, reason)| (table, Arc::new(reason.into()))).collect();
-    let tables = Tables::open(&database, &store, &mut damages)?;
+    let tables = Tables::open(&database, &store, &mut damages, metadata.has_pieces)?;
     let state = LaneState::new(tables);
     let volume = Volume::of(disk);
-    let checkpointer = Checkpointer { database, store, damages, metadata, pacing_bypass, volume, reusable: 0 };
+    let (reusable, recent) = (0, Recent::default());
+    let checkpointer = Checkpointer { database, store, damages, metadata, pacing_bypass, volume, reusable, recent };
     Ok(OpenedLane { state, wal, checkpointer, replay: rounds, mark: found })
 }
 
@@ -124,7 +133,7 @@ fn create_lane(disk: &Arc<dyn Disk>, lane: u32, mark: Option<Mark>, directory: &
     if mark.is_some() || has_segments(&**disk, directory)? {
         return Err(Error::LostState { lane, reason: format!("`{}` is missing", disk.path(name)) });
     }
-    store::create(disk, directory, name, Metadata { lane, checkpoint: 0, segment: 1, sequence: 1 })
+    store::create(disk, directory, name, Metadata { lane, checkpoint: 0, segment: 1, sequence: 1, has_pieces: false })
 }
 
 /// A lane may be ahead of its mark, never behind it.

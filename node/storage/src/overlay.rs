@@ -16,7 +16,7 @@ use annulus_core::state::{Error, TableId, Visit};
 use bytes::Bytes;
 
 use super::overlay_key::{BorrowedKey, Lookup, OverlayKey};
-use super::tables::StoredTable;
+use super::tables::{StoredTable, Tables};
 
 /// Memory overhead of a record: two handles, their reference counts, the key's prefix and a share of the tree's nodes.
 const RECORD_OVERHEAD_BYTES: usize = 152;
@@ -27,6 +27,8 @@ const TABLE_OVERHEAD_BYTES: usize = 128;
 const PAGE_BYTES: u64 = 4096;
 /// Pages that redb replaces for a changed record: its leaf and the leaf's parent.
 const REPLACED_PAGES: u64 = 2;
+/// The same for its pieces: a leaf with two halves, that leaf's parent, and the parent of the other pieces.
+const REPLACED_PAGES_OF_PIECES: u64 = 3;
 /// redb's overhead per record, plus our checksum.
 const STORED_OVERHEAD_BYTES: u64 = 32;
 /// redb's metadata per commit: a fixed part, and a part for each page of the file.
@@ -58,6 +60,7 @@ struct Size {
     bytes: usize,
     /// On the disk, if no two of them share a page.
     page_bytes: u64,
+    records: u64,
 }
 
 impl Overlay {
@@ -71,16 +74,16 @@ impl Overlay {
         self.size.bytes
     }
 
-    /// Returns an upper bound on the bytes that the records add to a redb file of this length, before any pages are
-    /// freed.
-    pub(super) fn page_bytes(&self, file_bytes: u64) -> u64 {
+    /// Returns an upper bound on the bytes that the records add to the redb file, before any pages are freed.
+    pub(super) fn page_bytes(&self, stored: &Tables) -> u64 {
+        let of_pieces = if stored.has_pieces { self.size.records * REPLACED_PAGES_OF_PIECES * PAGE_BYTES } else { 0 };
         // However many records change, no page is replaced twice.
-        self.size.page_bytes.min(file_bytes + 2 * self.size.bytes as u64)
+        (self.size.page_bytes + of_pieces).min(stored.bytes + 2 * self.size.bytes as u64)
     }
 
     /// Returns an upper bound on the bytes that a checkpoint of the overlay adds to the file.
-    pub(super) fn checkpoint_bytes(&self, file_bytes: u64) -> u64 {
-        self.page_bytes(file_bytes) + COMMIT_BYTES + file_bytes / PAGE_BYTES * COMMIT_BYTES_PER_PAGE
+    pub(super) fn checkpoint_bytes(&self, stored: &Tables) -> u64 {
+        self.page_bytes(stored) + COMMIT_BYTES + stored.bytes / PAGE_BYTES * COMMIT_BYTES_PER_PAGE
     }
 
     pub(super) fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
@@ -147,19 +150,21 @@ impl Size {
             Some(_) if entry > PAGE_BYTES / 2 => entry.next_power_of_two().max(PAGE_BYTES),
             Some(_) => 2 * entry,
         };
-        Self { bytes: RECORD_OVERHEAD_BYTES + bytes, page_bytes: REPLACED_PAGES * PAGE_BYTES + added }
+        Self { bytes: RECORD_OVERHEAD_BYTES + bytes, page_bytes: REPLACED_PAGES * PAGE_BYTES + added, records: 1 }
     }
 
     fn add(&mut self, key: &Bytes, value: Option<&Bytes>) {
         let record = Self::of(key, value);
         self.bytes += record.bytes;
         self.page_bytes += record.page_bytes;
+        self.records += record.records;
     }
 
     fn remove(&mut self, key: &Bytes, value: Option<&Bytes>) {
         let record = Self::of(key, value);
         self.bytes -= record.bytes;
         self.page_bytes -= record.page_bytes;
+        self.records -= record.records;
     }
 }
 

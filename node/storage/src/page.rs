@@ -118,6 +118,11 @@ impl<'a> Page<'a> {
         self.bytes.get(self.key_start(number)?..self.key_start(number + 1)?)
     }
 
+    /// Returns the number of the first key that is not less than `key`, or the number of keys.
+    pub(super) fn position(&self, key: &[u8]) -> usize {
+        (0..self.keys).find(|at| self.key(*at).is_none_or(|found| found >= key)).unwrap_or(self.keys)
+    }
+
     /// Returns a value of a leaf.
     pub(super) fn value(&self, number: usize) -> Option<&'a [u8]> {
         self.bytes.get(self.value_start(number)?..self.value_start(number + 1)?)

@@ -10,11 +10,13 @@
 
 use std::sync::Arc;
 
+use annulus_core::map::level::LARGE_STORE_LEVEL;
 use annulus_core::state::{Error, State, TableId, View, Visit};
 use bytes::Bytes;
 
 use super::checkpoint_stages::{Checkpointed, Frozen};
 use super::overlay::{Layers, Overlay, OverlayTable};
+use super::pieces::is_reserved;
 use super::tables::{StoredTable, Tables};
 
 /// The records of a lane.
@@ -23,11 +25,13 @@ pub struct LaneState {
     active: Overlay,
     frozen: Option<Arc<Overlay>>,
     stored: Tables,
+    /// Set from the format level at which a member can no longer be rolled back to a release without [pieces](super::pieces).
+    allows_pieces: bool,
 }
 
 impl LaneState {
     pub(super) fn new(stored: Tables) -> Self {
-        Self { active: Overlay::default(), frozen: None, stored }
+        Self { active: Overlay::default(), frozen: None, allows_pieces: stored.has_pieces, stored }
     }
 
     /// Returns the active overlay's size in memory, which is 0 if nothing has changed since the last freeze.
@@ -37,12 +41,12 @@ impl LaneState {
 
     /// Returns an upper bound on the disk space that the active overlay's records need, before redb frees any pages.
     pub(super) fn overlay_page_bytes(&self) -> u64 {
-        self.active.page_bytes(self.stored.bytes)
+        self.active.page_bytes(&self.stored)
     }
 
     /// Returns an upper bound on the disk space that checkpoints of both overlays need.
     pub(super) fn checkpoint_bytes(&self) -> u64 {
-        let of = |overlay: &Overlay| overlay.checkpoint_bytes(self.stored.bytes);
+        let of = |overlay: &Overlay| overlay.checkpoint_bytes(&self.stored);
         // An empty active overlay triggers no checkpoint. A frozen overlay always costs a commit.
         let active = if self.active.is_empty() { 0 } else { of(&self.active) };
         active + self.frozen.as_deref().map_or(0, of)
@@ -64,7 +68,7 @@ impl LaneState {
         }
         let overlay = Arc::new(std::mem::take(&mut self.active));
         self.frozen = Some(Arc::clone(&overlay));
-        Some(Frozen { overlay })
+        Some(Frozen { overlay, allows_pieces: self.allows_pieces })
     }
 
     /// Switches reads from the frozen overlay to the new checkpoint. Returns the overlay, because dropping a large one
@@ -75,7 +79,7 @@ impl LaneState {
     pub fn checkpointed(&mut self, checkpointed: Checkpointed) -> Frozen {
         let overlay = self.frozen.take().expect("a checkpoint has a frozen overlay");
         self.stored = checkpointed.tables;
-        Frozen { overlay }
+        Frozen { overlay, allows_pieces: self.allows_pieces }
     }
 
     fn frozen_view(&self, table: TableId, reads_disk: bool) -> Box<dyn View> {
@@ -99,6 +103,7 @@ impl State for LaneState {
     }
 
     fn put(&mut self, table: TableId, key: Bytes, value: Bytes) {
+        debug_assert!(!is_reserved(&key), "no record has the key of a piece");
         self.active.put(table, key, value);
     }
 
@@ -128,6 +133,10 @@ impl State for LaneState {
 
     fn set_aside(&mut self, table: TableId) {
         self.active.set_aside(table);
+    }
+
+    fn set_format_level(&mut self, level: u16) {
+        self.allows_pieces |= level >= LARGE_STORE_LEVEL;
     }
 }
 

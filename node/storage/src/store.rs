@@ -1,7 +1,6 @@
-//! Creates and opens the redb file of a lane, and encodes its metadata and its values.
+//! Creates and opens the redb file of a lane, and encodes its metadata.
 //!
-//! Only checkpoints write to it (see [`super::checkpoint`]). Every value ends with a checksum of the key and the value,
-//! which also protects it in the cache.
+//! Only checkpoints write to it (see [`super::checkpoint`]).
 
 use std::sync::Arc;
 
@@ -11,18 +10,18 @@ use redb::{Builder, Database, ReadableDatabase, ReadableTable, TableDefinition, 
 
 use super::disk::Disk;
 use super::error::{Error, Result};
+use super::seal::{seal, unseal};
 use super::store_file::{Backend, PacingBypass, StoreFile};
 
-/// Bytes of the checksum after each value.
-const CHECKSUM_BYTES: usize = 4;
 /// The table that holds the file's [`Metadata`].
 const METADATA_TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("lane");
 const METADATA_KEY: &[u8] = b"about";
 /// Prefix of the keys that list the damaged tables, next to the metadata.
 const DAMAGED_PREFIX: &[u8] = b"damaged/";
-/// Format version of the file's content.
-const VERSION: u16 = 2;
-/// The version of a file without damaged tables, which older releases can still read.
+/// Format version of the file's content. A file has the lowest one that describes it, so that older releases can read it.
+const VERSION: u16 = 3;
+/// The version of a file without pieces, and of one that has no damaged tables either.
+const VERSION_WITHOUT_PIECES: u16 = 2;
 const UNDAMAGED_VERSION: u16 = 1;
 
 /// The names of the damaged tables, with the reasons.
@@ -38,6 +37,8 @@ pub(super) struct Metadata {
     pub(super) segment: u64,
     /// The sequence of that segment's first record.
     pub(super) sequence: u64,
+    /// Whether any value was ever stored in [pieces](super::pieces).
+    pub(super) has_pieces: bool,
 }
 
 impl Metadata {
@@ -63,7 +64,8 @@ impl Metadata {
             });
         }
         let mut read = || {
-            Ok(Self { lane: reader.u32()?, checkpoint: reader.u64()?, segment: reader.u64()?, sequence: reader.u64()? })
+            let (lane, checkpoint, segment, sequence) = (reader.u32()?, reader.u64()?, reader.u64()?, reader.u64()?);
+            Ok(Self { lane, checkpoint, segment, sequence, has_pieces: version > VERSION_WITHOUT_PIECES })
         };
         let metadata = read().map_err(|error: annulus_core::codec::Error| corrupt(error.to_string()))?;
         reader.end().map_err(|error| corrupt(error.to_string()))?;
@@ -78,7 +80,11 @@ impl Metadata {
     ) -> std::result::Result<(), redb::Error> {
         let mut table = transaction.open_table(METADATA_TABLE)?;
         table.retain(|key, _| key == METADATA_KEY)?;
-        let version = if damaged.is_empty() { UNDAMAGED_VERSION } else { VERSION };
+        let version = match damaged.is_empty() {
+            _ if self.has_pieces => VERSION,
+            false => VERSION_WITHOUT_PIECES,
+            true => UNDAMAGED_VERSION,
+        };
         table.insert(METADATA_KEY, seal(METADATA_KEY, &self.encode(version)).as_slice())?;
         for (name, reason) in damaged {
             let key = [DAMAGED_PREFIX, name.as_bytes()].concat();
@@ -86,28 +92,6 @@ impl Metadata {
         }
         Ok(())
     }
-}
-
-/// Returns the value followed by its checksum.
-pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut sealed = Vec::with_capacity(value.len() + CHECKSUM_BYTES);
-    sealed.extend_from_slice(value);
-    sealed.extend_from_slice(&checksum(key, value).to_le_bytes());
-    sealed
-}
-
-fn checksum(key: &[u8], value: &[u8]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&(key.len() as u64).to_le_bytes());
-    hasher.update(key);
-    hasher.update(value);
-    hasher.finalize()
-}
-
-/// Returns the value without its checksum, or `None` if that does not match.
-pub(super) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
-    let (value, stored) = sealed.split_last_chunk::<CHECKSUM_BYTES>()?;
-    (checksum(key, value).to_le_bytes() == *stored).then_some(value)
 }
 
 /// Opens the redb file. This reads only a few pages, whatever its size. The others are verified when they are read.
@@ -123,7 +107,7 @@ pub(super) fn open(
         // redb would create a new database in it.
         return Err(Error::Corrupt { file: shown, offset: 0, reason: "it is empty".to_owned() });
     }
-    let file = Arc::new(StoreFile::new(file, shown.clone(), disk, pacing_bypass));
+    let file = Arc::new(StoreFile::new(file, shown.clone(), disk, pacing_bypass, cache_bytes));
     let database = Builder::new()
         .set_cache_size(cache_bytes)
         .create_with_backend(Backend(Arc::clone(&file)))
@@ -141,7 +125,7 @@ pub(super) fn create(disk: &Arc<dyn Disk>, directory: &str, name: &str, metadata
     };
     let store = disk.create(&unfinished).map_err(io("create"))?;
     store.set_len(0).map_err(io("empty"))?;
-    let backend = Backend(Arc::new(StoreFile::new(store, file.clone(), disk, PacingBypass::default())));
+    let backend = Backend(Arc::new(StoreFile::new(store, file.clone(), disk, PacingBypass::default(), 0)));
     let fill = || -> std::result::Result<(), redb::Error> {
         let database = Builder::new().set_cache_size(1 << 20).create_with_backend(backend)?;
         let mut transaction = database.begin_write()?;

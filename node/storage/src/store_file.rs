@@ -9,7 +9,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::ops::{ControlFlow, Range};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use annulus_core::bugs::{Bug, planted};
@@ -19,12 +20,16 @@ use rustix::io::Errno;
 use super::checksums::Checksums;
 use super::disk::{Disk, DiskFile};
 use super::error::is_full;
-use super::free_pages::free_ranges;
-use super::page::{Header, MAGIC, write_placeholder};
+use super::free_pages::visit_free;
+use super::holes::Holes;
+use super::page::{Header, MAGIC, PAGE_BYTES, write_placeholder};
 use super::tree::{BadPage, Trees};
+use super::write_buffer::WriteBuffer;
 
 /// Checkpoint writes are flushed in steps of this size, unless pacing is bypassed.
 const STEP_BYTES: u64 = 1 << 20;
+/// Smaller writes are sorted and joined, up to this size.
+const JOINED_BYTES: usize = 64 << 10;
 /// A temporary file that shows whether the disk still works.
 const PROBE: &str = "probe";
 
@@ -33,7 +38,9 @@ pub(super) type Damage = Arc<OnceLock<String>>;
 
 /// The table whose pages redb reads on this thread.
 pub(super) enum Reading {
-    /// redb reads only pages of this table.
+    /// A request or a snapshot reads only pages of this table.
+    Stored(Damage),
+    /// A checkpoint changes only this table.
     Table(Damage),
     /// redb deletes a table of the last commit. It also reads the catalog, which had these pages in that commit.
     Deleted { catalog: BTreeSet<u64> },
@@ -60,13 +67,13 @@ impl Reading {
     }
 
     /// Records damage, and returns whether redb may continue with a placeholder. `is_new`: the page was written after the last commit.
-    fn tolerates(&self, offset: u64, is_new: bool, reason: &str) -> bool {
+    fn tolerates(&self, offset: u64, is_new: impl Fn() -> bool, reason: &str) -> bool {
         match self {
-            Self::Table(damage) => {
+            Self::Stored(damage) | Self::Table(damage) => {
                 damage.get_or_init(|| reason.to_owned());
                 true
             }
-            Self::Deleted { catalog } => !is_new && !catalog.contains(&offset),
+            Self::Deleted { catalog } => !is_new() && !catalog.contains(&offset),
         }
     }
 }
@@ -100,19 +107,35 @@ pub(super) struct StoreFile {
     pub(super) path: String,
     checksums: Checksums,
     disk: Arc<dyn Disk>,
-    /// Bytes written since the last step.
-    unwritten: AtomicU64,
     pacing_bypass: PacingBypass,
+    /// Locked during each write to the file.
     changes: Mutex<Changes>,
+    /// Changed only while `changes` is locked. Reads use it too, so its own lock is never held during I/O.
+    buffer: Mutex<WriteBuffer>,
+    max_buffer_bytes: usize,
 }
 
-/// Changes to the file since redb's last commit.
+/// Changes to the file.
 #[derive(Debug, Default)]
 struct Changes {
-    /// The offset of each write.
+    /// The offset of each write since redb's last commit.
     written: Vec<u64>,
     /// The file has grown, which redb syncs in the middle of a transaction.
     has_grown: bool,
+    /// Bytes written since the last step.
+    step_bytes: u64,
+    /// Bytes written since the file was opened.
+    total_bytes: u64,
+    holes: Holes,
+}
+
+/// The result of [`StoreFile::release_unused`].
+#[derive(Debug, Default)]
+pub(super) struct Released {
+    /// Bytes of unused pages that the file system can't take back.
+    pub(super) unsupported_bytes: u64,
+    /// Whether the limit on the ranges has ended the work.
+    pub(super) is_partial: bool,
 }
 
 impl StoreFile {
@@ -121,9 +144,12 @@ impl StoreFile {
         path: String,
         disk: &Arc<dyn Disk>,
         pacing_bypass: PacingBypass,
+        cache_bytes: usize,
     ) -> Self {
-        let (checksums, unwritten, changes) = (Checksums::default(), AtomicU64::new(0), Mutex::default());
-        Self { file, path, checksums, disk: Arc::clone(disk), unwritten, pacing_bypass, changes }
+        let (checksums, changes, buffer) = (Checksums::default(), Mutex::default(), Mutex::default());
+        // redb keeps changed pages in half of its cache, and flushes all of them at a commit.
+        let max_buffer_bytes = cache_bytes / 2;
+        Self { file, path, checksums, disk: Arc::clone(disk), pacing_bypass, changes, buffer, max_buffer_bytes }
     }
 
     /// Returns the roots of the last commit.
@@ -163,16 +189,19 @@ impl StoreFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let source = match self.file.read_at(offset, out) {
+        let is_buffered = self.buffer().read(offset, out);
+        let source = match if is_buffered { Ok(()) } else { self.file.read_at(offset, out) } {
             // redb compares the magic number first, and then reads the whole header.
             Ok(()) if offset == 0 && out == MAGIC => return Ok(()),
             Ok(()) if offset == 0 && self.checksums.verify_header(out) => return Ok(()),
-            Ok(()) if offset > 0 && self.checksums.verify(offset, out) => return Ok(()),
+            Ok(()) if offset > 0 && self.checksums.verify(offset, out, READING.with_borrow(Option::is_none)) => {
+                return Ok(());
+            }
             Ok(()) if offset > 0 && planted(Bug::PagesNotVerified) => return Ok(()),
             read => read.err(),
         };
         let reason = self.diagnose(BadPage { offset, bytes: out.len(), source })?;
-        let is_new = self.changes().written.contains(&offset);
+        let is_new = || self.changes().written.contains(&offset);
         if READING
             .with_borrow(|reading| reading.as_ref().is_some_and(|reading| reading.tolerates(offset, is_new, &reason)))
         {
@@ -186,12 +215,61 @@ impl StoreFile {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut changes = self.changes();
+        if READING.with_borrow(|reading| matches!(reading, Some(Reading::Stored(_)))) {
+            // A read with a full cache tries to write a checkpoint's pages. redb keeps them after an error, and the lane does not
+            // wait for the disk.
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let (mut changes, bytes) = (self.changes(), offset..offset + data.len() as u64);
         changes.written.push(offset);
-        self.checksums.written(offset, data);
-        // The lock is held during the write.
-        self.file.write_at(offset, data)
+        if !self.checksums.written(offset, data) {
+            return Ok(());
+        }
+        changes.total_bytes += data.len() as u64;
+        changes.holes.set(bytes.clone(), false);
+        if offset == 0 || data.len() >= JOINED_BYTES / 2 {
+            self.buffer().remove(bytes);
+            return self.write_to_file(&mut changes, offset, data);
+        }
+        self.buffer().insert(offset, data);
+        // redb holds a lock during this call that reads may need, so the call writes as little as it can.
+        self.shrink_buffer(&mut changes, self.max_buffer_bytes)
+    }
+
+    /// Each page stays in the buffer until the file has it.
+    fn shrink_buffer(&self, changes: &mut Changes, max_bytes: usize) -> io::Result<()> {
+        let mut run = Vec::new();
+        while self.buffer().bytes() > max_bytes {
+            let offset = self.buffer().next_run(JOINED_BYTES, &mut run);
+            self.write_to_file(changes, offset, &run)?;
+            self.buffer().remove(offset..offset + run.len() as u64);
+        }
+        Ok(())
+    }
+
+    fn write_to_file(&self, changes: &mut Changes, offset: u64, data: &[u8]) -> io::Result<()> {
+        loop {
+            match self.file.write_at(offset, data) {
+                Err(error) if is_full(&error) && self.disk.wait_for_space() => {}
+                written => break written?,
+            }
+        }
+        changes.step_bytes += data.len() as u64;
+        if changes.step_bytes >= STEP_BYTES && !self.pacing_bypass.is_set() {
+            changes.step_bytes = 0;
+            self.file.relieve()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of bytes that redb has written since the file was opened.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.changes().total_bytes
     }
 
     /// Returns the file's length. Pages that were never written take no space.
@@ -199,32 +277,57 @@ impl StoreFile {
         self.file.len()
     }
 
-    /// Returns the space of unused pages to the file system. The result is the number of bytes that could not be
-    /// released.
+    /// Returns the size of the pages that are in use, and of the unused ones that still take space.
+    pub(super) fn usage(&self) -> io::Result<(u64, u64)> {
+        let mut used = self.file.len()?;
+        self.visit_unused(&mut |range| {
+            used -= range.end - range.start;
+            ControlFlow::Continue(())
+        })?;
+        Ok((used, self.file.stored_len()?.saturating_sub(used)))
+    }
+
+    fn visit_unused(&self, visit: &mut dyn FnMut(Range<u64>) -> ControlFlow<()>) -> io::Result<()> {
+        let length = self.file.len()?;
+        // A commit may truncate the file after it has recorded the unused pages.
+        visit_free(self.trees(), self.header(), &mut |range| match range.start..range.end.min(length) {
+            range if range.is_empty() => ControlFlow::Continue(()),
+            range => visit(range),
+        });
+        Ok(())
+    }
+
+    /// Returns the space of unused pages to the file system, in at most `max_ranges` calls. It keeps `kept_bytes` at the start
+    /// of the file, which redb uses first.
     ///
     /// Call it only between transactions. Even then, redb may write pages that the last commit lists as unused. This
     /// function does nothing after such a write, and holds the lock to prevent concurrent ones.
-    pub(super) fn release_unused(&self) -> io::Result<u64> {
-        let changes = self.changes();
+    pub(super) fn release_unused(&self, mut kept_bytes: u64, mut max_ranges: usize) -> io::Result<Released> {
+        let (mut changes, mut result) = (self.changes(), Ok(Released::default()));
         if !changes.written.is_empty() {
-            return Ok(0);
+            return result;
         }
-        let length = self.file.len()?;
-        let ranges = free_ranges(self.trees(), self.header()).unwrap_or_default().into_iter();
-        // A commit may truncate the file after it has recorded the unused pages.
-        let ranges: Vec<_> =
-            ranges.map(|range| range.start..range.end.min(length)).filter(|it| !it.is_empty()).collect();
-        let unused: u64 = ranges.iter().map(|range| range.end - range.start).sum();
-        for range in ranges {
-            match self.file.release(range) {
-                // Pages that were never written are unused, too, but take no space.
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                    return Ok(self.file.stored_len()?.saturating_sub(length - unused));
-                }
-                released => released?,
+        self.checksums.forget_reread();
+        self.visit_unused(&mut |range| {
+            let kept = kept_bytes.min(changes.holes.stored_bytes(range.clone()));
+            let range = range.start + kept.next_multiple_of(PAGE_BYTES)..range.end;
+            kept_bytes -= kept;
+            if changes.holes.stored_bytes(range.clone()) == 0 {
+                return ControlFlow::Continue(());
             }
+            result = self.file.release(range.clone()).map(|()| Released::default());
+            let Ok(released) = &mut result else { return ControlFlow::Break(()) };
+            changes.holes.set(range, true);
+            max_ranges -= 1;
+            released.is_partial = max_ranges == 0;
+            if released.is_partial { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        match result {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                Ok(Released { unsupported_bytes: self.usage()?.1, is_partial: false })
+            }
+            result => result,
         }
-        Ok(0)
     }
 }
 
@@ -247,13 +350,19 @@ impl StorageBackend for Backend {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.changes().has_grown |= len > self.0.file.len()?;
+        let (mut changes, old) = (self.0.changes(), self.0.file.len()?);
+        changes.has_grown |= len > old;
+        changes.holes.set(old..len, true);
+        self.0.buffer().remove(len..u64::MAX);
+        self.0.checksums.forget_reread();
         self.0.file.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.unwritten.store(0, Ordering::Relaxed);
         let mut changes = self.0.changes();
+        self.0.shrink_buffer(&mut changes, 0)?;
+        changes.step_bytes = 0;
+        self.0.checksums.forget_reread();
         self.0.file.sync_data()?;
         if !std::mem::take(&mut changes.has_grown) {
             changes.written = Vec::new();
@@ -262,18 +371,6 @@ impl StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let StoreFile { file, disk, unwritten, pacing_bypass, .. } = &*self.0;
-        loop {
-            match self.0.write(offset, data) {
-                Err(error) if is_full(&error) && disk.wait_for_space() => {}
-                written => break written?,
-            }
-        }
-        let bytes = data.len() as u64;
-        if unwritten.fetch_add(bytes, Ordering::Relaxed) + bytes >= STEP_BYTES && !pacing_bypass.is_set() {
-            unwritten.store(0, Ordering::Relaxed);
-            file.relieve()?;
-        }
-        Ok(())
+        self.0.write(offset, data)
     }
 }

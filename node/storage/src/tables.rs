@@ -4,6 +4,7 @@
 //!
 //! - No result is returned from a table that is marked as damaged. The mark is checked after each call to redb.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -16,9 +17,10 @@ use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableHand
 
 use super::error::{Error, Result};
 use super::page::Link;
-use super::store::unseal;
+use super::pieces::{Head, is_reserved};
+use super::seal::unseal;
 use super::store_file::{Damage, Reading, StoreFile};
-use super::tree::Trees;
+use super::tree::{BadPage, Lookups, Trees};
 
 /// The damage of each table that exists.
 pub(super) type Damages = BTreeMap<TableId, Damage>;
@@ -42,11 +44,18 @@ pub(super) struct Tables {
     tables: BTreeMap<TableId, Arc<StoredTable>>,
     /// Length of the file.
     pub(super) bytes: u64,
+    /// Whether any value may have pieces.
+    pub(super) has_pieces: bool,
 }
 
 impl Tables {
     /// Opens every table as of the last commit, and adds the new ones to `damages`.
-    pub(super) fn open(database: &Arc<Database>, store: &Arc<StoreFile>, damages: &mut Damages) -> Result<Self> {
+    pub(super) fn open(
+        database: &Arc<Database>,
+        store: &Arc<StoreFile>,
+        damages: &mut Damages,
+        has_pieces: bool,
+    ) -> Result<Self> {
         // The catalog belongs to all tables, so a bad page in it must not count as damage of one of them.
         let roots = store.trees().roots(store.header().tables).map_err(|bad| match store.diagnose(bad) {
             Ok(reason) => Error::Corrupt { file: store.path.clone(), offset: 0, reason },
@@ -60,7 +69,7 @@ impl Tables {
                 let damage = Arc::clone(damages.entry(table).or_default());
                 // This reads the table's root. With a placeholder in the catalog, it would not find the table, and fail.
                 let open = || transaction.open_table(TableDefinition::new(handle.name()));
-                let records = Reading::Table(Arc::clone(&damage)).during(open)?;
+                let records = Reading::Stored(Arc::clone(&damage)).during(open)?;
                 let (store, _database) = (Arc::clone(store), Arc::clone(database));
                 let root = roots.get(handle.name().as_bytes()).copied();
                 tables.insert(table, Arc::new(StoredTable { table, records, damage, root, store, _database }));
@@ -68,7 +77,8 @@ impl Tables {
             Ok(tables)
         };
         let tables = read().map_err(|source| Error::store("read", &store.path, source))?;
-        let tables = Self { tables, bytes: store.len().map_err(|source| Error::io("measure", &store.path, source))? };
+        let bytes = store.len().map_err(|source| Error::io("measure", &store.path, source))?;
+        let tables = Self { tables, bytes, has_pieces };
         tables.verify_own().map(|()| tables)
     }
 
@@ -116,9 +126,13 @@ impl StoredTable {
 
     /// The record under a key.
     pub(super) fn get(&self, key: &[u8]) -> std::result::Result<Option<Bytes>, StateError> {
-        let sealed = Reading::Table(Arc::clone(&self.damage)).during(|| self.records.get_owned(key));
-        let sealed = self.checked(sealed)?;
-        sealed.map(|sealed| self.unseal(key, sealed.value()).map(Bytes::copy_from_slice)).transpose()
+        Reading::Stored(Arc::clone(&self.damage)).during(|| {
+            let Some(stored) = self.checked(self.records.get_owned(key))? else { return Ok(None) };
+            Ok(Some(match self.value(key, stored.value(), |piece, value| self.append_piece(piece, value))? {
+                Cow::Borrowed(value) => Bytes::copy_from_slice(value),
+                Cow::Owned(value) => value.into(),
+            }))
+        })
     }
 
     /// Visits the records with `from <= key < to` in key order.
@@ -128,13 +142,14 @@ impl StoredTable {
         to: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> std::result::Result<(), StateError> {
-        Reading::Table(Arc::clone(&self.damage)).during(|| {
+        Reading::Stored(Arc::clone(&self.damage)).during(|| {
             let mut records = self.checked(match to {
                 Some(to) => self.records.range_owned::<&[u8]>(from..to),
                 None => self.records.range_owned::<&[u8]>(from..),
             })?;
-            while let Some((key, sealed)) = self.checked(records.next().transpose())? {
-                if visit(key.value(), self.unseal(key.value(), sealed.value())?).is_break() {
+            while let Some((key, stored)) = self.checked(records.next().transpose())? {
+                let (key, append) = (key.value(), |piece: &[u8], value: &mut Vec<u8>| self.append_piece(piece, value));
+                if is_reserved(key) || visit(key, &self.value(key, stored.value(), append)?).is_break() {
                     break;
                 }
             }
@@ -145,10 +160,22 @@ impl StoredTable {
     /// Visits the records with `from <= key` in key order. Reads every page from the device, also if it is cached.
     pub(super) fn range_on_disk(&self, from: &[u8], visit: Visit<'_>) -> std::result::Result<(), StateError> {
         let trees = Trees { reads_device: true, ..self.store.trees() };
-        let read = trees.range(self.root, from, &mut |key, sealed| match self.unseal(key, sealed) {
-            Ok(value) => visit(key, value),
-            Err(_) => ControlFlow::Break(()),
+        let (mut pieces, mut failed) = (Lookups::new(trees, self.root), Ok(()));
+        let read = trees.range(self.root, from, &mut |key, stored| {
+            if is_reserved(key) {
+                return ControlFlow::Break(());
+            }
+            let value = self.value(key, stored, |piece, value| self.diagnosed(pieces.append(piece, value)));
+            value.map(|value| visit(key, &value)).unwrap_or_else(|error| {
+                failed = Err(error);
+                ControlFlow::Break(())
+            })
         });
+        self.diagnosed(read).and(failed)
+    }
+
+    /// Marks the table as damaged if a read without redb has found a bad page.
+    fn diagnosed(&self, read: std::result::Result<(), BadPage>) -> std::result::Result<(), StateError> {
         self.checked(read.or_else(|bad| self.store.diagnose(bad).map(|reason| drop(self.damage.set(reason)))))
     }
 
@@ -161,8 +188,24 @@ impl StoredTable {
         }
     }
 
-    fn unseal<'a>(&self, key: &[u8], sealed: &'a [u8]) -> std::result::Result<&'a [u8], StateError> {
-        unseal(key, sealed).ok_or_else(|| {
+    fn append_piece(&self, piece: &[u8], value: &mut Vec<u8>) -> std::result::Result<(), StateError> {
+        let content = self.checked(self.records.get_owned(piece))?;
+        value.extend_from_slice(content.as_ref().map_or(&[], |content| content.value()));
+        Ok(())
+    }
+
+    /// Verifies a stored record, and returns its value. `append` reads one piece of a large value.
+    fn value<'a>(
+        &self,
+        key: &[u8],
+        stored: &'a [u8],
+        append: impl FnMut(&[u8], &mut Vec<u8>) -> std::result::Result<(), StateError>,
+    ) -> std::result::Result<Cow<'a, [u8]>, StateError> {
+        if let Some(value) = unseal(key, stored) {
+            return Ok(Cow::Borrowed(value));
+        }
+        let joined = Head::decode(key, stored).map(|head| head.join(key, append)).transpose()?;
+        joined.flatten().map(Cow::Owned).ok_or_else(|| {
             // The text has no key, because the status shows it to subjects that may not read keys.
             let reason = || format!("a record in `{}` does not have its checksum", self.store.path);
             StateError { group: self.table.group, reason: self.damage.get_or_init(reason).clone() }

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use annulus_core::id::{ClusterId, GroupId, MemberId};
+use annulus_core::map::level::SUPPORTED;
 use annulus_core::state::{Error as StateError, MemoryState, State, TableId, View, Visit};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -18,15 +19,17 @@ fn as_disk(disk: &Arc<MemoryDisk>) -> Arc<dyn Disk> {
     Arc::clone(disk) as Arc<dyn Disk>
 }
 
-fn open(disk: &Arc<MemoryDisk>, mark: Option<Mark>) -> Result<OpenedLane> {
-    open_lane(&as_disk(disk), 0, mark, &OPTIONS)
+pub(super) fn open(disk: &Arc<MemoryDisk>, mark: Option<Mark>) -> Result<OpenedLane> {
+    let mut lane = open_lane(&as_disk(disk), 0, mark, &OPTIONS)?;
+    lane.state.set_format_level(SUPPORTED);
+    Ok(lane)
 }
 
-fn table(number: u8) -> TableId {
+pub(super) fn table(number: u8) -> TableId {
     TableId { group: GroupId(u32::from(number)), generation: 0 }
 }
 
-fn key(number: u8) -> Bytes {
+pub(super) fn key(number: u8) -> Bytes {
     Bytes::from(format!("key-{number}"))
 }
 
@@ -42,12 +45,12 @@ fn collect(range: impl FnOnce(Visit<'_>) -> std::result::Result<(), StateError>)
 
 type Records = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn all(state: &dyn State, table: TableId) -> Records {
+pub(super) fn all(state: &dyn State, table: TableId) -> Records {
     collect(|visit| state.range(table, b"", None, visit))
 }
 
 /// Runs all steps of a checkpoint, as a lane does.
-fn checkpoint(lane: &mut OpenedLane) -> Mark {
+pub(super) fn checkpoint(lane: &mut OpenedLane) -> Mark {
     let segment = lane.wal.rotate(&[]).unwrap();
     let frozen = lane.state.freeze().unwrap();
     let checkpointed = lane.checkpointer.write(frozen, segment).unwrap();
@@ -111,7 +114,8 @@ impl Pair {
     fn step(&mut self, step: Step) {
         match step {
             Step::Put(number, place, value) => {
-                let value = Bytes::from(vec![value; usize::from(value)]);
+                // A quarter of the values have sizes around those of pieces.
+                let value = Bytes::from(vec![value; usize::from(value) * if value % 4 == 0 { 53 } else { 1 }]);
                 self.lane.state.put(table(number), key(place), value.clone());
                 self.model.put(table(number), key(place), value);
             }
@@ -153,10 +157,11 @@ impl Pair {
                 }
             }
             Step::Release => {
-                self.lane.checkpointer.release_unused().unwrap();
+                self.lane.checkpointer.release(0, usize::MAX).unwrap();
             }
             Step::View(number) => {
-                let view = self.lane.state.view(table(number)).unwrap();
+                let view =
+                    [State::view, State::disk_view][self.views.len() % 2](&self.lane.state, table(number)).unwrap();
                 self.views.push((view, all(&self.model, table(number))));
             }
             Step::Reopen => {
@@ -227,71 +232,6 @@ fn the_overlay_counts_its_bytes_exactly() {
     assert_eq!(state.overlay_bytes(), one);
     state.delete(table(1), key(1));
     assert_eq!(state.overlay_bytes(), cleared, "a cleared table needs no tombstone");
-}
-
-#[test]
-fn deleted_records_return_their_space() {
-    let disk = Arc::new(MemoryDisk::default());
-    let mut lane = open(&disk, None).unwrap();
-    let fill = |lane: &mut OpenedLane, value: Option<usize>| {
-        for place in 0..=255 {
-            match value {
-                Some(bytes) => lane.state.put(table(1), key(place), vec![7; bytes * usize::from(place % 3)].into()),
-                None => lane.state.delete(table(1), key(place)),
-            }
-        }
-        checkpoint(lane);
-        lane.checkpointer.release_unused().unwrap();
-        disk.used()
-    };
-    for bytes in [100, 3000, 20_000] {
-        let empty = disk.used();
-        let full = fill(&mut lane, Some(bytes));
-        assert!(full > empty + 200 * bytes as u64, "{bytes}: {empty} bytes became {full}");
-        fill(&mut lane, None);
-        // The lane still read from the previous checkpoint, so its pages are freed by the next one.
-        checkpoint(&mut lane);
-        lane.checkpointer.release_unused().unwrap();
-        let used = disk.used();
-        assert!(used < 200 << 10, "{bytes}: {full} bytes became {used}");
-        // redb counts the same pages as unused, except some of its own.
-        let transaction = lane.checkpointer.database.begin_write().unwrap();
-        let stats = transaction.stats().unwrap();
-        transaction.abort().unwrap();
-        let store = disk.stored("lane-0/state.redb");
-        let counted = stats.allocated_pages() * stats.page_size() as u64;
-        assert!(store.abs_diff(counted) <= 16 << 12, "{bytes}: {store} bytes are used, and redb counts {counted}");
-    }
-}
-
-#[test]
-fn a_checkpoint_stays_within_its_planned_space() {
-    let mut random = 1_u64;
-    for (records, most_bytes) in [(1, 10), (300, 50), (200, 3000), (50, 9000), (20, 300_000)] {
-        let disk = Arc::new(MemoryDisk::default());
-        let mut lane = open(&disk, None).unwrap();
-        for round in 0..12 {
-            for _ in 0..records {
-                random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-                let (name, bytes) = (random >> 33 & 0xfff, usize::try_from(random >> 45).unwrap() % most_bytes);
-                let name = Bytes::from(name.to_string());
-                match random >> 20 & 3 {
-                    0 => lane.state.delete(table(1), name),
-                    _ => lane.state.put(table(1), name, vec![1; bytes].into()),
-                }
-            }
-            let (used, planned) = (disk.used(), lane.state.checkpoint_bytes());
-            let segment = lane.wal.rotate(&[]).unwrap();
-            let log = disk.used() - used;
-            let frozen = lane.state.freeze().unwrap();
-            let checkpointed = lane.checkpointer.write(frozen, segment).unwrap();
-            let taken = (disk.used() - log).saturating_sub(used);
-            assert!(taken <= planned, "{records} records, round {round}: {taken} bytes taken, {planned} planned");
-            lane.state.checkpointed(checkpointed);
-            lane.wal.drop_before(segment).unwrap();
-            lane.checkpointer.release_unused().unwrap();
-        }
-    }
 }
 
 #[test]

@@ -71,8 +71,7 @@ impl Trees<'_> {
         let bytes = self.read(link)?;
         let invalid = || BadPage { offset: link.offset, bytes: bytes.len(), source: None };
         let page = Page::parse(&bytes, link.layout).ok_or_else(invalid)?;
-        let first = (0..page.keys).find(|at| page.key(*at).is_none_or(|key| key >= from)).unwrap_or(page.keys);
-        for at in first..page.keys + usize::from(!page.is_leaf) {
+        for at in page.position(from)..page.keys + usize::from(!page.is_leaf) {
             let flow = if page.is_leaf {
                 visit(page.key(at).ok_or_else(invalid)?, page.value(at).ok_or_else(invalid)?)
             } else {
@@ -95,6 +94,43 @@ impl Trees<'_> {
         self.file.read_at(offset, &mut page).map_err(|source| BadPage { offset, bytes, source: Some(source) })?;
         let is_expected = Page::parse(&page, layout).and_then(|page| page.checksum()) == Some(checksum);
         if is_expected { Ok(page) } else { Err(BadPage { offset, bytes, source: None }) }
+    }
+}
+
+/// Reads single records of one tree. It keeps the branches that it has verified, so most lookups read only their leaf.
+pub(super) struct Lookups<'a> {
+    trees: Trees<'a>,
+    root: Option<Link>,
+    branches: BTreeMap<u64, Vec<u8>>,
+}
+
+impl<'a> Lookups<'a> {
+    const MAX_BRANCHES: usize = 256;
+
+    pub(super) fn new(trees: Trees<'a>, root: Option<Link>) -> Self {
+        Self { trees, root, branches: BTreeMap::new() }
+    }
+
+    /// Appends the value of `key` to `out`, if there is one.
+    pub(super) fn append(&mut self, key: &[u8], out: &mut Vec<u8>) -> Result<(), BadPage> {
+        let mut next = self.root;
+        while let Some(link) = next {
+            let bytes = self.branches.remove(&link.offset).map_or_else(|| self.trees.read(link), Ok)?;
+            let invalid = || BadPage { offset: link.offset, bytes: bytes.len(), source: None };
+            let page = Page::parse(&bytes, link.layout).ok_or_else(invalid)?;
+            let at = page.position(key);
+            if page.is_leaf {
+                if at < page.keys && page.key(at) == Some(key) {
+                    out.extend_from_slice(page.value(at).ok_or_else(invalid)?);
+                }
+                break;
+            }
+            next = Some(page.child(at).ok_or_else(invalid)?);
+            if self.branches.len() < Self::MAX_BRANCHES {
+                self.branches.insert(link.offset, bytes);
+            }
+        }
+        Ok(())
     }
 }
 

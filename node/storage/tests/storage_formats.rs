@@ -285,3 +285,25 @@ fn a_damaged_table_stays_damaged() {
     let damage = replica.damage().unwrap();
     assert_eq!((replica.is_damaged(), damage.found_ms, damage.reason.as_str()), (true, 1234, "bad"));
 }
+
+/// Version 3 of the lane's metadata: values with whole pieces, with a half one, and with both.
+#[test]
+fn values_in_pieces_are_read_back() {
+    let (scratch, kept) = (tempfile::tempdir().unwrap(), fixture(VERSION).with_file_name("pieces"));
+    let value = |bytes: u16| (0..bytes).map(|at| (at % 251) as u8).collect::<Vec<u8>>();
+    let records = [100_u16, 2100, 4096, 6000, 13_000].map(|bytes| (bytes.to_be_bytes().to_vec(), value(bytes)));
+    if std::env::var_os("ANNULUS_WRITE_FIXTURES").is_some() {
+        let root = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(Directory::open(root.path()).unwrap());
+        let mut lane = open_lane(&disk, 0, None, &OPTIONS).unwrap();
+        lane.state.set_format_level(9);
+        records.iter().for_each(|(key, value)| lane.state.put(TABLE, key.clone().into(), value.clone().into()));
+        let (segment, frozen) = (lane.wal.rotate(&[]).unwrap(), lane.state.freeze().unwrap());
+        lane.checkpointer.write(frozen, segment).unwrap();
+        lane.wal.drop_before(segment).unwrap();
+        copy(&root.path().join("lane-0"), &kept.join("lane-0"));
+    }
+    copy(&kept, scratch.path());
+    let disk: Arc<dyn Disk> = Arc::new(Directory::open(scratch.path()).unwrap());
+    assert_eq!(table(&open_lane(&disk, 0, None, &OPTIONS).unwrap(), TABLE), records);
+}

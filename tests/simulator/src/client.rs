@@ -373,6 +373,7 @@ impl Client {
             Reply::Moment(_) | Reply::Restore(_) | Reply::Check(_) => {
                 return Err(RunError::BadResponse("a key-value client received a backup response"));
             }
+            Reply::ScanMany(_) => return Err(RunError::BadResponse("a key-value client received a merged page")),
             Reply::Map(_)
             | Reply::Changed(_)
             | Reply::Plan(_)

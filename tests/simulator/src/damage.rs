@@ -20,7 +20,7 @@ use crate::names::members_index;
 use crate::world::World;
 
 /// First key byte of a record that no entry writes. The index of its first member follows.
-const STRAY_RECORD: u8 = u8::MAX;
+const STRAY_RECORD: u8 = 0xfe;
 const HARMS: [(Harm, Fault); 4] = [
     (Harm::FlippedBit, Fault::BitFlipped),
     (Harm::ZeroedBlock, Fault::BlockZeroed),

@@ -199,7 +199,7 @@ impl Scenario {
             mix: Mix::draw(rng),
             forward: *rng.pick(&[0, 700, 1000]),
             idempotent: *rng.pick(&[0, 100, 300]),
-            value_bytes: 0..=*rng.pick(&[32, 256, 2048]),
+            value_bytes: 0..=*rng.pick(&[32, 256, 6000]),
             faulty_us: rng.within(10 * SECOND..=40 * SECOND),
             faults: Kind::draw(rng),
             crash_after_election: *rng.pick(&[0, 0, 0, 50]),

@@ -6,7 +6,7 @@ use annulus_types::id::GroupId;
 
 use crate::lane::{Lane, Mode, mark};
 use crate::partition::check::COUNT_BYTES;
-use crate::replica::{Error, Inspected, Inspection, Replica};
+use crate::replica::{Error, Inspected, Inspection, Purpose, Replica};
 use crate::state::State;
 use crate::time::Instant;
 
@@ -33,9 +33,12 @@ impl<S: State> Lane<S> {
         let mut counted = if schedule.counts { 0 } else { COUNTED_BYTES_PER_TICK };
         let (mut checks, mut checked_bytes, mut is_urgent) = (0, 0, false);
         for replica in replicas.iter_mut().flatten().filter(|replica| replica.leads()) {
-            if counted < COUNTED_BYTES_PER_TICK && round.pace.allows(now) && replica.count_more(now) {
+            if counted < COUNTED_BYTES_PER_TICK
+                && round.pace.allows(now, Purpose::Background)
+                && replica.count_more(now)
+            {
                 let bytes = usize::try_from(replica.bytes()).unwrap_or(usize::MAX).min(COUNT_BYTES);
-                round.pace.sent(bytes);
+                round.pace.sent(bytes, Purpose::Background);
                 counted += bytes.max(MIN_COUNTED_BYTES);
                 mark(dirty, is_dirty, replica.group());
             }

@@ -19,7 +19,7 @@ impl<S: State> Lane<S> {
         let needs: Vec<usize> = self.replicas().map(Replica::log_bytes_needed).collect();
         let share = budget.share(needs.clone());
         for (replica, need) in self.replicas.iter_mut().flatten().zip(needs) {
-            replica.compact(share(need));
+            replica.compact(share(need), &mut self.state);
         }
     }
 

@@ -21,13 +21,14 @@ mod checks;
 mod memory;
 mod output;
 mod recovery;
+mod scan_many;
 mod schedule;
+mod snapshots;
 mod waiting_chunks;
 mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use annulus_types::id::{GroupId, MemberId, RequestId};
 
@@ -42,7 +43,7 @@ use crate::map::level::MemberLevels;
 use crate::map::report::{REPORT_EVERY, Report};
 use crate::message::{Body, PeerMessage};
 use crate::partition::txn;
-use crate::replica::{Error, GroupRecord, Life, Recovering, Replica, Round, Settings};
+use crate::replica::{Error, GroupRecord, Life, Purpose, Recovering, Replica, Round, Settings};
 use crate::state::{State, TableId};
 use crate::time::Instant;
 
@@ -54,7 +55,7 @@ pub use crate::replica::{
     DiskState, GroupWrite, HIGHEST_RATE, Inspected, Inspection, Installed, LeaderChange, LogBudget, Pace, Staged,
     UNPACED,
 };
-pub use crate::request::{MAX_TXNS_LISTED, Operation, Refusal, Reply, Request, UnknownCause};
+pub use crate::request::{MAX_SCANNED_PARTITIONS, MAX_TXNS_LISTED, Operation, Refusal, Reply, Request, UnknownCause};
 
 /// Maximum number of missed ticks that are processed after a pause.
 const MAX_TICKS_AT_ONCE: u32 = 20;
@@ -132,8 +133,8 @@ pub struct Lane<S> {
     awaits_restore: bool,
     /// Members that were found to have an older map.
     outdated: Vec<MemberId>,
-    /// Whether a snapshot chunk is ready to be sent as soon as the rate limit allows.
-    has_chunks: bool,
+    /// The most urgent purpose for which a snapshot chunk may be ready, and waits only for the rate limit.
+    next_chunk: Option<Purpose>,
     watches: Watches,
     schedule: Schedule,
 }
@@ -185,11 +186,12 @@ impl<S: State> Lane<S> {
             evicted: false,
             awaits_restore: false,
             outdated: Vec::new(),
-            has_chunks: false,
+            next_chunk: None,
             watches: Watches::default(),
             schedule: Schedule::default(),
         };
         for recovered in recovering.into_iter().flatten() {
+            delete_stored_log(&mut lane.state, recovered.group());
             match recovered.tombstone_record() {
                 Some(tombstone_record) => drop(lane.tombstones.insert(recovered.group(), tombstone_record)),
                 None => lane.add(recovered, Life::Recovered, now)?,
@@ -256,6 +258,7 @@ impl<S: State> Lane<S> {
             return Ok(());
         }
         self.map = Some(Arc::clone(map));
+        self.state.set_format_level(map.level);
         let me = self.settings.member;
         let is_obsolete =
             |replica: &&Replica| !map.holds(me, replica.group()) && replica.configuration().epoch < map.epoch;
@@ -387,6 +390,11 @@ impl<S: State> Lane<S> {
             self.round.replies.push(reply);
             return Ok(());
         }
+        if let Operation::ScanMany { partitions, scan, consistency } = &request.operation {
+            let merged = self.scan_many(now, partitions, scan, *consistency)?;
+            self.round.replies.push((request.id, Reply::ScanMany(merged)));
+            return Ok(());
+        }
         let refused = match &request.operation {
             operation if operation.added_bytes().is_some() => self.pressure >= Pressure::RefuseWrites,
             Operation::Write(_) | Operation::Txn(txn::Command::Alone(_) | txn::Command::Prepare(_)) => {
@@ -466,6 +474,7 @@ impl<S: State> Lane<S> {
         let Self { replicas, round, dirty, is_dirty, state, .. } = self;
         for replica in replicas.iter_mut().flatten() {
             replica.notice_damage(state);
+            replica.trim_stored_log(state);
             replica.tick(now, first, ticks, round);
             if replica.has_ready() || replica.is_moving() {
                 mark(dirty, is_dirty, replica.group());
@@ -531,7 +540,7 @@ impl<S: State> Lane<S> {
         } = std::mem::take(&mut self.round);
         self.round.pace = pace;
         self.watches.limit_histories(recorded, &mut self.replicas);
-        self.has_chunks |= snapshots;
+        self.next_chunk = snapshots.then_some(Purpose::Repair).or(self.next_chunk);
         let map = self.replica(GroupId::MAP).filter(|_| map_changed).and_then(Replica::map).cloned();
         let writes = if writes.is_empty() {
             match self.in_flight.back_mut() {
@@ -563,57 +572,14 @@ impl<S: State> Lane<S> {
         replicas
             .map(|(replica, need)| {
                 replica.record(state);
-                replica.base(share(need))
+                replica.base(share(need), state)
             })
             .collect()
-    }
-
-    /// Returns the snapshot chunks that the rate limit allows now. The caller sends them like [`Output::sends`]. Call
-    /// this between rounds. It reads records, so it takes longer than a step.
-    ///
-    /// The oldest snapshot request goes first. The sooner a snapshot completes, the less log must be kept for it, and
-    /// the sooner the next one starts.
-    pub fn send_snapshots(&mut self, now: Instant) -> Result<Vec<(MemberId, PeerMessage)>, Error> {
-        self.round.pace.tick(now);
-        let mut wanted: Vec<_> = self.replicas().flat_map(Replica::wanted_snapshots).collect();
-        wanted.sort_unstable();
-        let Self { replicas, state, round, .. } = self;
-        let (mut sends, mut has_chunks) = (Vec::new(), false);
-        for (_, group, to) in wanted {
-            let unacknowledged = replicas.iter().flatten().map(|replica| replica.unacknowledged_bytes(to));
-            if unacknowledged.sum::<usize>() >= round.pace.max_unacknowledged_bytes {
-                continue;
-            }
-            let replica = replicas[group.0 as usize].as_mut().expect("the replica was listed above");
-            has_chunks |= replica.take_chunks(now, to, state, &mut round.pace, &mut sends)?;
-        }
-        self.has_chunks = has_chunks;
-        Ok(sends)
-    }
-
-    /// Returns the time until [`Self::send_snapshots`] has something to send, or `None` if that requires new input.
-    pub fn sends_snapshots_in(&self, now: Instant) -> Option<Duration> {
-        self.has_chunks.then(|| self.round.pace.wait(now))
-    }
-
-    /// Sets the maximum rate of outgoing snapshots.
-    pub fn limit_moves(&mut self, bytes_per_second: u64) {
-        self.round.pace.set_limit(bytes_per_second);
     }
 
     /// Sets the memory for the latest changes of all replicas, from which watches continue.
     pub fn limit_history(&mut self, bytes: usize) {
         self.watches.max_bytes = bytes;
-    }
-
-    /// Returns the current rate limit of outgoing snapshots, in bytes per second.
-    pub fn move_rate(&self) -> u64 {
-        self.round.pace.rate()
-    }
-
-    /// Returns the number of outgoing snapshots that restarted because the log after them was compacted.
-    pub fn snapshots_overtaken(&self) -> u64 {
-        self.round.pace.times_overtaken()
     }
 
     /// Returns whether this lane has seen no recent client writes.
@@ -711,6 +677,18 @@ fn slot<T>(slots: &mut Vec<Option<T>>, group: GroupId) -> &mut Option<T> {
         slots.resize_with(at + 1, || None);
     }
     &mut slots[at]
+}
+
+/// A leader's stored entries are useless after a restart.
+fn delete_stored_log(state: &mut dyn State, group: GroupId) {
+    let (table, mut is_empty) = (TableId::log_of(group), true);
+    let read = state.range(table, &[], None, &mut |_, _| {
+        is_empty = false;
+        std::ops::ControlFlow::Break(())
+    });
+    if read.is_err() || !is_empty {
+        state.clear(table);
+    }
 }
 
 fn group_records(state: &dyn State) -> Result<Vec<(GroupId, GroupRecord)>, Error> {

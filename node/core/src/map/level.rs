@@ -19,6 +19,7 @@
 //! | 6 | requests for [watches](crate::changes); the applied position for watched followers; the position in a page of locks |
 //! | 7 | [moments](crate::moment) and [restores](crate::partition::restore) |
 //! | 8 | [checks](crate::partition::check), and the tallies of partitions and moments |
+//! | 9 | large values in pieces, and logs for lagging followers, in the redb file; scans of several partitions |
 
 pub use super::codec::SUPPORTED;
 
@@ -29,6 +30,9 @@ use annulus_types::id::MemberId;
 use crate::bugs::{Bug, planted};
 use crate::map::change::Reason;
 use crate::map::model::Map;
+
+/// The level with the formats for large stores.
+pub const LARGE_STORE_LEVEL: u16 = 9;
 
 /// The highest level that each connected member supports.
 pub type MemberLevels = BTreeMap<MemberId, u16>;

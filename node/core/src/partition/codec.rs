@@ -1,14 +1,16 @@
 //! Encoding of partition requests and responses. Writes and outcomes are also stored (see `docs/storage.md`). Reads,
 //! scans, items and pages are only sent between members.
 
+use annulus_types::id::PartitionId;
 use annulus_types::key::{Consistency, Key, MAX_IDEMPOTENCY_KEY_BYTES, MAX_SCAN_KEYS, MAX_TTL_MS, MAX_VALUE_BYTES};
+use annulus_types::member::MAX_PARTITIONS;
 
 use annulus_types::record::{self, Record};
 use bytes::Bytes;
 
 use crate::codec::{Reader, Result, Writer};
 use crate::partition::command::{
-    Change, Condition, EndedKey, Item, Outcome, Page, PreparedKey, Scan, TxnQuery, TxnReport, Write,
+    Change, Condition, EndedKey, Item, MergedPage, Outcome, Page, PreparedKey, Scan, TxnQuery, TxnReport, Write,
 };
 use crate::partition::fence::Fence;
 use crate::partition::lock::codec::{read_name, write_name};
@@ -290,6 +292,36 @@ pub fn read_txn_report(reader: &mut Reader) -> Result<TxnReport> {
 pub fn read_page(reader: &mut Reader, item: fn(&mut Reader) -> Result<Item>) -> Result<Page> {
     let items = reader.list(|reader| Ok((reader.bytes()?, item(reader)?)))?;
     Ok(Page { items, more: reader.bool()?, txns: None })
+}
+
+/// Writes a scan of several partitions, with its transaction query.
+pub fn write_scan_many(writer: &mut Writer, partitions: &[PartitionId], scan: &Scan) {
+    writer.list(partitions, |writer, partition| writer.u32(partition.0));
+    writer.option(scan.txns.as_ref(), write_txn_query);
+    write_scan(writer, scan);
+}
+
+/// Reads a scan of several partitions.
+pub fn read_scan_many(reader: &mut Reader) -> Result<(Vec<PartitionId>, Scan)> {
+    let partition = |reader: &mut Reader| match reader.u32()? {
+        number if number < MAX_PARTITIONS => Ok(PartitionId(number)),
+        _ => Err(reader.out_of_range()),
+    };
+    let (partitions, txns) = (reader.list(partition)?, reader.option(read_txn_query)?);
+    Ok((partitions, Scan { txns, ..read_scan(reader)? }))
+}
+
+/// Writes the reply to a scan of several partitions.
+pub fn write_merged_page(writer: &mut Writer, MergedPage { page, indexes }: &MergedPage) {
+    write_page(writer, page, write_timed_item);
+    writer.option(page.txns.as_ref(), write_txn_report);
+    writer.list(indexes, |writer, index| writer.option(*index, Writer::u64));
+}
+
+/// Reads the reply to a scan of several partitions.
+pub fn read_merged_page(reader: &mut Reader) -> Result<MergedPage> {
+    let (page, txns) = (read_page(reader, read_timed_item)?, reader.option(read_txn_report)?);
+    Ok(MergedPage { page: Page { txns, ..page }, indexes: reader.list(|reader| reader.option(Reader::u64))? })
 }
 
 /// Writes a list of records.

@@ -156,6 +156,15 @@ pub struct Page {
     pub txns: Option<TxnReport>,
 }
 
+/// The first keys of several partitions together.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct MergedPage {
+    /// Its report covers all partitions that were read, and has no index of its own.
+    pub page: Page,
+    /// For each requested partition, the index of the last log entry that the page contains. `None` if it was not read.
+    pub indexes: Vec<Option<u64>>,
+}
+
 /// Recent transactions on the keys of a scan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TxnReport {

@@ -215,9 +215,21 @@ impl Partition {
 
     /// Returns one page of keys in order, with their remaining TTLs at `clock_ms`.
     pub fn scan(&self, state: &dyn State, scan: &Scan, clock_ms: u64) -> Result<Page, Error> {
+        self.scan_before(state, scan, None, clock_ms)
+    }
+
+    /// Like [`Self::scan`], but as if there were no keys from `end` on.
+    pub fn scan_before(
+        &self,
+        state: &dyn State,
+        scan: &Scan,
+        end: Option<&[u8]>,
+        clock_ms: u64,
+    ) -> Result<Page, Error> {
+        let end = end.map_or(Bytes::from_static(&[VALUE + 1]), value_key);
         self.page_of(scan, clock_ms, |from, visit| {
             let visit = &mut |record_key: &[u8], record: &[u8]| visit(&record_key[1..], record);
-            Ok(state.range(self.table, &value_key(from), Some(&[VALUE + 1]), visit)?)
+            Ok(state.range(self.table, &value_key(from), Some(&end), visit)?)
         })
     }
 

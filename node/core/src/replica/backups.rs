@@ -13,7 +13,7 @@ use crate::recovery::JUMP;
 use crate::replica::Replica;
 use crate::replica::error::Error;
 use crate::replica::machine::Machine;
-use crate::replica::pace::Pace;
+use crate::replica::pace::{Pace, Purpose};
 use crate::replica::round::Round;
 use crate::request::{Operation, Refusal, Reply};
 use crate::state::State;
@@ -46,13 +46,18 @@ impl Replica {
         }
     }
 
-    /// Whether the operation must be rejected, because it could see or change a partition that is not completely restored.
-    pub(super) fn is_rejected_by_restore(&self, operation: &Operation) -> bool {
+    /// Whether the partition is not completely restored.
+    pub(super) fn is_restoring(&self) -> bool {
         let Machine::Partition(partition) = &self.machine else { return false };
         let progress = partition.restore_status().progress;
         // A recovery can create a partition again, without the record of its restore.
         let is_awaited = self.awaits_restore && progress.version_base == 0 && self.applied().index < JUMP;
-        (progress.is_unfinished() || is_awaited)
+        progress.is_unfinished() || is_awaited
+    }
+
+    /// Whether the operation must be rejected, because it could see or change a partition that is not completely restored.
+    pub(super) fn is_rejected_by_restore(&self, operation: &Operation) -> bool {
+        self.is_restoring()
             && match operation {
                 Operation::Restore(_) | Operation::ReadRestore | Operation::ListTxns { .. } | Operation::Check(_) => {
                     false
@@ -150,14 +155,14 @@ impl Replica {
             Read::Records(query) if query.since.is_some() => {
                 Reply::Moment(partition.moment_records(state, query, clock_ms, LIST_BYTES)?)
             }
-            Read::Records(_) if !pace.allows(now) => {
-                Reply::Moment(Response::Throttled { wait_us: micros(pace.wait(now)) })
+            Read::Records(_) if !pace.allows(now, Purpose::Background) => {
+                Reply::Moment(Response::Throttled { wait_us: micros(pace.wait(now, Purpose::Background)) })
             }
             Read::Records(query) => {
                 let max_bytes = usize::try_from(pace.rate() / PAGES_PER_SECOND).unwrap_or(LIST_BYTES);
                 let response = partition.moment_records(state, query, clock_ms, max_bytes)?;
                 if let Response::Records { records, .. } = &response {
-                    pace.sent(records.iter().map(Record::bytes).sum());
+                    pace.sent(records.iter().map(Record::bytes).sum(), Purpose::Background);
                 }
                 Reply::Moment(response)
             }

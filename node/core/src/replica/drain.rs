@@ -24,6 +24,7 @@ impl Replica {
         let mut written = !write.staged.is_empty();
         let mut last_ready = None;
         self.accept_pending_transfer();
+        self.send_stored_entries(state);
         loop {
             while self.node.has_ready() {
                 let mut ready = self.node.ready();

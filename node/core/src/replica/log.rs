@@ -3,8 +3,10 @@
 //! ```text
 //!     start            last
 //!       │ entries…       │
-//!  ─────┼────────────────┤        start ≤ applied ≤ last; everything up to `start` is only in the state
+//!  ─────┼────────────────┤        start ≤ applied ≤ last; everything up to `start` is in the state
 //! ```
+//!
+//! A leader can also have entries before `start` on its disk: see [`super::stored_log`].
 
 use std::collections::VecDeque;
 
@@ -12,6 +14,7 @@ use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, StorageError};
 
 use crate::group::{Configuration, LogPosition};
+use crate::replica::stored_log::StoredLog;
 use crate::replica::write::GroupWrite;
 
 /// Approximate memory of an entry in addition to its payload. Used only for budgets.
@@ -30,6 +33,7 @@ pub struct Log {
     /// The configuration as of the last applied entry.
     configuration: Configuration,
     applied: LogPosition,
+    pub(super) stored: StoredLog,
 }
 
 /// A gap in the log, which means that the WAL has lost entries.
@@ -43,7 +47,12 @@ pub struct Gap {
 }
 
 impl Log {
-    /// Returns the position before the first entry.
+    /// Returns the position before the first entry that a follower can get.
+    pub fn first(&self) -> LogPosition {
+        self.stored.start().unwrap_or(self.start)
+    }
+
+    /// Returns the position before the first entry in memory.
     pub fn start(&self) -> LogPosition {
         self.start
     }
@@ -94,6 +103,7 @@ impl Log {
         self.entries.clear();
         self.ends.clear();
         self.dropped = 0;
+        self.stored.forget();
     }
 
     /// Resets the log to an installed snapshot.
@@ -145,18 +155,18 @@ impl Log {
         assert_eq!(self.bytes(), self.entries.iter().map(size).sum::<usize>(), "all bytes are counted");
     }
 
-    /// Drops applied entries from the front until the log fits into `budget_bytes`.
-    pub fn compact(&mut self, budget_bytes: usize) {
-        while self.bytes() > budget_bytes {
-            match self.entries.front() {
-                Some(front) if front.index <= self.applied.index => {
-                    self.start = LogPosition { index: front.index, term: front.term };
-                    self.entries.pop_front();
-                    self.dropped = self.ends.pop_front().expect("there is one for each entry");
-                }
-                _ => return,
-            }
+    /// Removes applied entries from the front until the log fits into `budget_bytes`. Returns those after the index
+    /// `needed_after`, and the position before them.
+    pub fn compact(&mut self, budget_bytes: usize, needed_after: u64) -> (LogPosition, Vec<Entry>) {
+        let (mut after, mut needed) = (self.start, Vec::new());
+        while self.bytes() > budget_bytes
+            && let Some(entry) = self.entries.pop_front_if(|front| front.index <= self.applied.index)
+        {
+            self.start = LogPosition { index: entry.index, term: entry.term };
+            self.dropped = self.ends.pop_front().expect("there is one for each entry");
+            if entry.index > needed_after { needed.push(entry) } else { after = self.start }
         }
+        (after, needed)
     }
 
     /// Fills in the start of a new WAL segment: the hard state and all unapplied entries.
@@ -203,8 +213,12 @@ impl raft::Storage for Log {
         max_size: impl Into<Option<u64>>,
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.start.index {
+        if low <= self.first().index {
             return Err(StorageError::Compacted.into());
+        }
+        if low <= self.start.index {
+            // Without a loaded batch, Raft sends an empty append, whose response shows whether an earlier one was lost.
+            return Ok(self.stored.loaded.iter().filter(|entry| (low..high).contains(&entry.index)).cloned().collect());
         }
         let budget = max_size.into().unwrap_or(u64::MAX);
         let (mut entries, mut bytes) = (Vec::new(), 0u64);
@@ -224,13 +238,13 @@ impl raft::Storage for Log {
             return Ok(self.start.term);
         }
         if index < self.start.index {
-            return Err(StorageError::Compacted.into());
+            return self.stored.term(index).ok_or_else(|| StorageError::Compacted.into());
         }
         self.at(index).map(|entry| entry.term).ok_or_else(|| StorageError::Unavailable.into())
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.start.index + 1)
+        Ok(self.first().index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -271,7 +285,7 @@ mod tests {
         assert_eq!(log.bytes(), 3 * each + 33);
         // Only applied entries are compacted.
         log.set_applied(LogPosition { index: 2, term: 1 });
-        log.compact(0);
+        assert_eq!(log.compact(0, 1), (LogPosition { index: 1, term: 1 }, vec![entry(2, 2)]));
         assert_eq!((log.start().index, log.bytes()), (2, each + 30));
         assert_eq!([0, 2, 3].map(|index| log.bytes_after(index)), [each + 30, each + 30, 0]);
         log.restart(LogPosition { index: 9, term: 2 });

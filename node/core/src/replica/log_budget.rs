@@ -5,8 +5,8 @@
 //! A follower that needs a compacted entry gets a snapshot, and then needs all entries after that snapshot. An even
 //! share of 16 MiB is only about 130 KB for each of 128 groups. Under steady writes, a rate-limited snapshot would be
 //! outdated on arrival, and so would each later one. So a leader also keeps the entries that its followers need, up to
-//! 64 MiB per lane, shared with max-min fairness. If that is not enough, the snapshot restarts and the minimum rate
-//! doubles (see `pace`). `annulus_lane_log_bytes` and `annulus_lane_snapshots_overtaken_total` show both effects.
+//! 64 MiB per lane, shared with max-min fairness. What does not fit goes to the disk (see `catch_up`).
+//! `annulus_lane_log_bytes` and `annulus_lane_stored_log_bytes` show both amounts.
 //!
 //! A larger share for all groups would mostly waste memory. The WAL cannot supply the entries, because it interleaves
 //! all groups and is deleted at each checkpoint. Throttling writes would make clients pay for moves.
@@ -14,9 +14,6 @@
 //! The cost is that a follower that is down makes its leaders keep up to 64 MiB per lane, and a quarter more between two
 //! compactions. In return, it needs no snapshot if it is back in time and finds the same leader. A new leader has
 //! only its even share.
-//!
-//! A group cannot move while it writes more than 64 MiB of log during one snapshot. That would require snapshots in
-//! parts, each with its own log position.
 
 /// Memory for the entries that a lane keeps after they are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,11 +11,6 @@ impl Replica {
         self.node.store().bytes_after(self.applied().index) + self.node.raft.raft_log.unstable.entries_size
     }
 
-    /// Drops applied entries until the log fits into `budget_bytes`.
-    pub(crate) fn compact(&mut self, budget_bytes: usize) {
-        self.node.mut_store().compact(budget_bytes);
-    }
-
     /// Returns the size of the snapshot chunks that a member has not acknowledged.
     pub(crate) fn unacknowledged_bytes(&self, to: MemberId) -> usize {
         self.sending.get(&to).map_or(0, Sending::unacknowledged_bytes)

@@ -1,18 +1,19 @@
-//! Rate limit for a lane's outgoing snapshots. They are sent as fast as possible without slowing down client writes.
+//! Rate limits for a lane's outgoing snapshots. A repair is limited only by `max_move_rate`. Other snapshots are sent as fast
+//! as client writes tolerate.
 //!
-//! The limit is a token bucket. After each 250 ms window, the lane compares the latency of client writes (from proposal
+//! Each limit is a token bucket. After each 250 ms window, the lane compares the mean latency of client writes (from proposal
 //! to reply) with a baseline measured without snapshots, and adapts the rate:
 //!
 //! | client writes | new rate |
 //! | --- | --- |
-//! | mean above 1.4 times the baseline, or maximum above 1.8 times | half of the rate that was sent |
+//! | above 1.5 times the baseline | the same; from the second such window on, three quarters of the rate that was sent |
 //! | normal latency | one eighth higher |
 //! | none | doubled |
 //! | none for 30 s | eight times higher |
 //!
-//! The rate stays between a minimum (initially 1 MiB/s) and `max_move_rate`. The minimum doubles when log compaction
-//! overtakes a snapshot. Every 32 windows, or when there is no baseline, the lane pauses for one window to measure the
-//! baseline.
+//! The rate stays between 1 MiB/s and `max_move_rate`. It also limits backups and counts. Moves have a higher minimum, which
+//! doubles when log compaction overtakes a snapshot. Every 32 windows, or when there is no baseline, the lane pauses for one
+//! window to measure the baseline.
 //!
 //! # Why write latency is the signal
 //!
@@ -23,7 +24,8 @@
 //! client has written for 30 s.
 //!
 //! The cost is that a client load that grows during a move looks like congestion. The move then slows to the minimum
-//! rate until the baseline adapts, which takes at least a minute if the latency doubles.
+//! rate until the baseline adapts, which takes at least a minute if the latency doubles. One slow window, or one slow write,
+//! does not count as congestion, because a checkpoint or a neighbour on the machine causes those too.
 //!
 //! Checkpoints use steps so that no WAL sync waits behind a whole checkpoint. The steps lower the highest speed of a
 //! move. The first write after 30 idle seconds can still wait for a whole checkpoint.
@@ -34,8 +36,10 @@ use crate::time::Instant;
 
 /// Length of a measurement window.
 const WINDOW: Duration = Duration::from_millis(250);
-/// Initial and default minimum rate, in bytes per second.
-const MIN_RATE: u64 = 1 << 20;
+/// Default minimum rate of moves, in bytes per second. A member sends and receives at most two moves at a time.
+const MIN_RATE: u64 = 12 << 20;
+/// Initial and minimum rate of background reads, which all lanes do at the same time.
+const LOWEST_RATE: u64 = 1 << 20;
 /// Upper bound for the minimum rate.
 const MIN_RATE_CAP: u64 = 64 << 20;
 /// A raised minimum rate halves after this time without an overtaken snapshot.
@@ -46,11 +50,8 @@ pub const HIGHEST_RATE: u64 = 4 << 30;
 pub const UNPACED: u64 = u64::MAX;
 /// Capacity of the token bucket, as time at the current rate.
 const BURST: Duration = Duration::from_millis(4);
-/// Congestion thresholds for the mean and the maximum latency of a window, in tenths of the baseline.
-const CONGESTED_MEAN: u64 = 14;
-const CONGESTED_MAX: u64 = 18;
-/// Minimum number of writes for the maximum latency to be meaningful.
-const MIN_SAMPLES: u64 = 8;
+/// A window is slow if its mean latency exceeds this many tenths of the baseline.
+const SLOW_TENTHS: u64 = 15;
 /// Number of sending windows between two baseline measurements.
 const WINDOWS_BETWEEN_PAUSES: u32 = 32;
 /// Time without client writes after which the lane counts as idle.
@@ -64,6 +65,23 @@ const PAUSE_SMOOTHING: u64 = 32;
 /// A sample is capped at this multiple of the baseline, so that one disk stall does not distort it.
 const MAX_SAMPLE_FACTOR: u64 = 4;
 
+/// The reason for reading records, the most urgent one first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    /// The group has a voter that is lost, damaged or far behind. Redundancy comes before latency.
+    Repair,
+    Rebalance,
+    /// A backup or a count.
+    Background,
+}
+
+#[derive(Debug, Default)]
+struct Bucket {
+    /// Available tokens, in bytes. Negative after a chunk that exceeded them.
+    budget: i64,
+    refilled_at: Instant,
+}
+
 /// Adaptive rate limiter for a lane's outgoing snapshots.
 #[derive(Debug)]
 pub struct Pace {
@@ -71,18 +89,21 @@ pub struct Pace {
     rate: u64,
     /// Number of snapshots that restarted because the log after them was compacted.
     times_overtaken: u64,
-    /// The current minimum rate.
+    /// The current minimum rate of moves.
     min_rate: u64,
     min_rate_set_at: Option<Instant>,
-    /// Available tokens, in bytes. Negative after a chunk that exceeded them.
-    budget: i64,
-    refilled_at: Instant,
+    /// Tokens for all chunks at `limit`, for moves at [`Self::rate`], and for background reads at `rate`.
+    all: Bucket,
+    rebalancing: Bucket,
+    background: Bucket,
     window: Window,
-    /// Smoothed mean and maximum write latency without snapshots, or 0 if unknown.
-    baseline_us: (u64, u64),
+    /// Smoothed mean write latency without snapshots, or 0 if unknown.
+    baseline_us: u64,
+    /// Whether the last window was slow.
+    was_slow: bool,
     /// Number of consecutive windows in which chunks were sent.
     sending_windows: u32,
-    /// Nothing is sent until this window ends.
+    /// Only repairs are sent until this window ends.
     pauses: bool,
     /// End of the last window with a client write.
     wrote_at: Option<Instant>,
@@ -97,7 +118,6 @@ struct Window {
     has_writes: bool,
     writes: u64,
     sum_us: u64,
-    max_us: u64,
     sent: u64,
 }
 
@@ -105,14 +125,16 @@ impl Default for Pace {
     fn default() -> Self {
         Self {
             limit: HIGHEST_RATE,
-            rate: MIN_RATE,
+            rate: LOWEST_RATE,
             times_overtaken: 0,
             min_rate: MIN_RATE,
             min_rate_set_at: None,
-            budget: 0,
-            refilled_at: Instant::default(),
+            all: Bucket::default(),
+            rebalancing: Bucket::default(),
+            background: Bucket::default(),
             window: Window::default(),
-            baseline_us: (0, 0),
+            baseline_us: 0,
+            was_slow: false,
             sending_windows: 0,
             pauses: false,
             wrote_at: None,
@@ -124,46 +146,50 @@ impl Default for Pace {
 impl Pace {
     /// Sets the maximum rate. [`UNPACED`] disables pacing.
     pub fn set_limit(&mut self, bytes_per_second: u64) {
-        self.limit = bytes_per_second.max(MIN_RATE);
+        self.limit = bytes_per_second.max(LOWEST_RATE);
         self.rate = self.rate.min(self.limit);
         self.min_rate = self.min_rate.min(self.limit);
     }
 
-    /// Returns the current rate, in bytes per second.
+    /// Returns the current rate of moves, in bytes per second.
     pub fn rate(&self) -> u64 {
-        self.rate
+        self.rate.max(self.min_rate)
     }
 
     /// Whether another chunk may be sent.
-    pub fn allows(&mut self, now: Instant) -> bool {
-        if self.limit == UNPACED {
-            return true;
-        }
-        let passed = now.since(self.refilled_at);
-        self.refilled_at = now;
-        let flowed = |time: Duration| (self.rate as f64 * time.as_secs_f64()) as i64;
-        let most = flowed(BURST).max(1);
-        self.budget = self.budget.saturating_add(flowed(passed)).min(most);
-        self.budget > 0 && !self.pauses
+    pub fn allows(&mut self, now: Instant, purpose: Purpose) -> bool {
+        let move_rate = self.rate();
+        let has_tokens = match purpose {
+            Purpose::Repair => true,
+            Purpose::Rebalance => self.rebalancing.refill(now, move_rate) && !self.pauses,
+            Purpose::Background => self.background.refill(now, self.rate) && !self.pauses,
+        };
+        self.limit == UNPACED || self.all.refill(now, self.limit) && has_tokens
     }
 
     /// Returns the time until another chunk may be sent.
-    pub fn wait(&self, now: Instant) -> Duration {
-        if self.limit == UNPACED {
-            return Duration::ZERO;
-        }
-        if self.pauses {
-            return WINDOW.saturating_sub(now.since(self.window.began_at));
-        }
-        let missing = self.budget.min(0).unsigned_abs() + u64::from(self.budget <= 0);
-        let flows_in = Duration::from_secs_f64(missing as f64 / self.rate as f64);
-        flows_in.saturating_sub(now.since(self.refilled_at))
+    pub fn wait(&self, now: Instant, purpose: Purpose) -> Duration {
+        let wait = match purpose {
+            _ if self.limit == UNPACED => return Duration::ZERO,
+            Purpose::Repair => Duration::ZERO,
+            _ if self.pauses => WINDOW.saturating_sub(now.since(self.window.began_at)),
+            Purpose::Rebalance => self.rebalancing.wait(now, self.rate()),
+            Purpose::Background => self.background.wait(now, self.rate),
+        };
+        wait.max(self.all.wait(now, self.limit))
     }
 
     /// Records a sent chunk.
-    pub fn sent(&mut self, bytes: usize) {
+    pub fn sent(&mut self, bytes: usize, purpose: Purpose) {
         let bytes = bytes as u64;
-        self.budget = self.budget.saturating_sub_unsigned(bytes);
+        let own = match purpose {
+            Purpose::Repair => None,
+            Purpose::Rebalance => Some(&mut self.rebalancing),
+            Purpose::Background => Some(&mut self.background),
+        };
+        for bucket in own.into_iter().chain([&mut self.all]) {
+            bucket.budget = bucket.budget.saturating_sub_unsigned(bytes);
+        }
         self.window.sent += bytes;
     }
 
@@ -177,7 +203,6 @@ impl Pace {
         }
         self.min_rate = self.min_rate.saturating_mul(2).min(MIN_RATE_CAP).min(self.limit);
         self.min_rate_set_at = Some(now);
-        self.rate = self.rate.max(self.min_rate);
     }
 
     /// Returns the number of overtaken snapshots.
@@ -201,7 +226,6 @@ impl Pace {
         self.window.has_writes = true;
         self.window.writes += 1;
         self.window.sum_us = self.window.sum_us.saturating_add(took_us);
-        self.window.max_us = self.window.max_us.max(took_us);
     }
 
     /// Adapts the rate if the current window has ended.
@@ -215,46 +239,55 @@ impl Pace {
             self.wrote_at = Some(now);
         }
         if self.min_rate_set_at.is_some_and(|at| now.since(at) >= MIN_RATE_DECAY_AFTER) {
-            self.min_rate = (self.min_rate / 2).max(MIN_RATE);
+            self.min_rate = (self.min_rate / 2).max(MIN_RATE).min(self.limit);
             self.min_rate_set_at = Some(now);
         }
         let idle = self.is_idle(now);
         if window.sent == 0 {
-            self.sending_windows = 0;
+            (self.sending_windows, self.was_slow) = (0, false);
             let smoothing = if std::mem::take(&mut self.pauses) { PAUSE_SMOOTHING } else { SMOOTHING };
             self.update_baseline(&window, smoothing);
             return;
         }
         self.sending_windows += 1;
-        let (baseline_mean, baseline_max) = self.baseline_us;
-        let slower = |us: u64, baseline: u64, tenths: u64| baseline > 0 && us * 10 > baseline * tenths;
-        let is_congested = slower(window.mean_us(), baseline_mean, CONGESTED_MEAN)
-            || (window.has_enough_samples() && slower(window.max_us, baseline_max, CONGESTED_MAX));
+        let is_slow = self.baseline_us > 0 && window.mean_us() * 10 > self.baseline_us * SLOW_TENTHS;
+        let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
         let sent_rate = (window.sent as f64 / lasted.as_secs_f64()) as u64;
-        self.rate = match (is_congested, window.writes) {
-            (true, _) => self.rate.min(sent_rate) / 2,
+        self.rate = match (is_slow, window.writes) {
+            (true, _) if was_slow => self.rate.min(sent_rate) / 4 * 3,
+            (true, _) => self.rate,
             // There were writes but no latency samples, so keep the rate.
             (false, 0) if window.has_writes => self.rate,
             (false, 0) => self.rate.saturating_mul(if idle { IDLE_GROWTH } else { 2 }),
             (false, _) => self.rate.saturating_add(self.rate / 8),
         };
-        self.rate = self.rate.clamp(self.min_rate, self.limit);
-        self.pauses = window.writes > 0 && (baseline_mean == 0 || self.sending_windows >= WINDOWS_BETWEEN_PAUSES);
+        self.rate = self.rate.clamp(LOWEST_RATE, self.limit);
+        self.pauses = window.writes > 0 && (self.baseline_us == 0 || self.sending_windows >= WINDOWS_BETWEEN_PAUSES);
     }
 
-    /// Updates the baseline from a window without snapshots. It falls faster than it rises.
+    /// Updates the baseline from a window without snapshots. If it fell faster than it rises, noise would make it too low.
     fn update_baseline(&mut self, window: &Window, smoothing: u64) {
-        let smooth = |known: u64, sample: u64| match known {
+        let (known, sample) = (self.baseline_us, window.mean_us());
+        self.baseline_us = match known {
+            _ if window.writes == 0 => known,
             0 => sample,
-            known if sample < known => (known + sample) / 2,
-            known => (known * (smoothing - 1) + sample.min(known.saturating_mul(MAX_SAMPLE_FACTOR))) / smoothing,
+            _ => (known * (smoothing - 1) + sample.min(known.saturating_mul(MAX_SAMPLE_FACTOR))) / smoothing,
         };
-        if window.writes > 0 {
-            self.baseline_us.0 = smooth(self.baseline_us.0, window.mean_us());
-        }
-        if window.has_enough_samples() {
-            self.baseline_us.1 = smooth(self.baseline_us.1, window.max_us);
-        }
+    }
+}
+
+impl Bucket {
+    /// Returns whether there are tokens.
+    fn refill(&mut self, now: Instant, rate: u64) -> bool {
+        let flowed = |time: Duration| (rate as f64 * time.as_secs_f64()) as i64;
+        self.budget = self.budget.saturating_add(flowed(now.since(self.refilled_at))).min(flowed(BURST).max(1));
+        self.refilled_at = now;
+        self.budget > 0
+    }
+
+    fn wait(&self, now: Instant, rate: u64) -> Duration {
+        let missing = self.budget.min(0).unsigned_abs() + u64::from(self.budget <= 0);
+        Duration::from_secs_f64(missing as f64 / rate as f64).saturating_sub(now.since(self.refilled_at))
     }
 }
 
@@ -262,14 +295,11 @@ impl Window {
     fn mean_us(&self) -> u64 {
         self.sum_us / self.writes.max(1)
     }
-
-    fn has_enough_samples(&self) -> bool {
-        self.writes >= MIN_SAMPLES
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Purpose::{Background, Rebalance, Repair};
     use super::*;
 
     const MILLI: u64 = 1000;
@@ -277,11 +307,11 @@ mod tests {
     /// Simulates `count` windows with this write latency.
     fn windows(pace: &mut Pace, from: &mut Instant, count: usize, took_ms: u64, sends: bool) {
         for _ in 0..count {
-            for _ in 0..MIN_SAMPLES {
+            for _ in 0..8 {
                 pace.answered(Duration::from_millis(took_ms));
             }
             if sends {
-                pace.sent(1);
+                pace.sent((pace.rate() / 4) as usize, Rebalance);
             }
             *from = *from + WINDOW;
             pace.tick(*from);
@@ -289,26 +319,43 @@ mod tests {
     }
 
     #[test]
-    fn throughput_matches_the_rate() {
-        let mut pace = Pace { rate: 10 << 20, ..Pace::default() };
+    fn throughput_matches_the_rate_or_the_minimum_of_its_purpose() {
+        for (rate, purpose, expected) in [(20, Rebalance, 20), (2, Rebalance, MIN_RATE >> 20), (2, Background, 2)] {
+            let (mut pace, mut sent) = (Pace { rate: rate << 20, ..Pace::default() }, 0_u64);
+            for milli in 0..1000 {
+                while pace.allows(Instant(milli * MILLI), purpose) {
+                    pace.sent(100_000, purpose);
+                    sent += 100_000;
+                }
+            }
+            assert!(sent.abs_diff(expected << 20) < 300_000, "{purpose:?} at {rate} MiB/s: {sent}");
+        }
+    }
+
+    #[test]
+    fn a_repair_is_limited_only_by_the_maximum_rate() {
+        let (mut pace, mut now) = (Pace::default(), Instant(0));
+        pace.set_limit(100 << 20);
+        windows(&mut pace, &mut now, 1, 9, true);
         let mut sent = 0;
-        for milli in 0..1000 {
-            while pace.allows(Instant(milli * MILLI)) {
-                pace.sent(100_000);
+        for at in (0..1000).map(|milli| now + Duration::from_millis(milli)) {
+            assert!(!pace.allows(at, Rebalance), "the lane measures its baseline");
+            while pace.allows(at, Repair) {
+                pace.sent(100_000, Repair);
                 sent += 100_000;
             }
         }
-        assert!((9 << 20..=11 << 20).contains(&sent), "{sent}");
+        assert!((95 << 20..=101 << 20).contains(&sent), "{sent}");
     }
 
     #[test]
     fn rate_falls_with_high_latency_and_recovers() {
-        let (mut pace, mut now) = (Pace { rate: 16 << 20, ..Pace::default() }, Instant(0));
+        let (mut pace, mut now) = (Pace { rate: 100 << 20, ..Pace::default() }, Instant(0));
         windows(&mut pace, &mut now, 8, 2, false);
         let first = pace.rate();
         windows(&mut pace, &mut now, 6, 5, true);
         let slow = pace.rate();
-        assert!(slow < first / 8, "{slow} of {first}");
+        assert!(slow < first / 4, "{slow} of {first}");
         windows(&mut pace, &mut now, 6, 2, true);
         assert!(pace.rate() >= 2 * slow);
         windows(&mut pace, &mut now, 60, 9, true);
@@ -316,12 +363,23 @@ mod tests {
     }
 
     #[test]
+    fn noise_does_not_lower_the_rate() {
+        let (mut pace, mut now) = (Pace { rate: MIN_RATE, ..Pace::default() }, Instant(0));
+        for sends in [false, true] {
+            for took_ms in [4, 2, 12, 3, 4, 2, 30, 4, 3, 3, 9, 2] {
+                windows(&mut pace, &mut now, 1, took_ms, sends);
+            }
+        }
+        assert!(pace.rate() > 2 * MIN_RATE, "{}", pace.rate());
+    }
+
+    #[test]
     fn single_stall_does_not_distort_the_baseline() {
-        let (mut pace, mut now) = (Pace { rate: 16 << 20, ..Pace::default() }, Instant(0));
+        let (mut pace, mut now) = (Pace { rate: 100 << 20, ..Pace::default() }, Instant(0));
         windows(&mut pace, &mut now, 8, 2, false);
         windows(&mut pace, &mut now, 1, 200, false);
         let first = pace.rate();
-        windows(&mut pace, &mut now, 1, 5, true);
+        windows(&mut pace, &mut now, 2, 5, true);
         assert!(pace.rate() < first, "5 ms is congestion at a baseline of 2 ms");
     }
 
@@ -336,43 +394,44 @@ mod tests {
         };
         overtake(&mut pace, false);
         assert_eq!(pace.min_rate, MIN_RATE, "a higher rate does not help a slow follower");
-        (0..2).for_each(|_| _ = overtake(&mut pace, true));
+        overtake(&mut pace, true);
         let mut now = overtake(&mut pace, true);
         windows(&mut pace, &mut now, 8, 2, false);
         windows(&mut pace, &mut now, 20, 9, true);
-        assert_eq!(pace.rate(), 8 * MIN_RATE, "the minimum applies despite congestion");
+        assert_eq!(pace.rate(), 4 * MIN_RATE, "the minimum applies despite congestion");
         now = now + MIN_RATE_DECAY_AFTER;
         windows(&mut pace, &mut now, 20, 9, true);
-        assert_eq!(pace.rate(), 4 * MIN_RATE);
+        assert_eq!(pace.rate(), 2 * MIN_RATE);
         for _ in 0..40 {
             now = now + WINDOW;
             pace.overtaken(now, true);
         }
-        assert_eq!((pace.rate(), pace.times_overtaken()), (MIN_RATE_CAP, 4 * 40 + 40));
+        assert_eq!((pace.rate(), pace.times_overtaken()), (MIN_RATE_CAP, 3 * 40 + 40));
         pace.set_limit(2 << 20);
+        now = now + MIN_RATE_DECAY_AFTER;
         windows(&mut pace, &mut now, 20, 9, true);
         assert_eq!(pace.rate(), 2 << 20);
     }
 
     #[test]
     fn wait_returns_the_time_until_the_next_chunk() {
-        let mut pace = Pace { rate: 3 << 20, ..Pace::default() };
+        let mut pace = Pace { rate: 13 << 20, ..Pace::default() };
         let mut now = Instant(7);
         for chunk in 0..50 {
-            let wait = pace.wait(now);
+            let wait = pace.wait(now, Rebalance);
             if wait > Duration::from_millis(1) {
-                assert!(!pace.allows(now + (wait - Duration::from_millis(1))), "chunk {chunk}");
+                assert!(!pace.allows(now + (wait - Duration::from_millis(1)), Rebalance), "chunk {chunk}");
             }
             now = now + wait + Duration::from_micros(1);
-            assert!(pace.allows(now), "chunk {chunk}");
-            pace.sent(64 << 10);
+            assert!(pace.allows(now, Rebalance), "chunk {chunk}");
+            pace.sent(64 << 10, Rebalance);
         }
         // Without a baseline, the lane pauses until the window ends.
         windows(&mut pace, &mut now, 1, 9, true);
-        assert_eq!(pace.wait(now + WINDOW / 4), WINDOW - WINDOW / 4);
-        now = now + pace.wait(now);
+        assert_eq!(pace.wait(now + WINDOW / 4, Rebalance), WINDOW - WINDOW / 4);
+        now = now + pace.wait(now, Rebalance);
         pace.tick(now);
-        assert!(pace.allows(now + Duration::from_millis(100)));
+        assert!(pace.allows(now + Duration::from_millis(100), Rebalance));
     }
 
     #[test]
@@ -380,7 +439,7 @@ mod tests {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         pace.set_limit(200 << 20);
         for _ in 0..10 {
-            pace.sent(1);
+            pace.sent(1, Rebalance);
             now = now + WINDOW;
             pace.tick(now);
         }
@@ -391,18 +450,18 @@ mod tests {
     fn pauses_to_measure_the_baseline() {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         windows(&mut pace, &mut now, 1, 9, true);
-        assert!(!pace.allows(now + Duration::from_millis(20)), "there is no baseline yet");
+        assert!(!pace.allows(now + Duration::from_millis(20), Rebalance), "there is no baseline yet");
         windows(&mut pace, &mut now, 1, 2, false);
         let mut paused = 0;
         for _ in 0..=WINDOWS_BETWEEN_PAUSES {
-            let pauses = !pace.allows(now + Duration::from_millis(20));
+            let pauses = !pace.allows(now + Duration::from_millis(20), Rebalance);
             paused += u32::from(pauses);
             windows(&mut pace, &mut now, 1, 2, !pauses);
         }
         assert_eq!(paused, 1);
-        let rate = pace.rate();
-        windows(&mut pace, &mut now, 1, 9, true);
-        assert!(pace.rate() < rate, "9 ms is congestion at the measured baseline");
+        let rate = pace.rate;
+        windows(&mut pace, &mut now, 2, 9, true);
+        assert!(pace.rate < rate, "9 ms is congestion at the measured baseline");
     }
 
     #[test]
@@ -410,14 +469,14 @@ mod tests {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         for _ in 0..5 {
             pace.record_write();
-            pace.sent(1);
+            pace.sent(1, Rebalance);
             now = now + WINDOW;
             pace.tick(now);
         }
-        assert_eq!(pace.rate(), MIN_RATE);
-        pace.sent(1);
+        assert_eq!(pace.rate, LOWEST_RATE);
+        pace.sent(1, Rebalance);
         pace.tick(now + WINDOW);
-        assert_eq!(pace.rate(), 2 * MIN_RATE, "one window without writes only doubles the rate");
+        assert_eq!(pace.rate, 2 * LOWEST_RATE, "one window without writes only doubles the rate");
     }
 
     #[test]
@@ -440,14 +499,15 @@ mod tests {
         let (mut pace, mut now) = (Pace::default(), Instant(0));
         let mut window = |took_ms: u64, sends: bool| {
             pace.answered(Duration::from_millis(took_ms));
-            pace.sent(usize::from(sends));
+            pace.sent(usize::from(sends), Rebalance);
             now = now + WINDOW;
             pace.tick(now);
-            pace.rate()
+            pace.rate
         };
         window(2, false);
         let first = window(2, true);
-        assert!(first < MIN_RATE * 2, "with a write it does not double");
+        assert!(first < LOWEST_RATE * 2, "with a write it does not double");
+        window(9, true);
         assert!(window(9, true) < first);
     }
 }

@@ -23,7 +23,8 @@ impl Replica {
 
     /// Deletes the replica's records and log, keeping its term and vote. Returns the WAL write and the tombstone
     /// record.
-    pub fn remove(self, state: &mut dyn State) -> (GroupWrite, GroupRecord) {
+    pub fn remove(mut self, state: &mut dyn State) -> (GroupWrite, GroupRecord) {
+        self.node.mut_store().stored.delete_all(state, self.group);
         let HardState { term, vote, .. } = self.node.raft.hard_state();
         let tombstone = Tombstone { term, vote };
         let mut tombstone_record = Recovering::new(self.group, None);
@@ -35,11 +36,10 @@ impl Replica {
     }
 
     /// Returns the first write of a new WAL segment, and compacts the log to `budget_bytes`.
-    pub fn base(&mut self, budget_bytes: usize) -> GroupWrite {
+    pub fn base(&mut self, budget_bytes: usize, state: &mut dyn State) -> GroupWrite {
         let mut write = GroupWrite::new(self.group);
-        let log = self.node.mut_store();
-        log.base(&mut write);
-        log.compact(budget_bytes);
+        self.node.store().base(&mut write);
+        self.compact(budget_bytes, state);
         write
     }
 }

@@ -2,7 +2,7 @@
 
 use annulus_types::id::{GroupId, MemberId};
 use raft::eraftpb::{ConfState, Message, MessageType};
-use raft::{Progress as PeerProgress, ProgressState, SnapshotStatus};
+use raft::{ProgressState, SnapshotStatus};
 
 use crate::bugs::{Bug, planted};
 use crate::group::{Configuration, LogPosition};
@@ -10,7 +10,7 @@ use crate::message::{Body, Chunk, PeerMessage, Stream};
 use crate::partition::check::Report;
 use crate::replica::Replica;
 use crate::replica::error::Error;
-use crate::replica::pace::Pace;
+use crate::replica::pace::{Pace, Purpose};
 use crate::replica::round::Round;
 use crate::replica::stream::{Arrival, Progress, Receiving, Sending};
 use crate::replica::write::{Installed, Staged};
@@ -73,9 +73,14 @@ impl Replica {
         round.snapshots = true;
     }
 
-    /// Returns the request time, group and receiver of each queued or active snapshot.
-    pub fn wanted_snapshots(&self) -> impl Iterator<Item = (Instant, GroupId, MemberId)> {
-        self.sending.iter().map(|(to, sending)| (sending.wanted_since(), self.group, *to))
+    /// Returns the purpose, request time, group and receiver of each queued or active snapshot.
+    pub fn wanted_snapshots(&self, now: Instant) -> impl Iterator<Item = (Purpose, Instant, GroupId, MemberId)> {
+        self.sending.iter().map(move |(to, sending)| (self.purpose(now), sending.wanted_since(), self.group, *to))
+    }
+
+    fn purpose(&self, now: Instant) -> Purpose {
+        let has_lost_voter = self.voters().any(|id| id != self.settings.member && self.is_behind(now, id));
+        if has_lost_voter { Purpose::Repair } else { Purpose::Rebalance }
     }
 
     /// Adds the chunks for `to` that may be sent now to `sends`. Returns whether more chunks wait only for the rate
@@ -104,39 +109,19 @@ impl Replica {
         if self.is_damaged() || waits && self.was_just_rejected(now) {
             return Ok(false);
         }
-        if waits && pace.allows(now) {
+        let purpose = self.purpose(now);
+        if waits && pace.allows(now, purpose) {
             self.begin_snapshot(now, to, state)?;
         }
         let Some(sending) = self.sending.get_mut(&to) else { return Ok(false) };
-        let chunks = sending.fill_window(now, pace)?;
+        let chunks = sending.fill_window(now, pace, purpose)?;
         sends.extend(chunks.into_iter().map(|chunk| (to, chunk_message(self.group, chunk))));
         Ok(sending.has_room())
     }
 
-    /// Returns the size of the log suffix that followers still need. The receiver of a snapshot needs all entries after
-    /// it.
-    pub fn log_bytes_needed(&self) -> usize {
-        if !self.leads() {
-            return 0;
-        }
-        let log = self.node.store();
-        let has = |(id, peer): (&u64, &PeerProgress)| match peer.state {
-            // A queued snapshot needs no log, because it will use the state at its start.
-            ProgressState::Snapshot => Some(self.sending.get(&MemberId::new(*id)?)?.stream()?.position.index),
-            // The follower has not responded since the election, so it may need the whole log.
-            ProgressState::Probe if peer.matched == 0 => Some(log.start().index),
-            // Right after a snapshot, `matched` does not include it yet.
-            ProgressState::Probe => Some(peer.matched.max(peer.next_idx.saturating_sub(1))),
-            ProgressState::Replicate => Some(peer.matched),
-        };
-        // Ignore followers whose entries are already compacted.
-        let needed = self.node.raft.prs().iter().filter_map(has).filter(|index| *index >= log.start().index);
-        needed.min().map_or(0, |index| log.bytes_after(index))
-    }
-
     pub(super) fn tick_streams(&mut self, now: Instant, round: &mut Round) {
         let mut given_up = Vec::new();
-        let log_starts_after = self.node.store().start().index;
+        let log_starts_after = self.node.store().first().index;
         let mut again = Vec::new();
         let progress = self.node.raft.prs();
         // Stop sending to followers that no longer need a snapshot.

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use crate::group::Configuration;
 use crate::message::{Chunk, Stream};
 use crate::partition::check::Audit;
-use crate::replica::pace::Pace;
+use crate::replica::pace::{Pace, Purpose};
 use crate::state;
 use crate::state::View;
 use crate::time::Instant;
@@ -130,12 +130,12 @@ impl Sending {
     }
 
     /// Returns as many new chunks as the window and the rate limit allow.
-    pub fn fill_window(&mut self, now: Instant, pace: &mut Pace) -> Result<Vec<Chunk>, state::Error> {
+    pub fn fill_window(&mut self, now: Instant, pace: &mut Pace, purpose: Purpose) -> Result<Vec<Chunk>, state::Error> {
         let mut chunks = Vec::new();
         self.window_bytes = pace.max_unacknowledged_bytes / 2;
-        while self.content.is_some() && self.has_room() && pace.allows(now) {
+        while self.content.is_some() && self.has_room() && pace.allows(now, purpose) {
             let chunk = self.make_chunk()?;
-            pace.sent(chunk.bytes());
+            pace.sent(chunk.bytes(), purpose);
             self.unacknowledged_bytes += chunk.bytes();
             self.unacknowledged.push_back(chunk.clone());
             chunks.push(chunk);

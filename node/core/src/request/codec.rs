@@ -5,6 +5,7 @@ use annulus_types::txn::MAX_OPERATIONS;
 
 use crate::changes::codec as changes;
 use crate::codec::{Reader, Result, Writer, read_member};
+use crate::id::PartitionId;
 use crate::map;
 use crate::map::change::{Changed, read_factor, write_factor};
 use crate::map::command::{Command, Desired, Intent};
@@ -13,15 +14,16 @@ use crate::map::plan::{read_plan, write_plan};
 use crate::map::policy;
 use crate::partition::check;
 use crate::partition::codec::{
-    read_consistency, read_fenced, read_item, read_key, read_outcome, read_page, read_scan, read_timed_item,
-    read_txn_query, read_txn_report, read_write, write_consistency, write_fenced, write_item, write_outcome,
-    write_page, write_scan, write_timed_item, write_txn_query, write_txn_report, write_write,
+    read_consistency, read_fenced, read_item, read_key, read_merged_page, read_outcome, read_page, read_scan,
+    read_scan_many, read_timed_item, read_txn_query, read_txn_report, read_write, write_consistency, write_fenced,
+    write_item, write_merged_page, write_outcome, write_page, write_scan, write_scan_many, write_timed_item,
+    write_txn_query, write_txn_report, write_write,
 };
 use crate::partition::lock::codec as lock;
 use crate::partition::moment::codec as moment;
 use crate::partition::restore::codec as restore;
 use crate::partition::txn::codec as txn;
-use crate::partition::{Many, Outcome, Page, Scan};
+use crate::partition::{Consistency, Many, Outcome, Page, Scan};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 
 const OP_WRITE: u8 = 1;
@@ -53,6 +55,8 @@ const OP_READ_RESTORE: u8 = 22;
 /// Only from format level 8.
 const OP_READ_CHECK: u8 = 23;
 const OP_START_CHECK: u8 = 24;
+/// Only from format level 9.
+const OP_SCAN_MANY: u8 = 25;
 
 fn write_scan_kind(writer: &mut Writer, scan: &Scan) {
     match &scan.txns {
@@ -119,6 +123,7 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
             write_scan(writer, scan);
             write_consistency(writer, *consistency);
         }
+        Operation::ScanMany { partitions, scan, consistency } => write_many(writer, partitions, scan, *consistency),
         Operation::Watch(request) => {
             writer.u8(OP_WATCH);
             changes::write_request(writer, request);
@@ -133,6 +138,12 @@ pub fn write_operation(writer: &mut Writer, operation: &Operation) {
         Operation::Check(check::Request::Start) => writer.u8(OP_START_CHECK),
         Operation::Moment(_) | Operation::Restore(_) | Operation::ReadRestore => write_of_backup(writer, operation),
     }
+}
+
+fn write_many(writer: &mut Writer, partitions: &[PartitionId], scan: &Scan, consistency: Consistency) {
+    writer.u8(OP_SCAN_MANY);
+    write_scan_many(writer, partitions, scan);
+    write_consistency(writer, consistency);
 }
 
 fn write_of_backup(writer: &mut Writer, operation: &Operation) {
@@ -213,6 +224,10 @@ pub fn read_operation(reader: &mut Reader) -> Result<Operation> {
         OP_MOMENT => Operation::Moment(moment::read_request(reader)?),
         OP_RESTORE => Operation::Restore(restore::read_command(reader)?),
         OP_READ_RESTORE => Operation::ReadRestore,
+        OP_SCAN_MANY => {
+            let (partitions, scan) = read_scan_many(reader)?;
+            Operation::ScanMany { partitions, scan, consistency: read_consistency(reader)? }
+        }
         OP_READ_CHECK => Operation::Check(check::Request::Read),
         OP_START_CHECK => Operation::Check(check::Request::Start),
         OP_WATCH => Operation::Watch(changes::read_request(reader)?),
@@ -257,6 +272,8 @@ const REPLY_MOMENT: u8 = 27;
 const REPLY_RESTORE: u8 = 28;
 /// Only from format level 8.
 const REPLY_CHECK: u8 = 29;
+/// Only from format level 9.
+const REPLY_SCAN_MANY: u8 = 30;
 
 /// Writes the reply to a forwarded request.
 pub fn write_reply(writer: &mut Writer, reply: &Reply) {
@@ -295,6 +312,10 @@ pub fn write_reply(writer: &mut Writer, reply: &Reply) {
         Reply::Restore(status) => {
             writer.u8(REPLY_RESTORE);
             restore::write_status(writer, status);
+        }
+        Reply::ScanMany(merged) => {
+            writer.u8(REPLY_SCAN_MANY);
+            write_merged_page(writer, merged);
         }
         Reply::Check(status) => {
             writer.u8(REPLY_CHECK);
@@ -414,6 +435,7 @@ pub fn read_reply(reader: &mut Reader) -> Result<Reply> {
         REPLY_WATCH => Reply::Watch(changes::read_response(reader)?),
         REPLY_MOMENT => Reply::Moment(moment::read_response(reader)?),
         REPLY_RESTORE => Reply::Restore(restore::read_status(reader)?),
+        REPLY_SCAN_MANY => Reply::ScanMany(read_merged_page(reader)?),
         REPLY_CHECK => Reply::Check(check::codec::read_status(reader)?),
         REPLY_TXN => Reply::Txn(txn::read_outcome(reader)?),
         REPLY_MANY => {

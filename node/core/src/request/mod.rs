@@ -3,7 +3,7 @@
 pub mod codec;
 
 pub use annulus_types::UnknownCause;
-use annulus_types::id::{GroupId, MemberId, RequestId};
+use annulus_types::id::{GroupId, MemberId, PartitionId, RequestId};
 use annulus_types::key::{Consistency, Key};
 use annulus_types::record::Record;
 use bytes::Bytes;
@@ -15,11 +15,14 @@ use crate::map::command::Intent;
 use crate::map::history::Event;
 use crate::map::plan::Plan;
 use crate::map::policy;
-use crate::partition::{Change, Item, Many, Outcome, Page, Scan, Write, check, lock, moment, restore, txn};
+use crate::partition::{Change, Item, Many, MergedPage, Outcome, Page, Scan, Write, check, lock, moment, restore, txn};
 use crate::time::Instant;
 
 /// Maximum number of open transactions that one partition lists.
 pub const MAX_TXNS_LISTED: usize = 256;
+
+/// Maximum number of partitions that one [`Operation::ScanMany`] reads. The lane does nothing else in that time.
+pub const MAX_SCANNED_PARTITIONS: usize = 256;
 
 /// A client request for one group. The lane replies exactly once, at the latest when the deadline has passed.
 #[derive(Clone, PartialEq, Debug)]
@@ -50,6 +53,8 @@ pub enum Operation {
     Get { key: Key, consistency: Consistency },
     /// Read one page of a partition's keys.
     Scan { scan: Scan, consistency: Consistency },
+    /// Read the first keys of those partitions that the lane of the request's group can read at once. Requires format level 9.
+    ScanMany { partitions: Vec<PartitionId>, scan: Scan, consistency: Consistency },
     /// Read one lock of a partition.
     ReadLock { name: lock::Name, consistency: Consistency },
     /// Read one page of a partition's locks.
@@ -91,6 +96,7 @@ impl Operation {
             Self::Write(_) | Self::Lock(_) | Self::Txn(_) | Self::ChangeMap(_) | Self::ReplacePolicy(_) => None,
             Self::Get { consistency, .. }
             | Self::Scan { consistency, .. }
+            | Self::ScanMany { consistency, .. }
             | Self::ReadLock { consistency, .. }
             | Self::GetMany { consistency, .. }
             | Self::ReadTxn { consistency, .. }
@@ -173,6 +179,7 @@ pub enum Reply {
     Get(Option<Item>),
     /// A page of keys.
     Scan(Page),
+    ScanMany(MergedPage),
     /// The map, encoded (see [`crate::map::Map::decode`]).
     Map(Bytes),
     Changed(Result<Changed, map::Refusal>),

@@ -5,6 +5,9 @@
 //! name could be there. If one partition fails, the whole request fails. A client could not notice that a page is
 //! incomplete.
 //!
+//! For a short page of keys, each lane merges its own partitions first, and counts as one source. Partitions that it can't
+//! read at once become sources of their own.
+//!
 //! ```text
 //! partitions ─▶ names with their content ─▶ merge ─▶ page
 //!                     │ too much to keep               ▲
@@ -32,7 +35,9 @@ use annulus_clock::BootInstant;
 use annulus_core::changes::{Position, Space, WATCH_LEVEL};
 use annulus_core::id::{MomentId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::{Consistency, EndedKey, MAX_KEY_BYTES, MAX_PAGE_BYTES, Scan, TxnQuery, TxnReport};
+use annulus_core::partition::{
+    Consistency, EndedKey, MAX_KEY_BYTES, MAX_PAGE_BYTES, MergedPage, Scan, TxnQuery, TxnReport,
+};
 use annulus_http::{Kind, Problem, Reservation};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -43,6 +48,7 @@ use tokio::time::timeout;
 use super::caller::Caller;
 use super::edge::Edge;
 use super::limits::Limits;
+use super::listing_batches::{batches, singles};
 use super::moment_reads::in_moment;
 use super::page::Page;
 use super::watch::access::id_of_listing;
@@ -267,9 +273,11 @@ struct Section {
     partition: PartitionId,
 }
 
-/// The buffered names of one partition, and the position of its next read.
+/// The buffered names of one partition or of one lane, and the position of the next read.
 struct Source<T> {
-    section: Section,
+    /// As in [`Section`].
+    prefix: usize,
+    partitions: Vec<PartitionId>,
     /// Names with their content, or without if it was too much to keep.
     items: VecDeque<(Bytes, Option<T>)>,
     after: Option<Bytes>,
@@ -291,10 +299,12 @@ struct Merge<T> {
     room: Reservation,
 }
 
-/// Names that a partition has returned.
+/// Names that a source has returned.
 struct Fetched<'a, T> {
     at: usize,
     part: Part<T>,
+    /// Partitions of the source that the part does not cover, in their order.
+    unread: Vec<PartitionId>,
     /// False if requested values were omitted.
     is_complete: bool,
     /// Released once the merge has reserved memory for the names.
@@ -310,8 +320,8 @@ enum Read<T> {
 }
 
 impl<T> Source<T> {
-    fn new(section: Section, after: Option<Bytes>, limit: usize) -> Self {
-        Self { section, items: VecDeque::new(), after, more: true, limit }
+    fn new(prefix: usize, partitions: Vec<PartitionId>, after: Option<Bytes>, limit: usize) -> Self {
+        Self { prefix, partitions, items: VecDeque::new(), after, more: true, limit }
     }
 
     /// Checks the order of a page, and continues after it.
@@ -320,10 +330,7 @@ impl<T> Source<T> {
         let begins_later = items.first().is_none_or(|(name, _)| self.after.as_ref().is_none_or(|after| name > after));
         // An empty page with `more` would be requested forever.
         if !ascending || !begins_later || (items.is_empty() && *more) {
-            return Err(Problem::new(
-                Kind::Internal,
-                format!("{} returned a page out of order", self.section.partition),
-            ));
+            return Err(Problem::new(Kind::Internal, format!("{} returned a page out of order", self.partitions[0])));
         }
         if let Some((last, _)) = items.last() {
             self.after = Some(detach(last));
@@ -394,7 +401,7 @@ fn detach(name: &Bytes) -> Bytes {
 impl<R: Router, T> Listing<'_, R, T> {
     /// The next name of all partitions.
     async fn next(&self, merge: &mut Merge<T>) -> Result<Option<(Bytes, Option<T>)>, Problem> {
-        while !merge.drained.is_empty() {
+        if !merge.drained.is_empty() {
             self.fill(merge).await?;
         }
         self.open_next_prefix(merge).await?;
@@ -405,21 +412,31 @@ impl<R: Router, T> Listing<'_, R, T> {
     async fn open_next_prefix(&self, merge: &mut Merge<T>) -> Result<(), Problem> {
         let request = self.request;
         while !merge.has_more() && self.opened.get() < request.remaining().len() {
-            let (prefix, partitions) = (self.opened.replace(self.opened.get() + 1), self.edge.map()?.partitions());
+            let (prefix, map) = (self.opened.replace(self.opened.get() + 1), self.edge.map()?);
             if prefix > 0 && Instant::now() >= request.deadline {
                 let detail = "the request timed out before all allowed prefixes were read; use a longer prefix";
                 return Err(Problem::temporary(Kind::TimedOut, detail));
             }
-            // Request more than the average share, so that a partition seldom needs a second request.
-            let share = request.limit.div_ceil(partitions as usize);
-            let first = if request.values { share + 1 } else { 2 * share + 4 };
-            let first = first.min(request.limit).min(self.kind.most as usize);
-            let sections = (0..partitions).map(|at| Section { prefix, partition: PartitionId(at) });
-            merge.sources = sections.map(|section| Source::new(section, request.after.clone(), first)).collect();
+            let may_batch = self.kind.space == Space::Keys && request.moment.is_none() && self.pause.is_zero();
+            let sources = if may_batch {
+                batches(&*self.edge.router, &map, request.limit, request.consistency)
+            } else {
+                singles(&map)
+            };
+            let source = |partitions| self.source(prefix, partitions, request.after.clone(), map.partitions());
+            merge.sources = sources.into_iter().map(source).collect();
             merge.drained = (0..merge.sources.len()).collect();
             self.fill(merge).await?;
         }
         Ok(())
+    }
+
+    /// Returns a source whose first request is for more than its average share of the page, so that it seldom needs a second one.
+    fn source(&self, prefix: usize, partitions: Vec<PartitionId>, after: Option<Bytes>, all: u32) -> Source<T> {
+        let ListRequest { limit, values, .. } = *self.request;
+        let share = (limit * partitions.len()).div_ceil(all as usize);
+        let first = if values && partitions.len() == 1 { share + 1 } else { 2 * share + 4 };
+        Source::new(prefix, partitions, after, first.min(limit).min(self.kind.most as usize))
     }
 
     /// The id from which a watch misses no change after this page. A partition without an index makes that watch reset.
@@ -441,16 +458,23 @@ impl<R: Router, T> Listing<'_, R, T> {
     async fn fill(&self, merge: &mut Merge<T>) -> Result<(), Problem> {
         // The page, and about as much again for the next names of partitions that are not part of it.
         let most = 2 * self.edge.resources.limits.max_page_bytes;
-        let mut waiting = std::mem::take(&mut merge.drained).into_iter();
-        let mut in_flight = FuturesUnordered::new();
+        let (mut waiting, mut in_flight) = (VecDeque::new(), FuturesUnordered::new());
         loop {
-            for at in waiting.by_ref().take(CONCURRENCY - in_flight.len()) {
-                let Source { section, after, limit, .. } = &merge.sources[at];
-                in_flight.push(self.part(at, *section, after.clone(), *limit));
+            waiting.extend(merge.drained.drain(..));
+            for at in waiting.drain(..waiting.len().min(CONCURRENCY - in_flight.len())) {
+                let Source { prefix, partitions, after, limit, .. } = &merge.sources[at];
+                in_flight.push(self.part(at, (*prefix, partitions.clone()), after.clone(), *limit));
             }
             let Some(result) = in_flight.next().await else { return Ok(()) };
-            let Fetched { at, part, is_complete, room } = result?;
+            let Fetched { at, part, unread, is_complete, room } = result?;
+            for partition in &unread {
+                let Source { prefix, after, .. } = &merge.sources[at];
+                let single = self.source(*prefix, vec![*partition], after.clone(), self.edge.map()?.partitions());
+                merge.drained.push(merge.sources.len());
+                merge.sources.push(single);
+            }
             merge.sources[at].follow(self.kind, &part)?;
+            merge.sources[at].partitions.retain(|partition| unread.binary_search(partition).is_err());
             let is_kept = merge.add(self.kind, at, part.items, is_complete.then_some(most));
             if !is_kept.ok_or_else(|| self.edge.resources.memory.exhausted())? {
                 self.names_only.set(true);
@@ -460,11 +484,11 @@ impl<R: Router, T> Listing<'_, R, T> {
         }
     }
 
-    /// Reserves memory and fetches the next names of a partition.
+    /// Reserves memory and fetches the next names of a source.
     async fn part(
         &self,
         at: usize,
-        section: Section,
+        (prefix, partitions): (usize, Vec<PartitionId>),
         after: Option<Bytes>,
         limit: usize,
     ) -> Result<Fetched<'_, T>, Problem> {
@@ -476,8 +500,13 @@ impl<R: Router, T> Listing<'_, R, T> {
         let limit = u32::try_from(limit).unwrap_or(self.kind.most);
         // With several prefixes, one read does not show all that a transaction has written in this partition.
         let is_first = after == self.request.after && self.request.remaining().len() == 1;
-        let part = self.fetch(section, after, limit, values, is_first).await?;
-        Ok(Fetched { at, part, is_complete: values == self.request.values, room })
+        let (part, unread) = match partitions[..] {
+            [partition] => {
+                (self.fetch(Section { prefix, partition }, after, limit, values, is_first).await?, Vec::new())
+            }
+            _ => self.fetch_many((prefix, partitions), after, limit, values, is_first).await?,
+        };
+        Ok(Fetched { at, part, unread, is_complete: values == self.request.values, room })
     }
 
     /// Fetches names and records the reported transactions. `is_first`: the page has no earlier result of this
@@ -490,31 +519,65 @@ impl<R: Router, T> Listing<'_, R, T> {
         values: bool,
         is_first: bool,
     ) -> Result<Part<T>, Problem> {
+        let part = self.submit(section, after, limit, values, self.txn_query()?).await?;
+        self.record_read(part.index.map(|index| (section, index)).into_iter(), part.txns.as_ref(), is_first);
+        Ok(part)
+    }
+
+    /// Like [`Self::fetch`], for the partitions of one lane. Also returns those that were not read.
+    async fn fetch_many(
+        &self,
+        (prefix, partitions): (usize, Vec<PartitionId>),
+        after: Option<Bytes>,
+        limit: u32,
+        values: bool,
+        is_first: bool,
+    ) -> Result<(Part<T>, Vec<PartitionId>), Problem> {
+        let scan =
+            Scan { prefix: self.request.remaining()[prefix].clone(), after, limit, values, txns: self.txn_query()? };
+        let operation =
+            Operation::ScanMany { partitions: partitions.clone(), scan, consistency: self.request.consistency };
+        let MergedPage { page, indexes } =
+            match self.edge.router.submit(partitions[0].group(), operation, self.left()).await {
+                Reply::ScanMany(merged) if merged.indexes.len() == partitions.len() => merged,
+                // The requests for single partitions report the cause.
+                _ => MergedPage { indexes: vec![None; partitions.len()], ..MergedPage::default() },
+            };
+        let part = (self.kind.part)(Reply::Scan(page))?;
+        let all = || partitions.iter().copied().zip(&indexes);
+        let read = all().filter_map(|(partition, index)| Some((Section { prefix, partition }, (*index)?)));
+        self.record_read(read, part.txns.as_ref(), is_first);
+        Ok((part, all().filter(|(_, index)| index.is_none()).map(|(partition, _)| partition).collect()))
+    }
+
+    fn txn_query(&self) -> Result<Option<TxnQuery>, Problem> {
         let txns = self.with_txns.then(|| TxnQuery {
             within_us: micros(self.started.elapsed() + REPORTED_MARGIN),
             after_index: None,
             pause_us: micros(self.pause),
         });
         // The report also has the index, which a stale listing needs for its id.
-        let txns =
-            txns.or((self.edge.map()?.level >= WATCH_LEVEL && self.request.moment.is_none()).then(TxnQuery::default));
-        let part = self.submit(section, after, limit, values, txns).await?;
-        if let Some(index) = part.index {
-            let mut indexes = self.indexes.borrow_mut();
+        Ok(txns.or((self.edge.map()?.level >= WATCH_LEVEL && self.request.moment.is_none()).then(TxnQuery::default)))
+    }
+
+    /// Records the log indexes of the sections in one reply, and the transactions that it reports.
+    fn record_read(&self, read: impl Iterator<Item = (Section, u64)>, report: Option<&TxnReport>, is_first: bool) {
+        let report = report.filter(|_| self.with_txns);
+        let (mut indexes, mut first_reads) = (self.indexes.borrow_mut(), self.first_reads.borrow_mut());
+        for (section, index) in read {
             indexes.entry(section.partition).and_modify(|known| *known = index.min(*known)).or_insert(index);
+            if report.is_some() {
+                first_reads.entry(section).and_modify(|(_, several)| *several = true).or_insert((index, !is_first));
+            }
         }
-        if let Some(TxnReport { index, within_us, ended, .. }) = part.txns.as_ref().filter(|_| self.with_txns) {
-            let mut first_reads = self.first_reads.borrow_mut();
-            first_reads.entry(section).and_modify(|(_, several)| *several = true).or_insert((*index, !is_first));
-            // The times are measured by other clocks, which run at nearly the same speed.
-            let since_start = self.started.elapsed();
-            let since_start_us = micros(since_start + since_start / 1000) + 10;
-            let counts = |ended: &&EndedKey| ended.age_us <= since_start_us && !(ended.is_local && is_first);
-            let mut txn_keys = self.txn_keys.borrow_mut();
-            txn_keys.extend(ended.iter().filter(counts).map(|ended| detach(&ended.key)));
-            txn_keys.extend((*within_us <= since_start_us).then(Bytes::new));
-        }
-        Ok(part)
+        let Some(TxnReport { within_us, ended, .. }) = report else { return };
+        // The times are measured by other clocks, which run at nearly the same speed.
+        let since_start = self.started.elapsed();
+        let since_start_us = micros(since_start + since_start / 1000) + 10;
+        let counts = |ended: &&EndedKey| ended.age_us <= since_start_us && !(ended.is_local && is_first);
+        let mut txn_keys = self.txn_keys.borrow_mut();
+        txn_keys.extend(ended.iter().filter(counts).map(|ended| detach(&ended.key)));
+        txn_keys.extend((*within_us <= since_start_us).then(Bytes::new));
     }
 
     async fn submit(

@@ -31,6 +31,7 @@ mod json;
 mod kv;
 mod limits;
 mod listing;
+mod listing_batches;
 mod lock;
 mod lock_lookups;
 mod lock_view;

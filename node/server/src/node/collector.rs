@@ -22,7 +22,7 @@ pub(super) struct NodeCollector {
 
 type LaneMetric = (&'static str, &'static str, fn(&LaneGauges) -> u64);
 
-const GAUGES: [LaneMetric; 13] = [
+const GAUGES: [LaneMetric; 14] = [
     ("lane_replicas", "Groups that this lane holds a replica of", |lane| lane.replicas.load(Ordering::Relaxed) as u64),
     ("lane_moves_in", "Replicas in this lane that are still catching up", |lane| {
         lane.moves_in.load(Ordering::Relaxed) as u64
@@ -57,6 +57,11 @@ const GAUGES: [LaneMetric; 13] = [
         "lane_log_bytes",
         "Memory of log entries that are not in the state yet, or that followers may still need",
         |lane| lane.log_bytes.load(Ordering::Relaxed) as u64,
+    ),
+    (
+        "lane_stored_log_bytes",
+        "Size of the log entries that the lane keeps on the disk for lagging followers",
+        |lane| lane.stored_log_bytes.load(Ordering::Relaxed),
     ),
 ];
 

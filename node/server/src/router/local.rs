@@ -59,10 +59,10 @@ enum Target {
 
 impl NodeRouter {
     /// Chooses the group's leader, or else a member that may know it. `attempt` rotates through the replicas.
-    fn target(&self, map: &Map, group: GroupId, operation: &Operation, attempt: usize) -> Option<Target> {
+    fn target(&self, map: &Map, group: GroupId, is_stale: bool, attempt: usize) -> Option<Target> {
         let (replicas, preferred) = map.group(group)?;
         let here = replicas.contains(&self.parts.shared.member);
-        if here && is_stale_read(operation) {
+        if here && is_stale {
             // The local replica rejects the read if it is damaged.
             let member = if attempt == 0 { self.parts.shared.member } else { replicas[attempt % replicas.len()] };
             return Some(if member == self.parts.shared.member { Target::Here } else { Target::Member(member) });
@@ -148,7 +148,7 @@ impl NodeRouter {
             return Reply::Refused(Refusal::NoReplica);
         }
         loop {
-            let target = self.map().and_then(|map| self.target(&map, group, &operation, attempt));
+            let target = self.map().and_then(|map| self.target(&map, group, is_stale_read(&operation), attempt));
             let Some(target) = target else { return Reply::Refused(Refusal::NoReplica) };
             let reply = self.attempt(target, group, operation.clone(), deadline).await;
             let known = match reply {
@@ -208,6 +208,15 @@ impl Router for NodeRouter {
     ) -> impl Future<Output = Reply> {
         let target = if member == self.parts.shared.member { Target::Here } else { Target::Member(member) };
         self.attempt(target, group, operation, Instant::now() + timeout)
+    }
+
+    fn lane_of_read(&self, map: &Map, group: GroupId, consistency: Consistency) -> Option<(MemberId, usize)> {
+        let member = match self.target(map, group, consistency == Consistency::Stale, 0)? {
+            Target::Here => self.parts.shared.member,
+            Target::Member(member) => member,
+        };
+        // The members of a store usually have the same number of lanes.
+        Some((member, self.parts.shared.lane_of(group)))
     }
 
     fn map(&self) -> Option<Arc<Map>> {

@@ -18,6 +18,7 @@ use annulus_api::check::Integrity;
 use annulus_core::id::{ClusterId, GroupId, MemberId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
+use annulus_core::partition::Consistency;
 use annulus_core::recovery::{self, Survey};
 
 pub use leaders::{Leadership, ReportedLeaders};
@@ -39,6 +40,11 @@ pub trait Router: 'static {
         timeout: Duration,
     ) -> impl Future<Output = Reply> {
         self.submit(group, operation, timeout)
+    }
+
+    /// Returns the member and the lane that probably serve a read of this group. Only the cost of listings depends on it.
+    fn lane_of_read(&self, _map: &Map, _group: GroupId, _consistency: Consistency) -> Option<(MemberId, usize)> {
+        None
     }
 
     /// The newest map that this member knows; `None` before bootstrap.

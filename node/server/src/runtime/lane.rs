@@ -27,7 +27,7 @@ use super::shared::Shared;
 use super::space;
 use super::wal::WalThread;
 use crate::budgets::LaneBudgets;
-use crate::storage::{IdentityFile, LaneSpace, OpenedLane};
+use crate::storage::{FollowUp, IdentityFile, LaneSpace, OpenedLane};
 
 /// The settings, storage and channels that a lane starts with.
 pub struct LaneSetup {
@@ -117,7 +117,7 @@ pub fn spawn(setup: LaneSetup, on_failure: OnFailure) -> Result<LaneHandle, repl
         checkpointing: false,
         checkpoint_due: false,
         behind: false,
-        frees_space: false,
+        follow_up: FollowUp::NotNeeded,
         space,
         disk: DiskState::default(),
         wal_waits: false,

@@ -34,12 +34,12 @@ use super::links::Links;
 use super::messages::{Found, LaneEvent, LaneFailure, LaneInput, ROUNDS_IN_FLIGHT, RecoveryStep, ReplyTo, WalCommand};
 use super::replies::{ReplyBatch, ReplyQueue, thread_of};
 use super::shared::{LaneGauges, Shared};
-use crate::storage::{self, Disk, Frozen, LaneSpace, LaneState, PacingBypass};
+use crate::storage::{self, FollowUp, Frozen, LaneSpace, LaneState, PacingBypass};
 
 /// Minimum sleep of the lane's own thread between checks for due snapshot chunks.
 const STREAM_PAUSE: Duration = Duration::from_millis(2);
-/// Maximum age of an overlay on a full disk. A checkpoint frees the space of deleted keys.
-const FULL_DISK_MAX_AGE: Duration = Duration::from_secs(1);
+/// Maximum age of an overlay on a full disk, or while many pages are unused. A checkpoint frees the space of deleted keys.
+const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
 /// A frame is sent when it reaches this size, and the round continues with a new one.
 const FRAME_BYTES: usize = 1024 * 1024;
 
@@ -69,8 +69,8 @@ pub(super) struct Rounds {
     pub(super) checkpoint_due: bool,
     /// The overlay became three quarters full during the last checkpoint, so the next checkpoint starts immediately.
     pub(super) behind: bool,
-    /// The last checkpoint has deleted something, and only the next one frees its space.
-    pub(super) frees_space: bool,
+    /// Whether a checkpoint without changes would return space.
+    pub(super) follow_up: FollowUp,
     pub(super) space: LaneSpace,
     /// As of the last round.
     pub(super) disk: DiskState,
@@ -208,9 +208,8 @@ impl Rounds {
                 }
             }
             LaneEvent::Checkpointed(checkpointed) => {
-                let spent = self.lane.state_mut().checkpointed(checkpointed);
-                self.frees_space = spent.bytes() > 0;
-                self.spent = Some(spent);
+                self.follow_up = checkpointed.follow_up();
+                self.spent = Some(self.lane.state_mut().checkpointed(checkpointed));
                 self.checkpointing = false;
                 self.gauges().checkpoints.fetch_add(1, Ordering::Relaxed);
             }
@@ -429,11 +428,12 @@ impl Rounds {
     /// Marks a checkpoint as due if the overlay is large or old enough.
     fn update_checkpoint_due(&mut self, now: Instant) {
         let bytes = self.overlay_bytes();
-        let has_work = bytes > 0 || self.frees_space && self.space.volume().is_short_of_space();
+        let has_work = bytes > 0 || self.follow_up != FollowUp::NotNeeded;
         if !has_work {
             self.overlay_since = now;
         }
-        let max_age = if self.disk == DiskState::Full { FULL_DISK_MAX_AGE } else { self.overlay_max_age };
+        let is_urgent = self.disk == DiskState::Full || self.follow_up == FollowUp::Soon;
+        let max_age = if is_urgent { RELEASING_MAX_AGE } else { self.overlay_max_age };
         let old = now.since(self.overlay_since) >= max_age.min(self.overlay_max_age);
         self.checkpoint_due =
             !self.checkpointing && has_work && (self.behind || bytes >= self.overlay_max_bytes || old);
@@ -516,6 +516,7 @@ impl Rounds {
         gauges.moments.store(moments as u64, Ordering::Relaxed);
         gauges.moment_bytes.store(moment_bytes, Ordering::Relaxed);
         gauges.log_bytes.store(log_bytes, Ordering::Relaxed);
+        gauges.stored_log_bytes.store(self.lane.replicas().map(Replica::stored_log_bytes).sum(), Ordering::Relaxed);
         gauges.snapshots_overtaken.store(self.lane.snapshots_overtaken(), Ordering::Relaxed);
         gauges.overlay_bytes.store(self.lane.state().overlay_bytes(), Ordering::Relaxed);
     }

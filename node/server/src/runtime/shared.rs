@@ -62,6 +62,8 @@ pub struct LaneGauges {
     pub overlay_bytes: AtomicUsize,
     /// Bytes that the logs take in memory.
     pub log_bytes: AtomicUsize,
+    /// Size of the entries that leaders keep on the disk for lagging followers.
+    pub stored_log_bytes: AtomicU64,
     /// Snapshots that were restarted because the log after them was gone.
     pub snapshots_overtaken: AtomicU64,
     /// Rounds that had something to write.

@@ -287,6 +287,11 @@ fn a_damaged_wal_tail_that_passes_for_a_crash_is_caught() {
 }
 
 #[test]
+fn wrong_entries_from_the_stored_log_are_caught() {
+    is_caught(Bug::StoredEntriesEmpty, Profile::General);
+}
+
+#[test]
 fn a_snapshot_that_is_not_verified_is_caught() {
     is_caught(Bug::SnapshotNotVerified, Profile::Damage);
 }

@@ -102,12 +102,12 @@ impl Partition {
         Ok(progress.map_err(|source| self.damaged(source))?.unwrap_or_default())
     }
 
-    /// Panics if the tallies do not match the records. Tests make a replica differ with a record of kind 255.
+    /// Panics if the tallies do not match the records. Tests make a replica differ with a record of kind 0xfe.
     pub(in crate::partition) fn check_tallies(&self, state: &dyn State) -> Result<(), Error> {
         assert_eq!(self.load_checks(state)?, self.checks, "the progress of checks matches its record");
         let (mut audit, mut is_changed) = (Audit::default(), false);
         state.range(self.table, &[], None, &mut |key, value| {
-            is_changed |= key[0] == u8::MAX;
+            is_changed |= key[0] == 0xfe;
             audit.add(key, value);
             ControlFlow::Continue(())
         })?;

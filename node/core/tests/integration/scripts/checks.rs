@@ -48,7 +48,7 @@ pub fn play(world: &mut World, number: u64, command: &str, arguments: &mut Argum
             let value = arguments.need("a value")?.as_bytes();
             lane.state_mut().put(table, key, [&record[..record.len() - value.len()], value].concat().into());
             // The invariants ignore the tallies of a table with this record.
-            lane.state_mut().put(table, Bytes::from_static(&[u8::MAX]), Bytes::new());
+            lane.state_mut().put(table, Bytes::from_static(&[0xfe]), Bytes::new());
         }
     }
     world.end_round(number);

@@ -5,12 +5,13 @@
 //! members 3 partitions=1 [map=yes] [timeout=1s] [needed=BYTES]    a store that was never started; member 1 should lead p0, 2 p1, …
 //! members 4 … factor=3 zones=0 map=yes     placed by the solver; without `factor`, every member holds every partition
 //! members 4 … factor=3 level=2             the same in a store of this format level
-//!     `needed=BYTES`: log bytes that a leader keeps for lagging followers, if more than every replica keeps
+//!     `needed=BYTES`: log bytes that a leader keeps for lagging followers, if more than every replica keeps (`kept=BYTES`)
 //! start N                            starts an empty process that is not in the map
 //! bootstrap [N…]                     creates the replicas of the first map
 //! put N KEY VALUE [if=…] [ttl=D] [name=N] [within=D]     delete N KEY …       a request to member N
 //! get N KEY [linearizable|quorum|stale] [within=D]       scan N [PREFIX] …    read-map N [linearizable|…]
 //!     `times=3`: three such requests in one round
+//! scan-many N [PREFIX] [read=stale|…] …       one scan of all partitions
 //! lock N acquire LOCK OWNER [mode=shared] [ttl=D] [wait=D] [request=N] [within=D]     lock N renew|release LOCK TOKEN
 //! read-lock N LOCK [linearizable|…]      cancel N LOCK R      the client of request R disconnects
 //! txn N P prepare|decide|… ID …       to the leader of pP: see `partition`      get-many N P KEY…      txns N P
@@ -125,7 +126,8 @@ pub fn members(arguments: &mut Arguments) -> Result<World> {
     let timeout = arguments.option("timeout").map_or(Ok(Duration::from_secs(1)), duration)?;
     let with_map = arguments.option("map") == Some("yes");
     let needed_bytes = arguments.option_number("needed")?.unwrap_or(0);
-    let log_budget = LogBudget { needed_bytes, ..LogBudget::default() };
+    let everyone_bytes = arguments.option_number("kept")?.unwrap_or(LogBudget::default().everyone_bytes);
+    let log_budget = LogBudget { everyone_bytes, needed_bytes };
     let level = arguments.option_number("level")?.unwrap_or(0);
     let zones = arguments.option_number("zones")?.unwrap_or(0);
     let members: Vec<_> = (1..=count).map(|number| map::member(number, zones)).collect();
@@ -162,7 +164,7 @@ pub fn play(world: &mut World, command: &str, arguments: &mut Arguments) -> Resu
     match command {
         "put" | "delete" | "get" | "scan" | "lock" | "read-lock" | "txn" | "txns" | "get-many" | "read-map"
         | "put-map" | "change" | "plan" | "history" | "map-at" | "policy" | "changes" | "current" | "moment"
-        | "restore" | "check" => {
+        | "restore" | "check" | "scan-many" => {
             return request(world, command, arguments);
         }
         "cancel" => {
@@ -307,6 +309,11 @@ fn request(world: &mut World, command: &str, arguments: &mut Arguments) -> Resul
         "history" => (GroupId::MAP, Operation::ReadHistory { epoch: None }),
         "map-at" => (GroupId::MAP, Operation::ReadHistory { epoch: Some(arguments.number("an epoch")?) }),
         "scan" => (GroupId(1), Operation::Scan { scan: arguments.scan()?, consistency: Consistency::Linearizable }),
+        "scan-many" => {
+            let (partitions, consistency) =
+                ((0..world.map.partitions()).map(PartitionId).collect(), consistency(arguments.option("read"))?);
+            (GroupId(1), Operation::ScanMany { partitions, scan: arguments.scan()?, consistency })
+        }
         _ => (GroupId::MAP, Operation::ReadMap { consistency: consistency(arguments.word())? }),
     };
     let operations = (0..times).map(|_| operation.clone());

@@ -207,6 +207,10 @@ pub fn reply(reply: &Reply) -> String {
         Reply::Get(None) => "absent".to_owned(),
         Reply::Get(Some(item)) => format!("{} version {}{}", show(&item.value), item.version, ttl(item.ttl_ms)),
         Reply::Scan(found) => page(found).join("; "),
+        Reply::ScanMany(merged) => {
+            let indexes = merged.indexes.iter().map(|index| index.map_or("unread".to_owned(), |at| at.to_string()));
+            format!("{}; at {}", page(&merged.page).join("; "), indexes.collect::<Vec<_>>().join(", "))
+        }
         Reply::Map(map) => format!("a map of {} bytes", map.len()),
         Reply::Changed(Ok(changed)) => changed_map(changed),
         Reply::Changed(Err(refusal)) => format!("refused, {refusal}"),

@@ -10,7 +10,8 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-use super::{bytes, key, participants, position, txn_id};
+use super::txns::{participants, txn_id};
+use super::{bytes, key, position};
 
 /// Mostly small numbers, so that the commands of a sequence refer to each other.
 pub fn number() -> impl Strategy<Value = u64> + Clone {

@@ -2,6 +2,7 @@
 
 pub mod backups;
 mod checks;
+mod txns;
 mod watches;
 
 use annulus_core::frame::Ticket;
@@ -23,7 +24,7 @@ use annulus_core::map::{
 use annulus_core::message::{Body, Chunk, PeerMessage, Stream};
 use annulus_core::partition::{
     Change, Command, Condition, Consistency, EndedKey, Entry, Fence, Item, Key, MAX_SCAN_KEYS, MAX_TTL_MS, Many,
-    Outcome, Page, PreparedKey, Rules, Scan, TxnQuery, TxnReport, Write, lock, txn,
+    MergedPage, Outcome, Page, PreparedKey, Rules, Scan, TxnQuery, TxnReport, Write, lock,
 };
 use annulus_core::replica::{Configuration, Configure, GroupRecord, Step, Tombstone};
 use bytes::Bytes;
@@ -31,6 +32,9 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use raft::eraftpb::{ConfState, Entry as LogEntry, HardState, Message, MessageType};
+
+pub use self::txns::{txn_command, txn_name};
+use self::txns::{txn_known, txn_outcome, txn_view};
 
 pub fn bytes(most: usize) -> impl Strategy<Value = Bytes> + Clone {
     vec(any::<u8>(), 0..=most).prop_map(Bytes::from)
@@ -138,137 +142,6 @@ fn lock_view() -> impl Strategy<Value = lock::View> {
         .prop_map(|(name, holders, waiting, waiting_count)| lock::View { name, holders, waiting, waiting_count })
 }
 
-pub fn txn_name() -> impl Strategy<Value = txn::Name> + Clone {
-    "[a-zA-Z0-9._~-]{1,20}(@[a-z]{22})?"
-        .prop_map(|name| txn::Name::stored(name.into()).expect("1 to 64 plain characters"))
-}
-
-fn txn_id() -> impl Strategy<Value = txn::Id> + Clone {
-    (txn_name(), any::<(u64, u32)>()).prop_map(|(name, (coordinator, attempt))| txn::Id { name, coordinator, attempt })
-}
-
-fn pointer() -> impl Strategy<Value = txn::Pointer> {
-    (txn_id(), any::<u32>()).prop_map(|(id, anchor)| txn::Pointer { id, anchor: PartitionId(anchor) })
-}
-
-fn participants() -> impl Strategy<Value = Vec<PartitionId>> {
-    prop::collection::btree_set(any::<u32>(), 0..4).prop_map(|ids| ids.into_iter().map(PartitionId).collect())
-}
-
-fn decision() -> impl Strategy<Value = txn::Decision> {
-    prop_oneof![Just(txn::Decision::Then), Just(txn::Decision::Otherwise), Just(txn::Decision::Abort)]
-}
-
-fn part() -> impl Strategy<Value = txn::Part> {
-    let check = prop_oneof![
-        any::<u64>().prop_map(txn::Check::Version),
-        any::<bool>().prop_map(txn::Check::Exists),
-        bytes(9).prop_map(txn::Check::Value),
-    ];
-    let condition = (key(), check).prop_map(|(key, check)| txn::Condition { key, check });
-    let held = (lock_name(), any::<u64>()).prop_map(|(lock, token)| txn::LockHeld { lock, token });
-    let action = || {
-        prop_oneof![
-            (key(), bytes(20), option::of(1..=MAX_TTL_MS)).prop_map(|(key, value, ttl_ms)| txn::Action::Put {
-                key,
-                value,
-                ttl_ms
-            }),
-            (key(), bytes(20)).prop_map(|(key, value)| txn::Action::Update { key, value }),
-            (key(), any::<i64>()).prop_map(|(key, by)| txn::Action::Increment { key, by }),
-            key().prop_map(|key| txn::Action::Delete { key }),
-            key().prop_map(|key| txn::Action::Get { key }),
-        ]
-    };
-    let fence = option::of((lock_name(), any::<(u64, bool)>()).prop_map(|(lock, (token, is_held))| Fence {
-        lock,
-        token,
-        is_held,
-    }));
-    (vec(condition, 0..3), vec(held, 0..3), vec(action(), 0..3), vec(action(), 0..3), fence)
-        .prop_map(|(conditions, locks, then, otherwise, fence)| txn::Part { conditions, locks, then, otherwise, fence })
-}
-
-pub fn txn_command() -> impl Strategy<Value = txn::Command> {
-    let settle =
-        || {
-            prop_oneof![
-                (txn_id(), decision(), option::of(bytes(9)))
-                    .prop_map(|(id, decision, results)| txn::FinishStep::Decide { id, decision, results }),
-                (txn_id(), decision()).prop_map(|(id, decision)| txn::FinishStep::Resolve { id, decision }),
-                txn_id().prop_map(|id| txn::FinishStep::Close { id }),
-            ]
-        };
-    let prepare = (txn_id(), any::<(u64, [u8; 32], u32, (bool, bool))>(), participants(), part()).prop_map(
-        |(id, (priority, digest, anchor, (without_else, is_patient)), participants, part)| {
-            let anchor = PartitionId(anchor);
-            txn::Prepare { id, priority, digest, anchor, participants, without_else, is_patient, part }
-        },
-    );
-    prop_oneof![
-        (txn_id(), any::<[u8; 32]>(), part()).prop_map(|(id, digest, part)| txn::Command::Alone(txn::Alone {
-            id,
-            digest,
-            part
-        })),
-        prepare.prop_map(txn::Command::Prepare),
-        txn_id().prop_map(txn::Command::Probe),
-        vec(settle(), 0..3).prop_map(txn::Command::Finish),
-    ]
-}
-
-fn dones() -> impl Strategy<Value = Vec<txn::Done>> {
-    let item = (any::<u64>(), bytes(9)).prop_map(|(version, value)| Item { version, value, ttl_ms: None });
-    let done = prop_oneof![
-        any::<u64>().prop_map(txn::Done::Put),
-        any::<(u64, i64)>().prop_map(|(version, number)| txn::Done::Incremented { version, number }),
-        any::<bool>().prop_map(txn::Done::Deleted),
-        option::of(item).prop_map(txn::Done::Got),
-    ];
-    vec(done, 0..4)
-}
-
-fn finished() -> impl Strategy<Value = txn::Finished> {
-    (txn_id(), decision(), option::of(bytes(9)), participants())
-        .prop_map(|(id, decision, results, participants)| txn::Finished { id, decision, results, participants })
-}
-
-fn txn_outcome() -> impl Strategy<Value = txn::Outcome> {
-    let settled = prop_oneof![
-        decision().prop_map(txn::FinishResult::Decided),
-        (txn_id(), option::of(decision())).prop_map(|(id, decision)| txn::FinishResult::Other { id, decision }),
-        Just(txn::FinishResult::Done),
-        Just(txn::FinishResult::Unknown),
-    ];
-    let prepared = (any::<bool>(), dones(), dones(), participants())
-        .prop_map(|(holds, then, otherwise, participants)| txn::Prepared { holds, then, otherwise, participants });
-    prop_oneof![
-        (decision(), dones()).prop_map(|(decision, results)| txn::Outcome::Done { decision, results }),
-        prepared.prop_map(txn::Outcome::Prepared),
-        Just(txn::Outcome::ConditionFailed),
-        (pointer(), any::<bool>()).prop_map(|(by, waits)| txn::Outcome::Blocked { by, waits }),
-        finished().prop_map(txn::Outcome::Finished),
-        pointer().prop_map(txn::Outcome::UnderWay),
-        Just(txn::Outcome::NameConflict),
-        any::<Option<u64>>().prop_map(|newest| txn::Outcome::StaleFence { newest }),
-        Just(txn::Outcome::TooManyFences),
-        Just(txn::Outcome::TooManyOpen),
-        Just(txn::Outcome::ReadsTooMuch),
-        Just(txn::Outcome::NotANumber),
-        vec(settled, 0..3).prop_map(txn::Outcome::Finish),
-    ]
-}
-
-fn txn_view() -> impl Strategy<Value = txn::View> {
-    (pointer(), participants(), option::of(decision()), any::<(u64, u32)>()).prop_map(
-        |(pointer, participants, decision, (age_ms, keys))| txn::View { pointer, participants, decision, age_ms, keys },
-    )
-}
-
-fn txn_known() -> impl Strategy<Value = txn::Known> {
-    prop_oneof![txn_view().prop_map(txn::Known::Open), finished().prop_map(txn::Known::Finished)]
-}
-
 pub fn entry() -> impl Strategy<Value = Entry> {
     let command = prop_oneof![
         4 => write().prop_map(Command::Write),
@@ -294,8 +167,11 @@ fn operation() -> impl Strategy<Value = Operation> {
     };
     let query = (any::<[u64; 2]>(), any::<Option<u64>>());
     let query = query.prop_map(|([within_us, pause_us], after_index)| TxnQuery { within_us, after_index, pause_us });
-    let scan_keys = (scan(), option::of(query)).prop_map(|(scan, txns)| Scan { txns, ..scan });
+    let scan_keys = (scan(), option::of(query)).prop_map(|(scan, txns)| Scan { txns, ..scan }).boxed();
+    let partitions = vec((0..4096_u32).prop_map(PartitionId), 0..4);
     prop_oneof![
+        (partitions, scan_keys.clone(), consistency())
+            .prop_map(|(partitions, scan, consistency)| Operation::ScanMany { partitions, scan, consistency }),
         write().prop_map(Operation::Write),
         (key(), consistency()).prop_map(|(key, consistency)| Operation::Get { key, consistency }),
         (scan_keys, consistency()).prop_map(|(scan, consistency)| Operation::Scan { scan, consistency }),
@@ -339,7 +215,8 @@ fn reply() -> impl Strategy<Value = Reply> {
     let item = || (any::<u64>(), bytes(20)).prop_map(|(version, value)| Item { version, value, ttl_ms: None });
     let timed_item = || (item(), any::<Option<u64>>()).prop_map(|(item, ttl_ms)| Item { ttl_ms, ..item });
     let page = (vec((bytes(8), timed_item()), 0..4), any::<bool>(), option::of(txn_report()))
-        .prop_map(|(items, more, txns)| Page { items, more, txns });
+        .prop_map(|(items, more, txns)| Page { items, more, txns })
+        .boxed();
     let refusal = prop_oneof![
         option::of(member()).prop_map(|leader| Refusal::NotLeader { leader }),
         Just(Refusal::NoReplica),
@@ -364,6 +241,8 @@ fn reply() -> impl Strategy<Value = Reply> {
         }),
         watches::response().prop_map(Reply::Watch),
         backups::reply(),
+        (page.clone(), vec(any::<Option<u64>>(), 0..4))
+            .prop_map(|(page, indexes)| Reply::ScanMany(MergedPage { page, indexes })),
         page.prop_map(Reply::Scan),
         bytes(20).prop_map(Reply::Map),
         refusal.prop_map(Reply::Refused),

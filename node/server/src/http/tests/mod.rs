@@ -212,6 +212,7 @@ impl Router for Fake {
             | Operation::Moment(_)
             | Operation::Restore(_)
             | Operation::Check(_)
+            | Operation::ScanMany { .. }
             | Operation::ReadRestore => {
                 panic!("a test scripts these")
             }

@@ -1,0 +1,27 @@
+//! The checksum that follows each stored value. It covers the key too, and also protects the value in redb's cache.
+
+/// Bytes of the checksum after each value.
+pub(super) const CHECKSUM_BYTES: usize = 4;
+
+/// Returns the value followed by its checksum.
+pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut sealed = Vec::with_capacity(value.len() + CHECKSUM_BYTES);
+    sealed.extend_from_slice(value);
+    sealed.extend_from_slice(&checksum(key, value).to_le_bytes());
+    sealed
+}
+
+/// Returns the CRC-32 of a record.
+pub(super) fn checksum(key: &[u8], value: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&(key.len() as u64).to_le_bytes());
+    hasher.update(key);
+    hasher.update(value);
+    hasher.finalize()
+}
+
+/// Returns the value without its checksum, or `None` if that does not match.
+pub(super) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
+    let (value, stored) = sealed.split_last_chunk::<CHECKSUM_BYTES>()?;
+    (checksum(key, value).to_le_bytes() == *stored).then_some(value)
+}

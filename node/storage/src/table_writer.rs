@@ -1,0 +1,149 @@
+//! Writes the changes of one table to redb: first the pieces of large values, then the records, then the removal of unused pieces.
+//!
+//! New keys that have no stored key between them are inserted with a cursor, which fills each page. Single inserts would split
+//! pages in the middle, and leave them half empty. Snapshots, restores and keys with counters all arrive in such runs.
+
+use std::collections::{BTreeMap, btree_map};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use redb::{CursorError, Error, ReadableTable, Table};
+
+use super::overlay::OverlayTable;
+use super::overlay_key::OverlayKey;
+use super::page::{PAGE_BYTES, u64_at};
+use super::pieces::{Head, NEXT_ID_KEY, Pieces, cut, is_large};
+use super::seal::{seal, unseal};
+use super::store_file::Damage;
+
+/// Maximum number of new keys between two searches for a run. Random keys form no runs, and each search reads pages.
+const MAX_SEARCH_PAUSE: usize = 64;
+
+type Changes<'a> = btree_map::Iter<'a, OverlayKey, Option<Bytes>>;
+
+/// Writes to one table of a transaction.
+pub(super) struct TableWriter<'a, 'txn> {
+    table: Table<'txn, &'static [u8], &'static [u8]>,
+    /// Once it is set, reads return meaningless records, and the caller aborts the transaction.
+    damage: Option<&'a Damage>,
+    /// The id of the pieces of each large value among the changes.
+    ids: BTreeMap<&'a [u8], u64>,
+    /// The pieces of values that were deleted, or replaced with small ones.
+    unused: Vec<Pieces>,
+}
+
+impl<'a, 'txn> TableWriter<'a, 'txn> {
+    pub(super) fn new(table: Table<'txn, &'static [u8], &'static [u8]>, damage: Option<&'a Damage>) -> Self {
+        Self { table, damage, ids: BTreeMap::new(), unused: Vec::new() }
+    }
+
+    /// Writes all changes, or stops at damage. Returns whether it has written pieces.
+    pub(super) fn write(mut self, changes: &'a OverlayTable, allows_pieces: bool) -> Result<bool, Error> {
+        if allows_pieces {
+            self.write_pieces(changes)?;
+        }
+        self.write_records(changes)?;
+        for key in std::mem::take(&mut self.unused).into_iter().flat_map(Pieces::keys) {
+            if !is_damaged(self.damage) {
+                self.table.remove(&key[..])?;
+            }
+        }
+        Ok(!self.ids.is_empty())
+    }
+
+    /// A value that replaces a large one keeps its id. Half pages then stay full.
+    fn write_pieces(&mut self, changes: &'a OverlayTable) -> Result<(), Error> {
+        let puts = changes.records.iter().filter_map(|(key, value)| Some((&key.bytes()[..], &value.as_ref()?[..])));
+        let mut next_id = None;
+        for (key, value) in puts.filter(|(key, value)| is_large(key, value)) {
+            let old = self.table.get(key)?.and_then(|stored| Some(Head::decode(key, stored.value())?.pieces));
+            let id = match (old, next_id) {
+                (Some(old), _) => old.id,
+                (None, Some(id)) => id,
+                (None, None) => self.stored_next_id()?,
+            };
+            next_id = if old.is_none() { Some(id + 1) } else { next_id };
+            let (pieces, contents, _) = cut(id, value);
+            let surplus = old.into_iter().flat_map(Pieces::keys).filter(|old| pieces.keys().all(|new| new != *old));
+            let puts = pieces.keys().zip(contents.into_iter().map(Some));
+            for (piece, content) in puts.chain(surplus.map(|piece| (piece, None))) {
+                match content {
+                    _ if is_damaged(self.damage) => return Ok(()),
+                    Some(content) => drop(self.table.insert(&piece[..], content)?),
+                    None => drop(self.table.remove(&piece[..])?),
+                }
+            }
+            self.ids.insert(key, id);
+        }
+        if let Some(id) = next_id.filter(|_| !is_damaged(self.damage)) {
+            self.table.insert(NEXT_ID_KEY, seal(NEXT_ID_KEY, &id.to_le_bytes()).as_slice())?;
+        }
+        Ok(())
+    }
+
+    /// The first call for a table creates the record. It then precedes the first piece in the tree, so that a search after the
+    /// last key reads no piece.
+    fn stored_next_id(&mut self) -> Result<u64, Error> {
+        let stored = self.table.get(NEXT_ID_KEY)?.map(|sealed| u64_at(unseal(NEXT_ID_KEY, sealed.value())?, 0));
+        match stored {
+            _ if is_damaged(self.damage) => Ok(0),
+            Some(id) => id.ok_or_else(|| Error::Corrupted("the next id of pieces does not have its checksum".into())),
+            None => {
+                self.table.insert(NEXT_ID_KEY, seal(NEXT_ID_KEY, &0_u64.to_le_bytes()).as_slice())?;
+                Ok(0)
+            }
+        }
+    }
+
+    fn write_records(&mut self, changes: &'a OverlayTable) -> Result<(), Error> {
+        let (mut changes, mut new_keys, mut pause) = (changes.records.iter(), 0, 1);
+        while let Some((key, value)) = changes.next().filter(|_| !is_damaged(self.damage)) {
+            let key = &key.bytes()[..];
+            let old = match value {
+                Some(value) => self.table.insert(key, stored_form(&self.ids, key, value).as_slice())?,
+                None => self.table.remove(key)?,
+            };
+            new_keys += usize::from(old.is_none() && value.is_some());
+            let old = old.filter(|_| !self.ids.contains_key(key));
+            self.unused.extend(old.and_then(|stored| Some(Head::decode(key, stored.value())?.pieces)));
+            if new_keys >= pause && !is_damaged(self.damage) {
+                let has_run = self.insert_run(key, &mut changes)?;
+                (new_keys, pause) = (0, if has_run { 1 } else { MAX_SEARCH_PAUSE.min(2 * pause) });
+            }
+        }
+        Ok(())
+    }
+
+    /// Inserts the changes between `after` and the next stored key, if they fill a page. Returns whether they did.
+    fn insert_run(&mut self, after: &[u8], changes: &mut Changes<'a>) -> Result<bool, Error> {
+        let mut cursor = self.table.lower_bound_mut(Bound::Excluded(after))?;
+        let end = cursor.peek_next()?.map(|(key, _)| key.value().to_vec());
+        let run = changes.clone().take_while(|(key, _)| end.as_ref().is_none_or(|end| key.bytes() < end));
+        let mut bytes = 0;
+        let fills_page = run.clone().any(|(key, value)| {
+            bytes += value.as_ref().map_or(0, |value| key.bytes().len() + value.len()) as u64;
+            bytes >= PAGE_BYTES
+        });
+        for (key, value) in run.take_while(|_| fills_page && !is_damaged(self.damage)) {
+            changes.next();
+            // No stored key is in this range, so a deletion has nothing to do.
+            let Some(value) = value else { continue };
+            let key = &key.bytes()[..];
+            match cursor.insert_before(key, stored_form(&self.ids, key, value).as_slice()) {
+                Err(CursorError::UnorderedKey) if is_damaged(self.damage) => {}
+                inserted => inserted?,
+            }
+        }
+        cursor.close()?;
+        Ok(fills_page)
+    }
+}
+
+fn stored_form(ids: &BTreeMap<&[u8], u64>, key: &[u8], value: &[u8]) -> Vec<u8> {
+    ids.get(key).map_or_else(|| seal(key, value), |id| Head::of(key, value, *id).encode(key))
+}
+
+/// Whether a bad page was found in the table.
+pub(super) fn is_damaged(damage: Option<&Damage>) -> bool {
+    damage.is_some_and(|damage| damage.get().is_some())
+}
