@@ -197,6 +197,11 @@ impl Store {
         self.nodes[index].environment = environment.to_vec();
     }
 
+    /// Sets the environment of new nodes.
+    pub fn set_new_environment(&mut self, environment: &[(&'static str, &'static str)]) {
+        self.environment = environment.to_vec();
+    }
+
     /// Sets the binary that a node runs from its next start; `None` for the one under test.
     pub fn set_program(&mut self, index: usize, program: Option<&Path>) {
         self.nodes[index].program = program.map(Path::to_path_buf);
