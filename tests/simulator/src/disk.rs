@@ -67,6 +67,8 @@ struct Volume {
     /// Capacity in bytes.
     size: Option<u64>,
     refused_for_space: u64,
+    /// Whether a write of a checkpoint may wait until the other program has freed the disk.
+    may_wait: bool,
     /// Syncs that still succeed before one fails.
     syncs_left: Option<u64>,
     failed_syncs: u64,
@@ -142,6 +144,12 @@ impl SimulatedDisk {
     pub fn set_full(&self, full: bool) {
         let mut volume = self.volume();
         volume.size = Some(if full { volume.used() } else { SIZE_BYTES });
+        volume.may_wait &= full;
+    }
+
+    /// Lets a checkpoint wait for space, as on a real disk. Call it only if the disk became full after the checkpoint had started.
+    pub fn allow_waiting(&self) {
+        self.volume().may_wait = true;
     }
 
     /// Returns and resets the number of writes that failed because the disk was full.
@@ -551,6 +559,16 @@ impl Disk for Session {
         volume.live(self.session)?;
         let used_bytes = volume.used();
         Ok(volume.size.map(|size| Space { free_bytes: size.saturating_sub(used_bytes), used_bytes }))
+    }
+
+    /// No simulated time can pass inside a write, so the other program frees the disk at once.
+    fn wait_for_space(&self) -> bool {
+        let mut volume = self.volume();
+        let may_wait = std::mem::take(&mut volume.may_wait);
+        if may_wait {
+            volume.size = Some(SIZE_BYTES);
+        }
+        may_wait
     }
 }
 

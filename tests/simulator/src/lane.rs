@@ -474,6 +474,11 @@ impl LaneThreads {
         }
     }
 
+    /// Whether a checkpoint has started and not ended.
+    pub fn is_checkpointing(&self) -> bool {
+        self.checkpointing
+    }
+
     /// Returns the disk state as of the last round.
     pub fn disk_state(&self) -> DiskState {
         self.disk

@@ -302,7 +302,11 @@ impl World {
 
     /// Fills a disk. In one of three cases, the member also restarts while the disk is full.
     fn fill_disk(&mut self, member: usize) {
-        self.members[member].disk.set_full(true);
+        let victim = &mut self.members[member];
+        victim.disk.set_full(true);
+        if victim.process.is_some() && victim.lanes().iter().any(|lane| lane.is_checkpointing()) {
+            victim.disk.allow_waiting();
+        }
         if self.env.rng.chance(667) {
             self.restore_disk_later(member);
             return;
