@@ -78,7 +78,8 @@ impl Checksums {
         true
     }
 
-    /// Returns whether a page has its expected content, and records the checksums of its children. `may_be_rewritten`: a commit reads it.
+    /// Returns whether a page has its expected content, and records the checksums of its children.
+    /// Set `may_be_rewritten` if a commit reads the page. An identical write of it is then skipped.
     pub(super) fn verify(&self, offset: u64, bytes: &[u8], may_be_rewritten: bool) -> bool {
         let mut known = self.known();
         let (expected, layout) = (*known.entry(offset), known.layouts.get(&offset).copied().unwrap_or_default());

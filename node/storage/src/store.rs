@@ -20,8 +20,9 @@ const METADATA_KEY: &[u8] = b"about";
 const DAMAGED_PREFIX: &[u8] = b"damaged/";
 /// Format version of the file's content. A file has the lowest one that describes it, so that older releases can read it.
 const VERSION: u16 = 3;
-/// The version of a file without pieces, and of one that has no damaged tables either.
+/// The version of a file that has damaged tables, but no pieces.
 const VERSION_WITHOUT_PIECES: u16 = 2;
+/// The version of a file that has neither.
 const UNDAMAGED_VERSION: u16 = 1;
 
 /// The names of the damaged tables, with the reasons.

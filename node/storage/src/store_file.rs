@@ -28,7 +28,7 @@ use super::write_buffer::WriteBuffer;
 
 /// Checkpoint writes are flushed in steps of this size, unless pacing is bypassed.
 const STEP_BYTES: u64 = 1 << 20;
-/// Smaller writes are sorted and joined, up to this size.
+/// Small writes are sorted and joined into writes of this size. A page of at least half this size is written at once.
 const JOINED_BYTES: usize = 64 << 10;
 /// A temporary file that shows whether the disk still works.
 const PROBE: &str = "probe";

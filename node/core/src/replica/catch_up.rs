@@ -15,7 +15,7 @@ use crate::state::{State, TableId};
 
 /// A stored log may have this size, however small its partition is.
 const MIN_STORED_BYTES: u64 = 8 * 1024;
-/// A follower gets more stored entries while it has acknowledged all but this much.
+/// A follower gets more stored entries while less than this is unacknowledged.
 const WINDOW_BYTES: u64 = 1024 * 1024;
 /// The disk must have this many times the space of the entries that are stored at once.
 const SPACE_FACTOR: u64 = 4;

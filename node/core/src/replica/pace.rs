@@ -1,5 +1,5 @@
-//! Rate limits for a lane's outgoing snapshots. A repair is limited only by `max_move_rate`. Other snapshots are sent as fast
-//! as client writes tolerate.
+//! Rate limits for a lane's outgoing snapshots. A repair is limited only by `max_move_rate`. Other snapshots slow down when
+//! client writes get slower.
 //!
 //! Each limit is a token bucket. After each 250 ms window, the lane compares the mean latency of client writes (from proposal
 //! to reply) with a baseline measured without snapshots, and adapts the rate:
