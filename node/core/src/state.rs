@@ -30,6 +30,11 @@ impl TableId {
         Self { group, generation: u32::MAX }
     }
 
+    /// Whether this is the result of [`Self::log_of`].
+    pub fn is_log(self) -> bool {
+        self == Self::log_of(self.group)
+    }
+
     /// Whether the table belongs to the lane, and not to a group.
     pub fn is_of_lane(self) -> bool {
         self.group == Self::GROUPS.group

@@ -34,7 +34,7 @@ use super::commit::Commit;
 use super::disk::Disk;
 use super::error::{Error, Result};
 use super::store::Metadata;
-use super::store_file::{PacingBypass, Released, StoreFile};
+use super::store_file::{PacingBypass, Release, Released, StoreFile};
 use super::tables::{Damages, Tables};
 use super::volume::{LaneSpace, Volume};
 
@@ -44,6 +44,10 @@ const KEPT_DIVISOR: u64 = 32;
 /// Maximum number of ranges that one checkpoint releases, unless space is short. Each takes a system call, which delays the next
 /// checkpoint.
 const MAX_RELEASED_RANGES: usize = 4096;
+/// A lane is busy if a checkpoint writes this much. It then releases only runs of at least `BUSY_RANGE_BYTES`, and starts no early
+/// checkpoints for that. Its writes would soon reuse single pages, and each release delays the syncs of the WAL.
+const BUSY_BYTES: u64 = 1 << 20;
+const BUSY_RANGE_BYTES: u64 = 32 << 10;
 /// The lane still reads from the previous checkpoint, so replaced pages are unused only after this many more.
 const CHECKPOINTS_TO_FREE: u8 = 2;
 
@@ -109,17 +113,21 @@ impl Checkpointer {
         self.metadata =
             commit.run(&overlay, metadata).map_err(|source| Error::store("checkpoint", &store.path, source))?;
         let written_bytes = self.store.written_bytes() - before;
-        let busy_bytes = written_bytes + std::mem::replace(&mut self.recent.written_bytes, written_bytes);
-        // The checkpoint is durable without this. After an error, the next one tries again.
+        let kept_bytes = written_bytes + std::mem::replace(&mut self.recent.written_bytes, written_bytes);
+        let is_busy = written_bytes >= BUSY_BYTES && !overlay.is_empty();
+        // The checkpoint is durable without this. After an error, the next one tries again. On a file system without holes,
+        // `reusable` is above 0, and the call only measures it again.
         self.recent.is_releasing = if self.reusable > 0 || self.volume.is_short_of_space() {
-            self.release(0, usize::MAX).unwrap_or_default()
+            self.release(Release::ALL).unwrap_or_default()
         } else {
-            self.release_surplus(busy_bytes).unwrap_or_default()
+            let min_range_bytes = if is_busy { BUSY_RANGE_BYTES } else { Release::ALL.min_range_bytes };
+            self.release_surplus(Release { kept_bytes, min_range_bytes, max_ranges: MAX_RELEASED_RANGES })
+                .unwrap_or_default()
         };
         self.recent.until_free =
             if overlay.is_empty() { self.recent.until_free.saturating_sub(1) } else { CHECKPOINTS_TO_FREE };
         let follow_up = match self.recent {
-            Recent { is_releasing: true, .. } => FollowUp::Soon,
+            Recent { is_releasing: true, .. } if !is_busy => FollowUp::Soon,
             Recent { until_free: 0, .. } => FollowUp::NotNeeded,
             Recent { .. } => FollowUp::Useful,
         };
@@ -127,16 +135,16 @@ impl Checkpointer {
         Ok(Checkpointed { tables, segment, number: metadata.checkpoint, follow_up })
     }
 
-    /// Releases unused pages if there are many more than the next checkpoints need. `busy_bytes` is what the last two have written.
-    fn release_surplus(&mut self, busy_bytes: u64) -> io::Result<bool> {
+    /// Releases unused pages if there are many more than the next checkpoints need.
+    fn release_surplus(&mut self, limits: Release) -> io::Result<bool> {
         let (used_bytes, unused_bytes) = self.store.usage()?;
-        let has_surplus = unused_bytes > busy_bytes + KEPT_BYTES + used_bytes / KEPT_DIVISOR;
-        if has_surplus || self.recent.is_releasing { self.release(busy_bytes, MAX_RELEASED_RANGES) } else { Ok(false) }
+        let has_surplus = unused_bytes > limits.kept_bytes + KEPT_BYTES + used_bytes / KEPT_DIVISOR;
+        if has_surplus || self.recent.is_releasing { self.release(limits) } else { Ok(false) }
     }
 
-    /// Returns the space of unused pages to the file system, except `kept_bytes`. Returns whether `max_ranges` were too few.
-    pub(super) fn release(&mut self, kept_bytes: u64, max_ranges: usize) -> io::Result<bool> {
-        let Released { unsupported_bytes, is_partial } = self.store.release_unused(kept_bytes, max_ranges)?;
+    /// Returns the space of unused pages to the file system. Returns whether `max_ranges` were too few.
+    pub(super) fn release(&mut self, limits: Release) -> io::Result<bool> {
+        let Released { unsupported_bytes, is_partial } = self.store.release_unused(limits)?;
         self.volume.set_reusable(std::mem::replace(&mut self.reusable, unsupported_bytes), unsupported_bytes);
         Ok(is_partial)
     }

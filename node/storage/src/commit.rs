@@ -3,7 +3,7 @@
 //! A damaged table is never changed: the transaction skips its changes, and lists it as damaged. If damage is found while
 //! a table is written, the transaction starts again.
 //!
-//! A table that was damaged or set aside is renamed instead of deleted. A lane keeps the last such table as evidence,
+//! A replica's table that was damaged or set aside is renamed instead of deleted. A lane keeps the last such table as evidence,
 //! unless its disk is short of space.
 
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl Commit<'_> {
         let mut evidence = None;
         for (table, changes) in overlay.tables.iter().filter(|(_, changes)| changes.cleared) {
             let Some(damage) = self.damages.get(table) else { continue };
-            let is_evidence = changes.is_set_aside || damage.get().is_some();
+            let is_evidence = !table.is_log() && (changes.is_set_aside || damage.get().is_some());
             if is_evidence && evidence.is_none() && !self.is_short_of_space {
                 evidence = Some(table_name(*table));
             } else {

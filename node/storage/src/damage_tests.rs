@@ -9,6 +9,7 @@ use annulus_core::lane::GroupWrite;
 use annulus_core::map::level::SUPPORTED;
 use annulus_core::state::{State, TableId, View};
 use bytes::Bytes;
+use redb::{ReadableDatabase, TableHandle};
 
 use super::memory_disk::MemoryDisk;
 use super::*;
@@ -177,6 +178,21 @@ fn a_checkpoint_never_builds_on_a_damaged_page_and_a_new_table_replaces_it() {
         repaired += 1;
     }
     assert!(repaired >= 30, "only {repaired} tables were repaired");
+}
+
+#[test]
+fn a_stored_log_does_not_replace_the_evidence() {
+    let (disk, mark, _) = volume();
+    let (mut lane, log) = (open(&disk, Some(mark)).unwrap(), TableId::log_of(GroupId(1)));
+    put(&mut lane, log, &records(0..10, 1));
+    lane.state.set_aside(FIRST);
+    checkpoint(&mut lane).unwrap();
+    lane.checkpointer.damages[&log].set("a bad page".to_owned()).unwrap();
+    lane.state.clear(log);
+    checkpoint(&mut lane).unwrap();
+    let transaction = lane.checkpointer.database.begin_read().unwrap();
+    let names = transaction.list_tables().unwrap().map(|table| table.name().to_owned());
+    assert_eq!(names.filter(|name| name.starts_with("evidence.")).collect::<Vec<_>>(), ["evidence.00000001.00000001"]);
 }
 
 #[test]

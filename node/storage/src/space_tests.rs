@@ -7,6 +7,7 @@ use bytes::Bytes;
 use redb::{ReadableDatabase, ReadableTableMetadata, TableDefinition};
 
 use super::memory_disk::MemoryDisk;
+use super::store_file::Release;
 use super::tests::{all, checkpoint, key, open, table};
 use super::*;
 
@@ -87,6 +88,23 @@ fn steady_writes_keep_the_pages_that_they_reuse() {
 }
 
 #[test]
+fn deletions_return_most_of_their_space_while_writes_continue() {
+    for bytes in [256, 4096, 32 << 10] {
+        let disk = Arc::new(MemoryDisk::default());
+        let (mut lane, count) = (open(&disk, None).unwrap(), (48 << 20) / bytes);
+        load(&mut lane, count, bytes);
+        let full = disk.stored(FILE);
+        (0..count).filter(|number| number % 10 != 9).for_each(|number| lane.state.delete(table(1), numbered(number)));
+        for round in 0..6 {
+            (0..4000).for_each(|number| lane.state.put(table(2), numbered(number), vec![round; 256].into()));
+            checkpoint(&mut lane);
+        }
+        let left = disk.stored(FILE);
+        assert!(left < full / 2, "values of {bytes} bytes: {left} of {full} are left");
+    }
+}
+
+#[test]
 fn a_checkpoint_that_is_larger_than_the_cache_writes_each_page_once() {
     for bytes in [256, 32 << 10] {
         let mut lane = open(&Arc::new(MemoryDisk::default()), None).unwrap();
@@ -122,7 +140,7 @@ fn deleted_records_return_their_space() {
             }
         }
         checkpoint(lane);
-        lane.checkpointer.release(0, usize::MAX).unwrap();
+        lane.checkpointer.release(Release::ALL).unwrap();
         disk.used()
     };
     for bytes in [100, 3000, 20_000] {
@@ -132,7 +150,7 @@ fn deleted_records_return_their_space() {
         fill(&mut lane, None);
         // The lane still read from the previous checkpoint, so its pages are freed by the next one.
         checkpoint(&mut lane);
-        lane.checkpointer.release(0, usize::MAX).unwrap();
+        lane.checkpointer.release(Release::ALL).unwrap();
         let used = disk.used();
         assert!(used < 200 << 10, "{bytes}: {full} bytes became {used}");
         // redb counts the same pages as unused, except some of its own.
@@ -170,7 +188,7 @@ fn a_checkpoint_stays_within_its_planned_space() {
             assert!(taken <= planned, "{records} records, round {round}: {taken} bytes taken, {planned} planned");
             lane.state.checkpointed(checkpointed);
             lane.wal.drop_before(segment).unwrap();
-            lane.checkpointer.release(0, usize::MAX).unwrap();
+            lane.checkpointer.release(Release::ALL).unwrap();
         }
     }
 }

@@ -129,6 +129,21 @@ struct Changes {
     holes: Holes,
 }
 
+/// Limits of [`StoreFile::release_unused`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Release {
+    /// Bytes that stay at the start of the file, which redb uses first.
+    pub(super) kept_bytes: u64,
+    /// Shorter runs of unused pages stay, too.
+    pub(super) min_range_bytes: u64,
+    /// Maximum number of system calls.
+    pub(super) max_ranges: usize,
+}
+
+impl Release {
+    pub(super) const ALL: Self = Self { kept_bytes: 0, min_range_bytes: PAGE_BYTES, max_ranges: usize::MAX };
+}
+
 /// The result of [`StoreFile::release_unused`].
 #[derive(Debug, Default)]
 pub(super) struct Released {
@@ -297,12 +312,12 @@ impl StoreFile {
         Ok(())
     }
 
-    /// Returns the space of unused pages to the file system, in at most `max_ranges` calls. It keeps `kept_bytes` at the start
-    /// of the file, which redb uses first.
+    /// Returns the space of unused pages to the file system.
     ///
     /// Call it only between transactions. Even then, redb may write pages that the last commit lists as unused. This
     /// function does nothing after such a write, and holds the lock to prevent concurrent ones.
-    pub(super) fn release_unused(&self, mut kept_bytes: u64, mut max_ranges: usize) -> io::Result<Released> {
+    pub(super) fn release_unused(&self, limits: Release) -> io::Result<Released> {
+        let Release { mut kept_bytes, min_range_bytes, mut max_ranges } = limits;
         let (mut changes, mut result) = (self.changes(), Ok(Released::default()));
         if !changes.written.is_empty() {
             return result;
@@ -312,7 +327,7 @@ impl StoreFile {
             let kept = kept_bytes.min(changes.holes.stored_bytes(range.clone()));
             let range = range.start + kept.next_multiple_of(PAGE_BYTES)..range.end;
             kept_bytes -= kept;
-            if changes.holes.stored_bytes(range.clone()) == 0 {
+            if changes.holes.stored_bytes(range.clone()) < min_range_bytes {
                 return ControlFlow::Continue(());
             }
             result = self.file.release(range.clone()).map(|()| Released::default());

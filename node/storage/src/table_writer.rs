@@ -51,7 +51,7 @@ impl<'a, 'txn> TableWriter<'a, 'txn> {
         Ok(!self.ids.is_empty())
     }
 
-    /// A value that replaces a large one keeps its id. Half pages then stay full.
+    /// A value that replaces a large one keeps its id. Two half pieces share a page, which a new id would leave half empty.
     fn write_pieces(&mut self, changes: &'a OverlayTable) -> Result<(), Error> {
         let puts = changes.records.iter().filter_map(|(key, value)| Some((&key.bytes()[..], &value.as_ref()?[..])));
         let mut next_id = None;

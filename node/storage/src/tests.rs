@@ -157,7 +157,7 @@ impl Pair {
                 }
             }
             Step::Release => {
-                self.lane.checkpointer.release(0, usize::MAX).unwrap();
+                self.lane.checkpointer.release(store_file::Release::ALL).unwrap();
             }
             Step::View(number) => {
                 let view =

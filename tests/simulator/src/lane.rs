@@ -22,7 +22,8 @@ use annulus_core::partition;
 use annulus_core::replica::Replica;
 use annulus_core::time::Instant;
 use annulus_storage::{
-    self as storage, Checkpointed, Checkpointer, Disk, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Wal,
+    self as storage, Checkpointed, Checkpointer, Disk, FollowUp, Frozen, IdentityFile, LaneSpace, LaneState, Segment,
+    Wal,
 };
 use bytes::Bytes;
 
@@ -72,8 +73,7 @@ pub struct LaneThreads {
     inspections: Vec<Inspection>,
     /// The overlay filled up during the last checkpoint, so the next one starts immediately.
     behind: bool,
-    /// The last checkpoint has deleted something, and only the next one frees its space.
-    frees_space: bool,
+    follow_up: FollowUp,
     checkpoint_waits: bool,
     disk: DiskState,
     wal_waits: bool,
@@ -158,7 +158,7 @@ impl LaneThreads {
             checkpointing: false,
             inspections: Vec::new(),
             behind: false,
-            frees_space: false,
+            follow_up: FollowUp::NotNeeded,
             checkpoint_waits: false,
             disk: DiskState::default(),
             wal_waits: false,
@@ -307,7 +307,8 @@ impl LaneThreads {
                 }
             }
             LaneEvent::Checkpointed(checkpointed) => {
-                self.frees_space = self.lane.state_mut().checkpointed(checkpointed).bytes() > 0;
+                self.follow_up = checkpointed.follow_up();
+                self.lane.state_mut().checkpointed(checkpointed);
                 self.layering += 1;
                 self.checkpointing = false;
             }
@@ -369,13 +370,12 @@ impl LaneThreads {
 
     fn checkpoint_if_due(&mut self, now: Instant) {
         let bytes = self.overlay_bytes();
-        let has_work = bytes > 0 || self.frees_space && self.space.volume().is_short_of_space();
+        let has_work = bytes > 0 || self.follow_up != FollowUp::NotNeeded;
         if !has_work {
             self.overlay_since = now;
         }
-        let due = self.behind
-            || bytes >= self.limits.overlay_bytes
-            || now.since(self.overlay_since) >= self.limits.overlay_age;
+        let max_age = self.follow_up.max_age(self.disk, self.limits.overlay_age);
+        let due = self.behind || bytes >= self.limits.overlay_bytes || now.since(self.overlay_since) >= max_age;
         if !has_work || !due || self.checkpointing {
             return;
         }

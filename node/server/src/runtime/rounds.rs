@@ -38,8 +38,6 @@ use crate::storage::{self, FollowUp, Frozen, LaneSpace, LaneState, PacingBypass}
 
 /// Minimum sleep of the lane's own thread between checks for due snapshot chunks.
 const STREAM_PAUSE: Duration = Duration::from_millis(2);
-/// Maximum age of an overlay on a full disk, or while many pages are unused. A checkpoint frees the space of deleted keys.
-const RELEASING_MAX_AGE: Duration = Duration::from_secs(1);
 /// A frame is sent when it reaches this size, and the round continues with a new one.
 const FRAME_BYTES: usize = 1024 * 1024;
 
@@ -432,9 +430,7 @@ impl Rounds {
         if !has_work {
             self.overlay_since = now;
         }
-        let is_urgent = self.disk == DiskState::Full || self.follow_up == FollowUp::Soon;
-        let max_age = if is_urgent { RELEASING_MAX_AGE } else { self.overlay_max_age };
-        let old = now.since(self.overlay_since) >= max_age.min(self.overlay_max_age);
+        let old = now.since(self.overlay_since) >= self.follow_up.max_age(self.disk, self.overlay_max_age);
         self.checkpoint_due =
             !self.checkpointing && has_work && (self.behind || bytes >= self.overlay_max_bytes || old);
     }
