@@ -17,6 +17,7 @@
 //! - A replica that replaces a removed one keeps the old vote, and does not vote before it has received a snapshot.
 //! - A read is never checked against a time before its arrival.
 
+mod catch_up;
 mod checks;
 mod memory;
 mod output;
@@ -508,6 +509,7 @@ impl<S: State> Lane<S> {
         {
             self.peer(now, from, message)?;
         }
+        let mut has_sent_stored = false;
         loop {
             while let Some(group) = self.dirty.pop() {
                 self.is_dirty[group.0 as usize] = false;
@@ -517,6 +519,10 @@ impl<S: State> Lane<S> {
                     replica.drain(now, number, &mut self.state, &mut self.round)?;
                     self.schedule.has_inspections |= replica.has_inspection();
                 }
+            }
+            if self.round.has_stored_entries_due && !std::mem::replace(&mut has_sent_stored, true) {
+                self.send_stored_entries(now);
+                continue;
             }
             let moved = std::mem::take(&mut self.round.moved);
             if moved.is_empty() {
@@ -537,6 +543,7 @@ impl<S: State> Lane<S> {
             map_changed,
             pace,
             snapshots,
+            has_stored_entries_due: _,
         } = std::mem::take(&mut self.round);
         self.round.pace = pace;
         self.watches.limit_histories(recorded, &mut self.replicas);

@@ -19,6 +19,8 @@ use crate::time::Instant;
 
 /// Maximum number of keys of transactions in a reply.
 const MAX_ENDED_KEYS: usize = 256;
+/// After records of this size, the remaining partitions stay unread. Large values would otherwise delay the lane's heartbeats.
+const MAX_READ_BYTES: usize = 2 * MAX_PAGE_BYTES;
 
 impl<S: State> Lane<S> {
     pub(super) fn scan_many(
@@ -32,11 +34,12 @@ impl<S: State> Lane<S> {
         let is_plain = scan.txns.is_none_or(|query| query.pause_us == 0 && query.after_index.is_none());
         let txns = scan.txns.map(|query| TxnReport { within_us: query.within_us, ..TxnReport::default() });
         let (mut merged, mut indexes) = (Page { txns, ..Page::default() }, vec![None; partitions.len()]);
+        let mut read_bytes = 0;
         for (partition, index) in partitions.iter().zip(&mut indexes).take(MAX_SCANNED_PARTITIONS) {
             let replica = self.replicas.get_mut(partition.group().0 as usize).and_then(Option::as_mut);
-            let Some(replica) = replica.filter(|_| is_plain) else { continue };
+            let Some(replica) = replica.filter(|_| is_plain && read_bytes < MAX_READ_BYTES) else { continue };
             let end = merged.items.last().filter(|_| merged.more).map(|(key, _)| &key[..]);
-            match replica.scan_at_once(now, (scan, consistency), end, &self.state)? {
+            match replica.scan_at_once(now, (scan, consistency), end, &self.state, &mut read_bytes)? {
                 Some(page) => {
                     *index = Some(replica.applied().index);
                     merge(&mut merged, page, scan.limit as usize);

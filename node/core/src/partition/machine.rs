@@ -215,20 +215,24 @@ impl Partition {
 
     /// Returns one page of keys in order, with their remaining TTLs at `clock_ms`.
     pub fn scan(&self, state: &dyn State, scan: &Scan, clock_ms: u64) -> Result<Page, Error> {
-        self.scan_before(state, scan, None, clock_ms)
+        self.scan_before(state, scan, None, clock_ms, &mut 0)
     }
 
-    /// Like [`Self::scan`], but as if there were no keys from `end` on.
+    /// Like [`Self::scan`], but as if there were no keys from `end` on. Adds the size of the records that it reads to `read_bytes`.
     pub fn scan_before(
         &self,
         state: &dyn State,
         scan: &Scan,
         end: Option<&[u8]>,
         clock_ms: u64,
+        read_bytes: &mut usize,
     ) -> Result<Page, Error> {
         let end = end.map_or(Bytes::from_static(&[VALUE + 1]), value_key);
         self.page_of(scan, clock_ms, |from, visit| {
-            let visit = &mut |record_key: &[u8], record: &[u8]| visit(&record_key[1..], record);
+            let visit = &mut |record_key: &[u8], record: &[u8]| {
+                *read_bytes += record.len();
+                visit(&record_key[1..], record)
+            };
             Ok(state.range(self.table, &value_key(from), Some(&end), visit)?)
         })
     }

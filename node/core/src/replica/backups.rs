@@ -159,7 +159,7 @@ impl Replica {
                 Reply::Moment(Response::Throttled { wait_us: micros(pace.wait(now, Purpose::Background)) })
             }
             Read::Records(query) => {
-                let max_bytes = usize::try_from(pace.rate() / PAGES_PER_SECOND).unwrap_or(LIST_BYTES);
+                let max_bytes = usize::try_from(pace.background_rate() / PAGES_PER_SECOND).unwrap_or(LIST_BYTES);
                 let response = partition.moment_records(state, query, clock_ms, max_bytes)?;
                 if let Response::Records { records, .. } = &response {
                     pace.sent(records.iter().map(Record::bytes).sum(), Purpose::Background);

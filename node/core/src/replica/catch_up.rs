@@ -5,6 +5,8 @@
 //! - The stored log is only an alternative to a snapshot. Any problem with it deletes it, and changes nothing else.
 //! - It has at most half the size of its partition, and exists only while the disk has enough space.
 
+use std::collections::BTreeMap;
+
 use annulus_types::id::MemberId;
 use raft::{Progress, ProgressState};
 
@@ -12,10 +14,11 @@ use crate::bugs::{Bug, planted};
 use crate::map::level::LARGE_STORE_LEVEL;
 use crate::replica::{DiskState, Replica};
 use crate::state::{State, TableId};
+use crate::time::Instant;
 
 /// A stored log may have this size, however small its partition is.
 const MIN_STORED_BYTES: u64 = 8 * 1024;
-/// A follower gets more stored entries while less than this is unacknowledged.
+/// A follower gets more stored entries of a group while less than this is unacknowledged.
 const WINDOW_BYTES: u64 = 1024 * 1024;
 /// The disk must have this many times the space of the entries that are stored at once.
 const SPACE_FACTOR: u64 = 4;
@@ -33,7 +36,7 @@ impl Replica {
 
     /// Returns the index after which a follower may need all entries.
     fn needed_after(&self) -> Option<u64> {
-        let first = self.node.store().first().index;
+        let first = self.node.store().start_with_stored().index;
         // A follower that has not responded since the election may need the whole log.
         let is_unknown = |peer: &Progress| peer.state == ProgressState::Probe && peer.matched == 0;
         self.lagging().map(|(peer, index)| if is_unknown(peer) { first } else { index }).min()
@@ -41,7 +44,7 @@ impl Replica {
 
     /// Returns each replica that the log can still serve, with the last index that it is assumed to have.
     fn lagging(&self) -> impl Iterator<Item = (&Progress, u64)> {
-        let first = self.node.store().first().index;
+        let first = self.node.store().start_with_stored().index;
         let peers = self.node.raft.prs().iter().filter(|_| self.leads());
         peers.filter_map(move |(id, peer)| {
             let index = match peer.state {
@@ -81,23 +84,61 @@ impl Replica {
         self.node.mut_store().stored.delete_until(state, self.group, needed_after);
     }
 
-    /// Sends each follower its next stored entries. Raft can't read the state, so it sees one batch during each call.
-    pub(super) fn send_stored_entries(&mut self, state: &mut dyn State) {
-        while let Some((to, index)) = self.next_stored_entry() {
+    /// Returns whether a follower needs entries that are only on the disk.
+    pub(super) fn needs_stored_entries(&self, peer: &Progress) -> bool {
+        let log = self.node.store();
+        log.stored.start().is_some() && peer.matched < log.start().index
+    }
+
+    /// Returns whether a follower has room for more stored entries.
+    pub(super) fn has_stored_entries_due(&self) -> bool {
+        self.next_stored_entry(|_| true).is_some()
+    }
+
+    /// Adds the size of the stored entries that responsive followers have not acknowledged yet.
+    pub(crate) fn count_stored_in_flight(&self, now: Instant, in_flight: &mut BTreeMap<MemberId, u64>) {
+        let stored = &self.node.store().stored;
+        let peers = self.node.raft.prs().iter().filter(|_| stored.start().is_some());
+        for (member, peer) in peers.filter_map(|(id, peer)| Some((MemberId::new(*id)?, peer))) {
+            let (after, before) = match peer.state {
+                _ if !self.lease.responded_within(now, member, self.settings.election_timeout) => continue,
+                ProgressState::Replicate if peer.next_idx > peer.matched + 1 => (peer.matched, peer.next_idx),
+                ProgressState::Probe if peer.paused => (peer.next_idx.saturating_sub(1), peer.next_idx + 1),
+                _ => continue,
+            };
+            *in_flight.entry(member).or_default() += stored.bytes_between(after, before);
+        }
+    }
+
+    /// Sends followers their next stored entries, while they have less than `max_bytes` in flight. Returns whether it has
+    /// tried any. Raft can't read the state, so it sees one batch during each call.
+    pub(crate) fn send_stored_entries(
+        &mut self,
+        state: &mut dyn State,
+        in_flight: &mut BTreeMap<MemberId, u64>,
+        max_bytes: u64,
+    ) -> bool {
+        let mut has_tried = false;
+        while let Some((to, index)) = self.next_stored_entry(|to| in_flight.get(&to).is_none_or(|sum| *sum < max_bytes))
+        {
+            has_tried = true;
             let stored = &mut self.node.mut_store().stored;
             if !stored.load(state, self.group, index) {
-                return stored.delete_all(state, self.group);
+                stored.delete_all(state, self.group);
+                break;
             }
             if planted(Bug::StoredEntriesEmpty) {
                 stored.loaded.iter_mut().for_each(|entry| entry.data.clear());
             }
-            self.node.raft.send_append(to);
+            *in_flight.entry(to).or_default() += stored.bytes_between(index - 1, index + 1);
+            self.node.raft.send_append(to.get());
             self.node.mut_store().stored.loaded = Vec::new();
         }
+        has_tried
     }
 
     /// Returns a follower that has room for stored entries, and the first one that it needs.
-    fn next_stored_entry(&self) -> Option<(u64, u64)> {
+    fn next_stored_entry(&self, may_send: impl Fn(MemberId) -> bool) -> Option<(MemberId, u64)> {
         let log = self.node.store();
         let stored = log.stored.start().filter(|_| self.leads())?.index + 1..=log.start().index;
         let has_room = |peer: &Progress| {
@@ -106,7 +147,8 @@ impl Replica {
         let is_due = |peer: &Progress| {
             stored.contains(&peer.next_idx) && !peer.is_paused() && peer.pending_request_snapshot == 0 && has_room(peer)
         };
+        let due = self.node.raft.prs().iter().filter(|(_, peer)| is_due(peer));
         // Raft keeps the followers in a hash map.
-        self.node.raft.prs().iter().filter(|(_, peer)| is_due(peer)).map(|(id, peer)| (*id, peer.next_idx)).min()
+        due.filter_map(|(id, peer)| Some((MemberId::new(*id).filter(|to| may_send(*to))?, peer.next_idx))).min()
     }
 }

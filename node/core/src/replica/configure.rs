@@ -284,13 +284,13 @@ impl Replica {
         state.voters.iter().chain(outgoing).copied().filter_map(MemberId::new)
     }
 
-    /// Returns whether a voter is unresponsive, is damaged or needs a snapshot.
+    /// Returns whether a voter is unresponsive, is damaged, or needs a snapshot or entries from the disk.
     pub(super) fn is_behind(&self, now: Instant, voter: MemberId) -> bool {
         let silent = !self.lease.responded_within(now, voter, 2 * self.settings.election_timeout);
         let progress = self.node.raft.prs().get(voter.get());
         silent
             || self.health.leading.repairs.contains_key(&voter)
-            || progress.is_none_or(|peer| peer.state == ProgressState::Snapshot)
+            || progress.is_none_or(|peer| peer.state == ProgressState::Snapshot || self.needs_stored_entries(peer))
     }
 
     /// Returns whether this replica is a voter in its applied configuration.

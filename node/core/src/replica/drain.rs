@@ -24,7 +24,7 @@ impl Replica {
         let mut written = !write.staged.is_empty();
         let mut last_ready = None;
         self.accept_pending_transfer();
-        self.send_stored_entries(state);
+        round.has_stored_entries_due |= self.has_stored_entries_due();
         loop {
             while self.node.has_ready() {
                 let mut ready = self.node.ready();

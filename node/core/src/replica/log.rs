@@ -48,7 +48,7 @@ pub struct Gap {
 
 impl Log {
     /// Returns the position before the first entry that a follower can get.
-    pub fn first(&self) -> LogPosition {
+    pub fn start_with_stored(&self) -> LogPosition {
         self.stored.start().unwrap_or(self.start)
     }
 
@@ -213,7 +213,7 @@ impl raft::Storage for Log {
         max_size: impl Into<Option<u64>>,
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.first().index {
+        if low <= self.start_with_stored().index {
             return Err(StorageError::Compacted.into());
         }
         if low <= self.start.index {
@@ -244,7 +244,7 @@ impl raft::Storage for Log {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.first().index + 1)
+        Ok(self.start_with_stored().index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {

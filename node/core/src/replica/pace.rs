@@ -37,9 +37,9 @@ use crate::time::Instant;
 /// Length of a measurement window.
 const WINDOW: Duration = Duration::from_millis(250);
 /// Default minimum rate of moves, in bytes per second. A member sends and receives at most two moves at a time.
-const MIN_RATE: u64 = 12 << 20;
+const MIN_MOVE_RATE: u64 = 12 << 20;
 /// Initial and minimum rate of background reads, which all lanes do at the same time.
-const LOWEST_RATE: u64 = 1 << 20;
+const MIN_BACKGROUND_RATE: u64 = 1 << 20;
 /// Upper bound for the minimum rate.
 const MIN_RATE_CAP: u64 = 64 << 20;
 /// A raised minimum rate halves after this time without an overtaken snapshot.
@@ -68,7 +68,7 @@ const MAX_SAMPLE_FACTOR: u64 = 4;
 /// The reason for reading records, the most urgent one first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
-    /// The group has a voter that is lost, damaged or far behind. Redundancy comes before latency.
+    /// The group has a voter that is silent, damaged or far behind. Redundancy comes before latency.
     Repair,
     Rebalance,
     /// A backup or a count.
@@ -86,16 +86,19 @@ struct Bucket {
 #[derive(Debug)]
 pub struct Pace {
     limit: u64,
-    rate: u64,
+    /// The rate that follows the latency of writes.
+    adapted_rate: u64,
     /// Number of snapshots that restarted because the log after them was compacted.
     times_overtaken: u64,
     /// The current minimum rate of moves.
     min_rate: u64,
     min_rate_set_at: Option<Instant>,
-    /// Tokens for all chunks at `limit`, for moves at [`Self::rate`], and for background reads at `rate`.
+    /// Tokens for all chunks at `limit`, for moves at [`Self::rate`], and for background reads at `adapted_rate`.
     all: Bucket,
     rebalancing: Bucket,
     background: Bucket,
+    /// Tokens for background reads while snapshots use the whole `limit`. A backup would otherwise time out.
+    reserved: Bucket,
     window: Window,
     /// Smoothed mean write latency without snapshots, or 0 if unknown.
     baseline_us: u64,
@@ -118,6 +121,7 @@ struct Window {
     has_writes: bool,
     writes: u64,
     sum_us: u64,
+    /// Bytes that were sent, without those of repairs. A repair does not pause, so the baseline must include its effect.
     sent: u64,
 }
 
@@ -125,13 +129,14 @@ impl Default for Pace {
     fn default() -> Self {
         Self {
             limit: HIGHEST_RATE,
-            rate: LOWEST_RATE,
+            adapted_rate: MIN_BACKGROUND_RATE,
             times_overtaken: 0,
-            min_rate: MIN_RATE,
+            min_rate: MIN_MOVE_RATE,
             min_rate_set_at: None,
             all: Bucket::default(),
             rebalancing: Bucket::default(),
             background: Bucket::default(),
+            reserved: Bucket::default(),
             window: Window::default(),
             baseline_us: 0,
             was_slow: false,
@@ -146,14 +151,23 @@ impl Default for Pace {
 impl Pace {
     /// Sets the maximum rate. [`UNPACED`] disables pacing.
     pub fn set_limit(&mut self, bytes_per_second: u64) {
-        self.limit = bytes_per_second.max(LOWEST_RATE);
-        self.rate = self.rate.min(self.limit);
+        self.limit = bytes_per_second.max(MIN_BACKGROUND_RATE);
+        self.adapted_rate = self.adapted_rate.min(self.limit);
         self.min_rate = self.min_rate.min(self.limit);
     }
 
     /// Returns the current rate of moves, in bytes per second.
     pub fn rate(&self) -> u64 {
-        self.rate.max(self.min_rate)
+        self.adapted_rate.max(self.min_rate)
+    }
+
+    /// Returns the current rate of backups and counts, in bytes per second.
+    pub(crate) fn background_rate(&self) -> u64 {
+        self.adapted_rate
+    }
+
+    fn reserved_rate(&self) -> u64 {
+        MIN_BACKGROUND_RATE.min(self.limit / 2)
     }
 
     /// Whether another chunk may be sent.
@@ -162,9 +176,10 @@ impl Pace {
         let has_tokens = match purpose {
             Purpose::Repair => true,
             Purpose::Rebalance => self.rebalancing.refill(now, move_rate) && !self.pauses,
-            Purpose::Background => self.background.refill(now, self.rate) && !self.pauses,
+            Purpose::Background => self.background.refill(now, self.adapted_rate) && !self.pauses,
         };
-        self.limit == UNPACED || self.all.refill(now, self.limit) && has_tokens
+        let is_reserved = purpose == Purpose::Background && self.reserved.refill(now, self.reserved_rate());
+        self.limit == UNPACED || (self.all.refill(now, self.limit) || is_reserved) && has_tokens
     }
 
     /// Returns the time until another chunk may be sent.
@@ -174,9 +189,10 @@ impl Pace {
             Purpose::Repair => Duration::ZERO,
             _ if self.pauses => WINDOW.saturating_sub(now.since(self.window.began_at)),
             Purpose::Rebalance => self.rebalancing.wait(now, self.rate()),
-            Purpose::Background => self.background.wait(now, self.rate),
+            Purpose::Background => self.background.wait(now, self.adapted_rate),
         };
-        wait.max(self.all.wait(now, self.limit))
+        let until_reserved = (purpose == Purpose::Background).then(|| self.reserved.wait(now, self.reserved_rate()));
+        wait.max(self.all.wait(now, self.limit).min(until_reserved.unwrap_or(Duration::MAX)))
     }
 
     /// Records a sent chunk.
@@ -187,10 +203,11 @@ impl Pace {
             Purpose::Rebalance => Some(&mut self.rebalancing),
             Purpose::Background => Some(&mut self.background),
         };
-        for bucket in own.into_iter().chain([&mut self.all]) {
+        let reserved = (purpose == Purpose::Background && self.all.budget <= 0).then_some(&mut self.reserved);
+        for bucket in own.into_iter().chain(reserved).chain([&mut self.all]) {
             bucket.budget = bucket.budget.saturating_sub_unsigned(bytes);
         }
-        self.window.sent += bytes;
+        self.window.sent += if purpose == Purpose::Repair { 0 } else { bytes };
     }
 
     /// Records that log compaction overtook a snapshot. If pacing delayed it, the minimum rate doubles, at most once
@@ -239,7 +256,7 @@ impl Pace {
             self.wrote_at = Some(now);
         }
         if self.min_rate_set_at.is_some_and(|at| now.since(at) >= MIN_RATE_DECAY_AFTER) {
-            self.min_rate = (self.min_rate / 2).max(MIN_RATE).min(self.limit);
+            self.min_rate = (self.min_rate / 2).max(MIN_MOVE_RATE).min(self.limit);
             self.min_rate_set_at = Some(now);
         }
         let idle = self.is_idle(now);
@@ -253,15 +270,15 @@ impl Pace {
         let is_slow = self.baseline_us > 0 && window.mean_us() * 10 > self.baseline_us * SLOW_TENTHS;
         let was_slow = std::mem::replace(&mut self.was_slow, is_slow);
         let sent_rate = (window.sent as f64 / lasted.as_secs_f64()) as u64;
-        self.rate = match (is_slow, window.writes) {
-            (true, _) if was_slow => self.rate.min(sent_rate) / 4 * 3,
-            (true, _) => self.rate,
+        self.adapted_rate = match (is_slow, window.writes) {
+            (true, _) if was_slow => self.adapted_rate.min(sent_rate) / 4 * 3,
+            (true, _) => self.adapted_rate,
             // There were writes but no latency samples, so keep the rate.
-            (false, 0) if window.has_writes => self.rate,
-            (false, 0) => self.rate.saturating_mul(if idle { IDLE_GROWTH } else { 2 }),
-            (false, _) => self.rate.saturating_add(self.rate / 8),
+            (false, 0) if window.has_writes => self.adapted_rate,
+            (false, 0) => self.adapted_rate.saturating_mul(if idle { IDLE_GROWTH } else { 2 }),
+            (false, _) => self.adapted_rate.saturating_add(self.adapted_rate / 8),
         };
-        self.rate = self.rate.clamp(LOWEST_RATE, self.limit);
+        self.adapted_rate = self.adapted_rate.clamp(MIN_BACKGROUND_RATE, self.limit);
         self.pauses = window.writes > 0 && (self.baseline_us == 0 || self.sending_windows >= WINDOWS_BETWEEN_PAUSES);
     }
 
@@ -320,8 +337,9 @@ mod tests {
 
     #[test]
     fn throughput_matches_the_rate_or_the_minimum_of_its_purpose() {
-        for (rate, purpose, expected) in [(20, Rebalance, 20), (2, Rebalance, MIN_RATE >> 20), (2, Background, 2)] {
-            let (mut pace, mut sent) = (Pace { rate: rate << 20, ..Pace::default() }, 0_u64);
+        for (rate, purpose, expected) in [(20, Rebalance, 20), (2, Rebalance, MIN_MOVE_RATE >> 20), (2, Background, 2)]
+        {
+            let (mut pace, mut sent) = (Pace { adapted_rate: rate << 20, ..Pace::default() }, 0_u64);
             for milli in 0..1000 {
                 while pace.allows(Instant(milli * MILLI), purpose) {
                     pace.sent(100_000, purpose);
@@ -349,8 +367,30 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_continues_during_a_repair() {
+        for limit_mib in [2, 100] {
+            let (mut pace, mut sent) = (Pace::default(), [0; 2]);
+            pace.set_limit(limit_mib << 20);
+            for now in (0..20_000).map(|milli| Instant(milli * MILLI)) {
+                // The repair goes first, and the writes get slower all the time.
+                pace.answered(Duration::from_micros(now.0));
+                pace.tick(now);
+                for (purpose, sent) in [Repair, Background].into_iter().zip(&mut sent) {
+                    while pace.allows(now, purpose) {
+                        pace.sent(50_000, purpose);
+                        *sent += 50_000;
+                    }
+                }
+            }
+            let [repair, backup] = sent.map(|bytes: u64| bytes / 20);
+            assert!(backup > 800_000 && repair > (limit_mib << 20) / 3, "{limit_mib} MiB/s: {repair} and {backup}");
+            assert!(repair + backup < (limit_mib << 20) / 10 * 11, "{limit_mib} MiB/s: {repair} and {backup}");
+        }
+    }
+
+    #[test]
     fn rate_falls_with_high_latency_and_recovers() {
-        let (mut pace, mut now) = (Pace { rate: 100 << 20, ..Pace::default() }, Instant(0));
+        let (mut pace, mut now) = (Pace { adapted_rate: 100 << 20, ..Pace::default() }, Instant(0));
         windows(&mut pace, &mut now, 8, 2, false);
         let first = pace.rate();
         windows(&mut pace, &mut now, 6, 5, true);
@@ -359,23 +399,23 @@ mod tests {
         windows(&mut pace, &mut now, 6, 2, true);
         assert!(pace.rate() >= 2 * slow);
         windows(&mut pace, &mut now, 60, 9, true);
-        assert_eq!(pace.rate(), MIN_RATE);
+        assert_eq!(pace.rate(), MIN_MOVE_RATE);
     }
 
     #[test]
     fn noise_does_not_lower_the_rate() {
-        let (mut pace, mut now) = (Pace { rate: MIN_RATE, ..Pace::default() }, Instant(0));
+        let (mut pace, mut now) = (Pace { adapted_rate: MIN_MOVE_RATE, ..Pace::default() }, Instant(0));
         for sends in [false, true] {
             for took_ms in [4, 2, 12, 3, 4, 2, 30, 4, 3, 3, 9, 2] {
                 windows(&mut pace, &mut now, 1, took_ms, sends);
             }
         }
-        assert!(pace.rate() > 2 * MIN_RATE, "{}", pace.rate());
+        assert!(pace.rate() > 2 * MIN_MOVE_RATE, "{}", pace.rate());
     }
 
     #[test]
     fn single_stall_does_not_distort_the_baseline() {
-        let (mut pace, mut now) = (Pace { rate: 100 << 20, ..Pace::default() }, Instant(0));
+        let (mut pace, mut now) = (Pace { adapted_rate: 100 << 20, ..Pace::default() }, Instant(0));
         windows(&mut pace, &mut now, 8, 2, false);
         windows(&mut pace, &mut now, 1, 200, false);
         let first = pace.rate();
@@ -393,15 +433,15 @@ mod tests {
             now
         };
         overtake(&mut pace, false);
-        assert_eq!(pace.min_rate, MIN_RATE, "a higher rate does not help a slow follower");
+        assert_eq!(pace.min_rate, MIN_MOVE_RATE, "a higher rate does not help a slow follower");
         overtake(&mut pace, true);
         let mut now = overtake(&mut pace, true);
         windows(&mut pace, &mut now, 8, 2, false);
         windows(&mut pace, &mut now, 20, 9, true);
-        assert_eq!(pace.rate(), 4 * MIN_RATE, "the minimum applies despite congestion");
+        assert_eq!(pace.rate(), 4 * MIN_MOVE_RATE, "the minimum applies despite congestion");
         now = now + MIN_RATE_DECAY_AFTER;
         windows(&mut pace, &mut now, 20, 9, true);
-        assert_eq!(pace.rate(), 2 * MIN_RATE);
+        assert_eq!(pace.rate(), 2 * MIN_MOVE_RATE);
         for _ in 0..40 {
             now = now + WINDOW;
             pace.overtaken(now, true);
@@ -415,7 +455,7 @@ mod tests {
 
     #[test]
     fn wait_returns_the_time_until_the_next_chunk() {
-        let mut pace = Pace { rate: 13 << 20, ..Pace::default() };
+        let mut pace = Pace { adapted_rate: 13 << 20, ..Pace::default() };
         let mut now = Instant(7);
         for chunk in 0..50 {
             let wait = pace.wait(now, Rebalance);
@@ -459,9 +499,9 @@ mod tests {
             windows(&mut pace, &mut now, 1, 2, !pauses);
         }
         assert_eq!(paused, 1);
-        let rate = pace.rate;
+        let rate = pace.adapted_rate;
         windows(&mut pace, &mut now, 2, 9, true);
-        assert!(pace.rate < rate, "9 ms is congestion at the measured baseline");
+        assert!(pace.adapted_rate < rate, "9 ms is congestion at the measured baseline");
     }
 
     #[test]
@@ -473,10 +513,10 @@ mod tests {
             now = now + WINDOW;
             pace.tick(now);
         }
-        assert_eq!(pace.rate, LOWEST_RATE);
+        assert_eq!(pace.adapted_rate, MIN_BACKGROUND_RATE);
         pace.sent(1, Rebalance);
         pace.tick(now + WINDOW);
-        assert_eq!(pace.rate, 2 * LOWEST_RATE, "one window without writes only doubles the rate");
+        assert_eq!(pace.adapted_rate, 2 * MIN_BACKGROUND_RATE, "one window without writes only doubles the rate");
     }
 
     #[test]
@@ -502,11 +542,11 @@ mod tests {
             pace.sent(usize::from(sends), Rebalance);
             now = now + WINDOW;
             pace.tick(now);
-            pace.rate
+            pace.adapted_rate
         };
         window(2, false);
         let first = window(2, true);
-        assert!(first < LOWEST_RATE * 2, "with a write it does not double");
+        assert!(first < MIN_BACKGROUND_RATE * 2, "with a write it does not double");
         window(9, true);
         assert!(window(9, true) < first);
     }

@@ -31,6 +31,8 @@ pub struct Round {
     pub(crate) pace: Pace,
     /// Whether more snapshot chunks may be ready, because a snapshot was requested or a chunk was acknowledged.
     pub(crate) snapshots: bool,
+    /// Whether a follower waits for entries that its leader has on the disk.
+    pub(crate) has_stored_entries_due: bool,
 }
 
 /// A group's leader as this member now sees it.

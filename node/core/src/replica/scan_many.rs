@@ -17,6 +17,7 @@ impl Replica {
         (scan, consistency): (&Scan, Consistency),
         end: Option<&[u8]>,
         state: &dyn State,
+        read_bytes: &mut usize,
     ) -> Result<Option<Page>, Error> {
         let Machine::Partition(partition) = &self.machine else { return Ok(None) };
         let is_current = match consistency {
@@ -29,7 +30,7 @@ impl Replica {
         if !is_current || self.lacks_records() || self.is_restoring() {
             return Ok(None);
         }
-        let page = partition.scan_before(state, scan, end, self.clock_ms(now)).map_err(Error::from);
+        let page = partition.scan_before(state, scan, end, self.clock_ms(now), read_bytes).map_err(Error::from);
         let txns = scan.txns.map(|query| self.txns.recent.report(now, self.applied().index, scan, query));
         Ok(self.unless_damaged(page, state)?.map(|page| Page { txns, ..page }))
     }

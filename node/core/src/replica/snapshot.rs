@@ -121,7 +121,7 @@ impl Replica {
 
     pub(super) fn tick_streams(&mut self, now: Instant, round: &mut Round) {
         let mut given_up = Vec::new();
-        let log_starts_after = self.node.store().first().index;
+        let log_starts_after = self.node.store().start_with_stored().index;
         let mut again = Vec::new();
         let progress = self.node.raft.prs();
         // Stop sending to followers that no longer need a snapshot.

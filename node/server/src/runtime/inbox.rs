@@ -138,7 +138,10 @@ fn weight(input: &LaneInput) -> usize {
         LaneInput::Cancel { .. } => REQUEST,
         LaneInput::Request { operation: Operation::Write(write), .. } => REQUEST + write.size() / BYTES_PER_WEIGHT,
         LaneInput::Peer { messages, .. } => messages.iter().map(weight_of_message).sum(),
-        LaneInput::Request { operation: Operation::Scan { .. } | Operation::ListLocks { .. }, .. } => SCAN,
+        LaneInput::Request {
+            operation: Operation::Scan { .. } | Operation::ScanMany { .. } | Operation::ListLocks { .. },
+            ..
+        } => SCAN,
         LaneInput::Request { operation: Operation::Watch(request), .. } => weight_of_watch(request),
         LaneInput::Request { .. }
         | LaneInput::Inspected(_)

@@ -16,6 +16,7 @@ mod backups;
 mod checks;
 mod disk;
 mod lane;
+mod large_stores;
 mod map;
 mod partition;
 mod random;
