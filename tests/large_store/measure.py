@@ -54,6 +54,8 @@ class Measurements:
     def puts(self) -> None:
         """Puts of 256 bytes in a store whose number of keys grows."""
         with new_store(self.program, self.program) as store:
+            # Otherwise the first regular check would run during some of the measurements.
+            store.run("check")
             filled, first = 0, 0.0
             for keys in (100_000, 1_000_000, int(10_000_000 * self.total_bytes / (8 * GIB))):
                 if keys > filled:
@@ -68,7 +70,8 @@ class Measurements:
         with new_store(self.program, self.program) as store:
             load_and_restart(store, self.total_bytes, "this build")
             highest = store.run("bench", "--fill", "--retries", "10", "--secs", "15")["per_second"]
-            moderate = ("bench", "--rate", str(int(0.45 * highest)), "--retries", "10")
+            # With fewer clients, requests would wait in the benchmark for a client that is free.
+            moderate = ("bench", "--rate", str(int(0.45 * highest)), "--clients", "512", "--retries", "10")
             repair(store, moderate)
             join(store, moderate)
             with Load(store, moderate, "rolling restart"):
@@ -121,6 +124,8 @@ class Measurements:
             for partitions in (128, 4096):
                 with new_store(program, self.program, partitions) as store:
                     store.send_all(transactions(range(100_000), partitions))
+                    if program == self.program:
+                        store.run("check")
                     store.rest()
                     report(f"listing, {partitions} partitions, {build}: {listing_cpu_seconds(store) * 1000:.2f} ms")
 
@@ -217,9 +222,13 @@ def join(store: Store, moderate: tuple[str, ...]) -> None:
 
 def catch_up(store: Store, follower: Member) -> float:
     """Returns the seconds until a follower has a new write."""
+    began = time.monotonic()
+    follower.status()
+    report(f"the follower responds after {time.monotonic() - began:.1f} s")
     store.send_all([("PUT", "/v1/kv/latest", b"")])
     url = f"http://{follower.client}/v1/kv/latest?consistency=stale"
-    return until("the follower has caught up", lambda: urllib.request.urlopen(url, timeout=10).close() is None)
+    until("the follower has caught up", lambda: urllib.request.urlopen(url, timeout=10).close() is None)
+    return time.monotonic() - began
 
 
 def listing_cpu_seconds(store: Store) -> float:
