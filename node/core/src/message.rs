@@ -10,6 +10,7 @@
 //!            stamp; then reject, entries, context)
 //!            `priority` of a heartbeat response: -1 the sender takes no leadership, 1 its disk is nearly full, 2 its disk is full
 //!            `index` of a heartbeat, from format level 2: the partition's clock in milliseconds
+//!            `reject_hint` of a heartbeat: the leader's applied index, if `commit` is lower; older releases ignore it
 //!            `index` of a heartbeat response, from format level 6: 1 if the sender is watched
 //!            `request_snapshot` of an append response: the sender is damaged, and its log ends at `reject_hint`
 //! check   := 1 (wanted) | 2 (reading) | 3 count:u64 hash:u64 is_consistent:bool | 4 (unavailable) | 5 (snapshot rejected)

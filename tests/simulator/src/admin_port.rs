@@ -91,7 +91,7 @@ impl Member {
         let (mut replicas, mut settled) = (0, 0);
         for replica in process.lanes.iter().flat_map(|lane| lane.lane.replicas()).filter(|it| it.is_voter()) {
             replicas += 1;
-            settled += usize::from(replica.leader().is_some() && replica.applied().term == replica.term());
+            settled += usize::from(replica.is_settled());
         }
         let is_assigned = |group: &GroupId| map.group(*group).is_some_and(|(voters, _)| voters.contains(&self.id()));
         if settled < replicas {

@@ -19,6 +19,8 @@ pub struct Election {
     pub(super) accepted: (u64, u64),
     /// Time of the last heartbeat of a leader, or of the last response to one of this replica.
     pub(super) last_contact: Option<Instant>,
+    /// The leader's commit index when this replica came back into contact. `None` before the first heartbeat.
+    pub(super) missed_until: Option<u64>,
     /// Term and role as last seen; a change draws a new timeout.
     pub(super) seen: (u64, StateRole),
     pub(super) draws: u64,
@@ -54,6 +56,7 @@ impl Election {
             no_vote_until: now + silent,
             accepted: (0, 0),
             last_contact: None,
+            missed_until: None,
             seen: (0, StateRole::Follower),
             draws: 0,
             timeout_ticks: FIRST_CANDIDACY_TICK,

@@ -24,6 +24,14 @@ const WINDOW_BYTES: u64 = 1024 * 1024;
 const SPACE_FACTOR: u64 = 4;
 
 impl Replica {
+    /// Returns whether this replica has a leader, and has applied an entry of its term and all that it missed while it was away.
+    /// A damaged replica only needs a leader, because its member forwards the requests.
+    pub fn is_settled(&self) -> bool {
+        let applied = self.applied();
+        let has_caught_up = self.leads() || self.election.missed_until.is_some_and(|index| applied.index >= index);
+        self.leader().is_some() && (self.is_damaged() || (applied.term == self.term() && has_caught_up))
+    }
+
     /// Returns the size of the entries in memory that followers still need.
     pub fn log_bytes_needed(&self) -> usize {
         self.needed_after().map_or(0, |index| self.node.store().bytes_after(index))

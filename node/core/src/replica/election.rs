@@ -211,6 +211,7 @@ impl Replica {
         // Heartbeat responses report whether the follower accepts the leadership, and how full its disk is (see `send`).
         let (declines_leadership, disk) = (message.priority < 0, DiskState::from_priority(message.priority));
         let (is_watched, committed) = (message.index == 1, message.commit);
+        let leader_committed = committed.max(message.reject_hint);
         let is_vote_request = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         let has_promised = now < self.election.no_vote_until && message.context[..] != CAMPAIGN_TRANSFER[..];
         if is_vote_request && (has_promised || !self.has_vote()) {
@@ -233,6 +234,10 @@ impl Replica {
         match kind {
             MessageType::MsgHeartbeat if raft.term == term && raft.leader_id == from.get() => {
                 self.election.no_vote_until = now + self.settings.election_timeout;
+                if self.election.last_contact.is_none_or(|at| now.since(at) > self.settings.election_timeout) {
+                    self.election.missed_until = Some(leader_committed);
+                }
+                self.election.missed_until.get_or_insert(leader_committed);
                 self.election.last_contact = Some(now);
                 let earlier = if self.election.accepted.0 == term { self.election.accepted.1 } else { 0 };
                 self.election.accepted = (term, stamp.max(earlier));

@@ -445,6 +445,10 @@ impl Replica {
             // Two followers can commit an entry that is not durable here. This leader applies it only when it is.
             message.commit = message.commit.min(self.node.raft.raft_log.persisted);
         }
+        if is_heartbeat && message.commit < self.applied().index {
+            // Raft limits `commit` to the entries that the follower has, which hides how far it is behind.
+            message.reject_hint = self.applied().index;
+        }
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
             message.index = u64::from(self.is_watched(now));
             let declines = self.is_evicted() || self.health.is_suspect;

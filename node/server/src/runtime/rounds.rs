@@ -491,9 +491,7 @@ impl Rounds {
                 open_txns += open as u64;
                 oldest_txn_ms = oldest_ms.max(oldest_txn_ms);
             }
-            // The member forwards the requests of a damaged replica, so it stays ready.
-            let is_current = replica.applied().term == replica.term() || replica.is_damaged();
-            settled += usize::from(replica.leader().is_some() && is_current);
+            settled += usize::from(replica.is_settled());
         }
         let gauges = self.gauges();
         gauges.set_health(LaneHealth::of(self.lane.replicas()));

@@ -44,7 +44,7 @@ pub struct LaneGauges {
     pub hears_writes: AtomicBool,
     /// Groups led here.
     pub leaders: AtomicUsize,
-    /// Voting replicas that have a leader and have applied an entry of its term.
+    /// Voting replicas that have a leader and have caught up with it.
     pub settled: AtomicUsize,
     /// Locks that are held, of groups led here.
     pub locks: AtomicU64,

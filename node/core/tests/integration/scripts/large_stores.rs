@@ -57,6 +57,26 @@ fn a_member_that_returns_gets_stored_entries_within_one_limit_and_counts_as_behi
 }
 
 #[test]
+fn a_member_that_returns_is_not_settled_before_it_has_applied_what_it_missed() {
+    for away in [&["cut 3", "fill 1 200 1000", "tick 3 2s", "heal"][..], &["crash 3", "fill 1 200 1000", "restart 3"]] {
+        let mut world = store("members 3 partitions=1 level=9");
+        run(&mut world, away);
+        let applied = first_lane(&mut world).replicas().map(|replica| replica.applied().index).max().unwrap();
+        let mut states = Vec::new();
+        for _ in 0..12 {
+            run(
+                &mut world,
+                &["tick 1 100ms", "deliver 1->2", "deliver 2->1", "deliver 1->3", "persist 3", "deliver 3->1"],
+            );
+            let replica = world.members[&3].lane.as_ref().unwrap().replicas().last().unwrap();
+            states.push((replica.leader().is_some(), replica.applied().index >= applied, replica.is_settled()));
+        }
+        assert!(states.contains(&(true, false, false)) && states.ends_with(&[(true, true, true)]), "{states:?}");
+        assert!(!states.contains(&(true, false, true)), "{states:?}");
+    }
+}
+
+#[test]
 fn a_scan_of_several_partitions_stops_after_large_values() {
     for (value_bytes, expected) in [(10, 4), (700_000, 1)] {
         let mut world = store("members 1 partitions=4 level=9");
