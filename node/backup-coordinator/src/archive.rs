@@ -9,7 +9,7 @@
 //! The store keeps the last archived moment until the next mark is stored. If that moment is lost, or this process
 //! restarts, a new chain starts with a new backup. That backup uploads only the chunks that have changed.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,6 +32,8 @@ const BEHIND_AFTER: Duration = Duration::from_secs(50);
 const FAIL_AFTER: Duration = Duration::from_secs(300);
 /// Delay after a full backup that has failed.
 const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// The times of a chain always rise. If the clocks are set back by more than this, a new chain starts.
+const MAX_SETBACK_MS: u64 = 60_000;
 /// Number of partitions whose changes are read at the same time.
 const CONCURRENCY: usize = 16;
 
@@ -67,12 +69,40 @@ impl Due {
     }
 }
 
+/// The periods that can be restored from the repository, oldest first.
+#[derive(Debug, Clone, Default)]
+pub struct Periods(Arc<Mutex<Option<Vec<annulus_backup::Chain>>>>);
+
+impl Periods {
+    /// Returns `None` until the repository was listed.
+    pub fn get(&self) -> Option<Vec<annulus_backup::Chain>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Keeps the known periods if the listing fails.
+    async fn refresh(&self, writer: &Writer) {
+        if let Ok(listing) = writer.repository.list().await {
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(listing.chains);
+        }
+    }
+
+    fn extend(&self, chain: &str, time_ms: u64) {
+        let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(period) = periods.iter_mut().flatten().find(|period| period.id == chain) {
+            (period.marks, period.last_time_ms) = (period.marks + 1, time_ms);
+        }
+    }
+}
+
 /// One chain that is being written.
 struct Chain<'a> {
     writer: &'a Writer,
     options: &'a Options<'a>,
     due: &'a Due,
+    periods: &'a Periods,
     id: String,
+    /// Time of the latest attempt at a mark. Of two marks with one number, readers use the one with the later time.
+    attempted_ms: Cell<u64>,
     last: RefCell<Archived>,
     /// Name of the backup that the next mark needs. `None` until the first one has begun.
     backup: RefCell<Option<String>>,
@@ -87,12 +117,13 @@ struct Archived {
 }
 
 /// Archives until an error ends it.
-pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due) -> Result<Infallible, Error> {
+pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due, periods: &Periods) -> Result<Infallible, Error> {
+    periods.refresh(writer).await;
     loop {
-        let moment = writer.store.admin.create_moment(MOMENT_LEASE).await?;
-        let id = time_name(moment.time_ms);
+        let moment = writer.dated(writer.store.admin.create_moment(MOMENT_LEASE)).await?;
+        let (id, attempted_ms) = (time_name(moment.time_ms), Cell::new(moment.time_ms));
         let last = RefCell::new(Archived { moment: Rc::new(moment), number: 0, at: Instant::now() });
-        let chain = Chain { writer, options, due, id, last, backup: RefCell::default() };
+        let chain = Chain { writer, options, due, periods, id, attempted_ms, last, backup: RefCell::default() };
         let ended = tokio::select! {
             ended = chain.write_marks() => ended,
             error = chain.write_backups() => Err(error),
@@ -106,7 +137,7 @@ pub async fn run(writer: &Writer, options: &Options<'_>, due: &Due) -> Result<In
 }
 
 impl Chain<'_> {
-    /// Writes a mark in every interval. Returns `Ok` if the chain can't continue, because it has lost its last moment or its backup.
+    /// Writes a mark in every interval. Returns `Ok` if the chain can't continue.
     async fn write_marks(&self) -> Result<(), Error> {
         let mut ticks = interval_at(Instant::now() + self.options.interval, self.options.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -119,7 +150,11 @@ impl Chain<'_> {
             {
                 return Ok(());
             }
-            let Err(error) = self.write_next_mark().await else { continue };
+            let error = match self.write_next_mark().await {
+                Ok(true) => continue,
+                Ok(false) => return Ok(()),
+                Err(error) => error,
+            };
             let (id, at) = (self.last.borrow().moment.id, self.last.borrow().at);
             if matches!(self.writer.store.renew(id).await, Ok(None)) {
                 return Ok(());
@@ -131,12 +166,17 @@ impl Chain<'_> {
         }
     }
 
-    async fn write_next_mark(&self) -> Result<(), Error> {
+    /// Returns false if the clocks were set back.
+    async fn write_next_mark(&self) -> Result<bool, Error> {
         let Writer { store, repository, .. } = self.writer;
         let (since, number) = (Rc::clone(&self.last.borrow().moment), self.last.borrow().number + 1);
-        let (mut moment, at) = (store.admin.create_moment(MOMENT_LEASE).await?, Instant::now());
-        // The time comes from any member, and their clocks differ.
-        moment.time_ms = moment.time_ms.max(since.time_ms + 1);
+        let (mut moment, at) = (self.writer.dated(store.admin.create_moment(MOMENT_LEASE)).await?, Instant::now());
+        if moment.time_ms + MAX_SETBACK_MS < self.attempted_ms.get() {
+            self.release(Rc::new(moment)).await;
+            return Ok(false);
+        }
+        moment.time_ms = moment.time_ms.max(self.attempted_ms.get() + 1);
+        self.attempted_ms.set(moment.time_ms);
         let (moment, failure) = (Rc::new(moment), StoreFailure::default());
         let pages =
             |partition| Box::pin(store.pages(&moment, Some(&since), partition).map_ok(move |page| (partition, page)));
@@ -148,12 +188,13 @@ impl Chain<'_> {
             self.release(moment).await;
             return Err(failure.or(error));
         }
+        self.periods.extend(&self.id, moment.time_ms);
         let previous = self.last.replace(Archived { moment, number, at });
         if self.due.get().is_some() {
             self.report_progress();
         }
         self.release(previous.moment).await;
-        Ok(())
+        Ok(true)
     }
 
     /// Writes a full backup now and in every period. Returns only if the first one fails, because the chain is then useless.
@@ -182,19 +223,29 @@ impl Chain<'_> {
         let repository = &self.writer.repository;
         let prefix = format!("{}-", self.options.name);
         let name = format!("{prefix}{}", time_name(moment.time_ms));
-        self.writer.remove_abandoned().await?;
+        let keep_from_ms = self.keep_from_ms(moment);
+        self.writer.clean_up().await;
         let started = repository.begin(&name, describe(moment), Some(self.position(number))).await?;
         self.backup.borrow_mut().get_or_insert_with(|| name.clone());
         let backup = self.writer.write(&started, moment).await?;
         self.backup.replace(Some(name.clone()));
         self.report_progress();
         self.writer.observer.notify(Event::Archived(&backup));
-        let keep_for_ms = u64::try_from(self.options.keep_for.as_millis()).unwrap_or(u64::MAX);
-        let keep_from_ms = moment.time_ms.saturating_sub(keep_for_ms);
         if let Err(error) = repository.expire_chains(Some(&backup.moment.store), &prefix, keep_from_ms).await {
             self.writer.observer.notify(Event::ExpiryFailed(error));
         }
+        self.periods.refresh(self.writer).await;
         Ok(())
+    }
+
+    /// Returns the time of the oldest point that must remain after the backup of this moment.
+    fn keep_from_ms(&self, moment: &Moment) -> u64 {
+        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        // A new process has not seen time pass, so a jump of all its clocks must not expire the whole archive.
+        let (periods, store) = (self.periods.get().unwrap_or_default(), moment.cluster.to_string());
+        let archived_ms = periods.iter().filter(|it| it.store == store).map(|it| it.last_time_ms).max();
+        let plausible_ms = archived_ms.unwrap_or_default().saturating_add(millis(self.options.full_every));
+        self.writer.clocks.borrow().earliest_ms().min(plausible_ms).saturating_sub(millis(self.options.keep_for))
     }
 
     fn position(&self, number: u64) -> ChainPosition {

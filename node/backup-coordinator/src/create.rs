@@ -1,9 +1,9 @@
 //! Writes one backup, or resumes an interrupted one.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use annulus_backup::{Backup, Found, Location, Part, Repository, Started, format_time, logical_bytes};
 use annulus_client::backup::Moment;
@@ -14,6 +14,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
+use crate::clocks::{Clocks, Readings, now_ms, unix_ms};
 use crate::error::{Error, StoreFailure};
 use crate::observer::{Event, Observer, Transfer};
 use crate::store::{Store, describe};
@@ -36,6 +37,8 @@ pub struct Writer {
     pub(crate) store: Store,
     pub(crate) repository: Repository,
     pub(crate) observer: Box<dyn Observer>,
+    pub(crate) clocks: RefCell<Clocks>,
+    do_clocks_agree: Cell<bool>,
     location: Location,
     upload_here: bool,
     local_parts: Semaphore,
@@ -64,14 +67,31 @@ impl Writer {
         observer: Box<dyn Observer>,
     ) -> Result<Self, Error> {
         let repository = Repository::open_or_create(&location).await?;
-        Ok(Self { store, repository, observer, location, upload_here, local_parts: Semaphore::new(LOCAL_PARTS) })
+        let (clocks, do_clocks_agree, local_parts) = (RefCell::default(), Cell::new(true), Semaphore::new(LOCAL_PARTS));
+        Ok(Self { store, repository, observer, clocks, do_clocks_agree, location, upload_here, local_parts })
+    }
+
+    /// Awaits the request for a new moment, and replaces the member's time if other clocks contradict it.
+    pub(crate) async fn dated(
+        &self,
+        request: impl Future<Output = Result<Moment, annulus_client::Error>>,
+    ) -> Result<Moment, Error> {
+        let before_ms = now_ms();
+        let mut moment = request.await?;
+        let (member_ms, local_ms, bucket_ms) = (moment.time_ms, now_ms(), self.repository.server_time().map(unix_ms));
+        let readings = Readings { member_ms, local_ms: (before_ms, local_ms), bucket_ms };
+        moment.time_ms = self.clocks.borrow_mut().choose(readings, Instant::now());
+        if self.do_clocks_agree.replace(readings.agree()) && !readings.agree() {
+            self.observer.notify(Event::ClocksDiffer { member_ms, local_ms, chosen_ms: moment.time_ms });
+        }
+        Ok(moment)
     }
 
     /// Writes a backup, or resumes the incomplete one with this name. The default name is the time.
     ///
     /// A complete backup with this name is an error, unless `skip_if_exists` is set and the backup is of this store.
     pub async fn create(&self, name: Option<&str>, skip_if_exists: bool) -> Result<Created, Error> {
-        self.remove_abandoned().await?;
+        self.clean_up().await;
         let found = match name {
             Some(name) => self.repository.find(name).await?,
             None => Found::Nothing,
@@ -83,7 +103,7 @@ impl Writer {
             }
             Found::Complete(backup) => return Err(annulus_backup::Error::Exists { name: backup.name }.into()),
             Found::Incomplete(started) => self.resume(started).await?,
-            Found::Nothing => self.begin(name.map(str::to_owned)).await?,
+            Found::Nothing => self.begin(name.map(str::to_owned), false).await?,
         };
         self.observer.notify(Event::Writing { name: &started.name });
         let backup = self.write(&started, &moment).await?;
@@ -99,10 +119,14 @@ impl Writer {
         Err(Error::OtherStore { name: name.to_owned() })
     }
 
-    async fn begin(&self, name: Option<String>) -> Result<(Started, Moment), Error> {
-        let moment = self.store.first_moment().await?;
+    /// `replaces`: an incomplete backup with this name may still exist.
+    async fn begin(&self, name: Option<String>, replaces: bool) -> Result<(Started, Moment), Error> {
+        let moment = self.dated(self.store.first_moment()).await?;
         let name = name.unwrap_or_else(|| time_name(moment.time_ms));
-        let started = self.repository.begin(&name, describe(&moment), None).await;
+        let started = match replaces {
+            true => self.repository.begin_again(&name, describe(&moment)).await,
+            false => self.repository.begin(&name, describe(&moment), None).await,
+        };
         // If these calls fail, the moment expires.
         match started {
             Ok(_) => drop(self.store.renew(moment.id).await),
@@ -118,17 +142,25 @@ impl Writer {
         {
             return Ok((started, moment));
         }
-        self.repository.delete(&started.name).await?;
-        self.begin(Some(started.name)).await
+        let remains = self.repository.delete(&started.name).await.is_err();
+        self.begin(Some(started.name), remains).await
+    }
+
+    /// Tries to remove abandoned backups. A failure only wastes space, and some credentials can't delete at all.
+    pub(crate) async fn clean_up(&self) {
+        if let Err(error) = self.remove_abandoned().await {
+            self.observer.notify(Event::CleanupFailed(&error));
+        }
     }
 
     /// Removes the incomplete backups of this store whose moments have ended. If there are many others, it also ends the oldest.
-    pub(crate) async fn remove_abandoned(&self) -> Result<(), Error> {
+    async fn remove_abandoned(&self) -> Result<(), Error> {
         let incomplete = self.repository.list().await?.incomplete;
         if incomplete.is_empty() {
             return Ok(());
         }
         let (store, moments, mut resumable) = (self.store.id().await?, self.store.admin.moments().await?, 0);
+        let mut abandoned = Vec::new();
         for started in incomplete.iter().rev().filter(|started| started.moment.store == store) {
             if let Some(id) = moments.iter().find(|id| id.to_string() == started.moment.id) {
                 resumable += 1;
@@ -137,6 +169,9 @@ impl Writer {
                 }
                 self.store.admin.end_moment(*id).await?;
             }
+            abandoned.push(started);
+        }
+        for started in abandoned {
             self.finish_or_remove(started).await?;
         }
         Ok(())

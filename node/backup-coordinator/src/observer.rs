@@ -1,6 +1,6 @@
 //! The progress and the events that a backup or a restore reports to its caller.
 
-use annulus_backup::{Backup, Point};
+use annulus_backup::{Backup, Point, Surprise};
 
 use crate::error::Error;
 
@@ -32,13 +32,17 @@ pub enum Event<'a> {
     Writing { name: &'a str },
     /// An incomplete backup is removed, because its moment has ended.
     RemovingIncomplete { name: &'a str },
+    /// An incomplete backup was not removed. The new backup continues.
+    CleanupFailed(&'a Error),
+    /// The clocks of a member and of this process have begun to differ. All three values are Unix times.
+    ClocksDiffer { member_ms: u64, local_ms: u64, chosen_ms: u64 },
     /// A backup that has all its parts gets its manifest.
     CompletingIncomplete { name: &'a str },
     /// A leader could not upload a part. This process uploads the remaining parts of that leader.
     MemberUploadFailed { address: &'a str, reason: &'a str },
     /// A full backup of the archive is complete.
     Archived(&'a Backup),
-    /// The archive has lost its last moment or its last backup, and starts a new chain.
+    /// The archive has lost its last moment or its last backup, or the clocks were set back. It starts a new chain.
     ChainLost,
     /// A mark was not written. The next interval has another attempt.
     MarkFailed(Error),
@@ -46,6 +50,10 @@ pub enum Event<'a> {
     FullBackupFailed(Error),
     /// Old points were not deleted. The next full backup is followed by another attempt.
     ExpiryFailed(annulus_backup::Error),
+    /// The chosen point may not be the one that the user expects.
+    Surprise(&'a Surprise),
+    /// The restore could not read or write the record of its versions. It continues.
+    RestoreNotRecorded(annulus_backup::Error),
     /// A restore has begun, or is resumed.
     Restoring { point: &'a Point, is_resumed: bool },
     /// A restore has failed. The store rejects clients until the restore is repeated or cancelled.

@@ -4,28 +4,40 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use annulus_backup::{Point, Repository, Target, logical_bytes};
+use annulus_backup::{Backup, Point, Repository, Surprise, Target, logical_bytes};
 use annulus_client::admin::Admin;
 use annulus_client::backup::{Restore, Stage};
 use annulus_client::record::Record;
-use annulus_client::{Client, PutOptions, partition_of};
+use annulus_client::{Client, Condition, PutOptions, partition_of};
 use futures_util::TryStreamExt;
 use futures_util::stream::iter;
 
+use crate::clocks::now_ms;
 use crate::error::{Error, StoreFailure};
 use crate::observer::{Event, Observer};
 use crate::store::Store;
 
 /// Number of ordinary writes that each list of records sends at the same time.
 const CONCURRENT_PUTS: usize = 16;
+/// Number of earlier backups that are searched for a prefix without keys.
+const SEARCHED_BACKUPS: usize = 8;
 /// These bits of a restore's id are random, and the others identify the point. So the store rejects the delayed requests of a
 /// restore that was cancelled, also if the same point is restored again.
 const RUN_BITS: u64 = (1 << 24) - 1;
+
+/// The state that the user has asked for.
+#[derive(Debug)]
+pub struct Request<'a> {
+    pub target: Target,
+    /// The start of the id of the store whose backups count. `None`: all stores.
+    pub store: Option<&'a str>,
+}
 
 /// The result of [`run`].
 #[derive(Debug)]
 pub struct Restored {
     pub point: Point,
+    pub surprises: Vec<Surprise>,
     /// Size of the keys and values in the store.
     pub bytes: u64,
     /// The store had already finished this restore. Nothing was changed.
@@ -37,6 +49,45 @@ pub struct Restored {
 pub struct Copied {
     pub keys: u64,
     pub bytes: u64,
+    /// Number of keys that were not written, because they exist.
+    pub skipped: u64,
+}
+
+/// The keys that [`copy_prefix`] writes.
+#[derive(Debug, Clone, Copy)]
+pub struct Prefix<'a> {
+    pub from: &'a [u8],
+    /// Replaces `from` in each key.
+    pub into: &'a [u8],
+    /// Whether existing keys keep their values.
+    pub if_absent: bool,
+}
+
+impl Request<'_> {
+    /// Returns the point, and its surprises. The observer receives these too.
+    pub async fn resolve(
+        &self,
+        repository: &Repository,
+        observer: &dyn Observer,
+    ) -> Result<(Point, Vec<Surprise>), Error> {
+        let point = repository.resolve_in(self.store, &self.target).await?;
+        let surprises = self.surprises(repository, &point, observer).await?;
+        Ok((point, surprises))
+    }
+
+    async fn surprises(
+        &self,
+        repository: &Repository,
+        point: &Point,
+        observer: &dyn Observer,
+    ) -> Result<Vec<Surprise>, Error> {
+        if matches!(self.target, Target::Name(_)) {
+            return Ok(Vec::new());
+        }
+        let surprises = repository.list().await?.surprises(&self.target, self.store.is_some(), point, now_ms());
+        surprises.iter().for_each(|surprise| observer.notify(Event::Surprise(surprise)));
+        Ok(surprises)
+    }
 }
 
 /// Restores a point into an empty store, or resumes its restore.
@@ -45,34 +96,55 @@ pub struct Copied {
 pub async fn run(
     store: &Store,
     repository: &Repository,
-    target: &Target,
+    request: &Request<'_>,
     skip_if_restored: bool,
     observer: &dyn Observer,
 ) -> Result<Restored, Error> {
     let admin = &store.admin;
     let before = admin.restore().await?;
     let is_started = before.stage == Stage::Loading || before.stage == Stage::Finished && skip_if_restored;
-    let point = match started_point(repository, target, &before).await.filter(|_| is_started) {
-        Some(point) => point,
-        None => repository.resolve(target).await?,
+    let started = if is_started { started_point(repository, request, &before).await } else { None };
+    let (point, surprises) = match started {
+        Some(point) => {
+            // Newer points are no surprise when a restore continues.
+            let target =
+                if request.target == Target::Latest { Target::Time(point.time_ms) } else { request.target.clone() };
+            let surprises = Request { target, ..*request }.surprises(repository, &point, observer).await?;
+            (point, surprises)
+        }
+        None => request.resolve(repository, observer).await?,
     };
     let continues = is_restore_of(&before, &point)
         && (before.stage == Stage::Loading || before.stage == Stage::Finished && before.bytes > 0);
     let id = if continues { before.id } else { point.id & !RUN_BITS | rand::random::<u64>() & RUN_BITS };
     let restore = admin.begin_restore(id, point.time_ms).await?;
     if restore.stage == Stage::Finished {
-        return Ok(Restored { point, bytes: restore.bytes, was_finished: true });
+        return Ok(Restored { point, surprises, bytes: restore.bytes, was_finished: true });
     }
     observer.notify(Event::Restoring { point: &point, is_resumed: continues });
     load(repository, &point, admin, &restore, observer).await?;
     let bytes = admin.restore().await?.bytes;
-    admin.finish_restore(id, point.highest_version).await?;
-    Ok(Restored { point, bytes, was_finished: false })
+    admin.finish_restore(id, reserve_versions(repository, &point, observer).await?).await?;
+    Ok(Restored { point, surprises, bytes, was_finished: false })
+}
+
+/// Returns a version that no earlier store has reached, and records it for later restores if the credentials allow that.
+async fn reserve_versions(repository: &Repository, point: &Point, observer: &dyn Observer) -> Result<u64, Error> {
+    let now_ms = now_ms();
+    let (floor, recorded) = match repository.version_floor(point, now_ms).await {
+        Ok(floor) => (floor, repository.record_restore(point, floor, now_ms).await),
+        Err(error) if error.is_temporary() => return Err(error.into()),
+        Err(error) => (point.version_floor(now_ms), Err(error)),
+    };
+    if let Err(error) = recorded {
+        observer.notify(Event::RestoreNotRecorded(error));
+    }
+    Ok(floor)
 }
 
 /// Returns the point of the store's latest restore, if it fits the target. Newer points may have been archived since then.
-async fn started_point(repository: &Repository, target: &Target, restore: &Restore) -> Option<Point> {
-    let fits = match target {
+async fn started_point(repository: &Repository, request: &Request<'_>, restore: &Restore) -> Option<Point> {
+    let fits = match &request.target {
         Target::Latest => true,
         Target::Time(time_ms) => restore.time_ms <= *time_ms && restore.stage == Stage::Finished,
         Target::Name(_) => false,
@@ -80,7 +152,11 @@ async fn started_point(repository: &Repository, target: &Target, restore: &Resto
     if !fits || restore.stage == Stage::None {
         return None;
     }
-    repository.resolve(&Target::Time(restore.time_ms)).await.ok().filter(|point| is_restore_of(restore, point))
+    repository
+        .resolve_in(request.store, &Target::Time(restore.time_ms))
+        .await
+        .ok()
+        .filter(|point| is_restore_of(restore, point))
 }
 
 fn is_restore_of(restore: &Restore, point: &Point) -> bool {
@@ -117,12 +193,12 @@ async fn load(
     Ok(())
 }
 
-/// Writes the keys with a prefix as ordinary puts. `into` replaces the prefix in each key.
+/// Writes the keys with a prefix as ordinary puts.
 pub async fn copy_prefix(
     client: &Client,
     repository: &Repository,
     point: &Point,
-    (prefix, into): (&[u8], &[u8]),
+    Prefix { from: prefix, into, if_absent }: Prefix<'_>,
     observer: &dyn Observer,
 ) -> Result<Copied, Error> {
     let (transfer, failure, written) =
@@ -134,11 +210,17 @@ pub async fn copy_prefix(
         let ttl = content.deadline_ms.map(Duration::from_millis);
         let options = PutOptions {
             ttl,
+            condition: if if_absent { Condition::Absent } else { Condition::Always },
             idempotency_key: Some(format!("{:032x}", rand::random::<u128>())),
             ..PutOptions::default()
         };
-        client.put_with(key, content.value, &options).await.map_err(|error| failure.keep(error))?;
-        written.update(|sum| Copied { keys: sum.keys + 1, bytes: sum.bytes + bytes });
+        match client.put_with(key, content.value, &options).await {
+            Ok(_) => written.update(|sum| Copied { keys: sum.keys + 1, bytes: sum.bytes + bytes, ..sum }),
+            Err(annulus_client::Error::ConditionFailed { .. }) => {
+                written.update(|sum| Copied { skipped: sum.skipped + 1, ..sum });
+            }
+            Err(error) => return Err(failure.keep(error)),
+        }
         transfer.add(bytes);
         Ok(())
     };
@@ -150,6 +232,31 @@ pub async fn copy_prefix(
         return Err(failure.or(error));
     }
     Ok(written.get())
+}
+
+/// Counts the keys that [`copy_prefix`] would read.
+pub async fn count_prefix(repository: &Repository, point: &Point, prefix: &[u8]) -> Result<Copied, Error> {
+    let found = Cell::new(Copied::default());
+    let count = async |records: Vec<Record>| {
+        let (keys, bytes) = (records.len() as u64, records.iter().map(logical_bytes).sum::<u64>());
+        found.update(|sum| Copied { keys: sum.keys + keys, bytes: sum.bytes + bytes, ..sum });
+        Ok(())
+    };
+    repository.read_prefix(point, prefix, count).await?;
+    Ok(found.get())
+}
+
+/// Returns the last backup before a point that has a key with the prefix, if it is among the last few.
+pub async fn last_backup_with(repository: &Repository, point: &Point, prefix: &[u8]) -> Option<Backup> {
+    let backups = repository.list().await.ok()?.complete.into_iter().rev();
+    let earlier =
+        backups.filter(|it| it.moment.store == point.backup.moment.store && it.moment.time_ms < point.time_ms);
+    for backup in earlier.take(SEARCHED_BACKUPS) {
+        if repository.has_prefix(&backup, prefix).await == Ok(true) {
+            return Some(backup);
+        }
+    }
+    None
 }
 
 /// Removes the keys of an unfinished restore. Returns `false` if the store has none.

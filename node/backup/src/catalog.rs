@@ -19,7 +19,7 @@ pub(crate) struct Catalog {
     pub unreadable: Vec<Unreadable>,
 }
 
-/// A backup with a damaged start or manifest.
+/// A backup whose start or manifest is damaged or offline.
 pub(crate) struct Unreadable {
     pub name: String,
     /// Known if only the manifest is damaged.
@@ -83,7 +83,7 @@ impl Repository {
             Ok(None) => return Ok(Entry::Removed),
             Err(error) => (None, error),
         };
-        if !error.is_damage() {
+        if error.unreadable_object().is_none() {
             return Err(error);
         }
         Ok(Entry::Unreadable(Unreadable { name: name.to_owned(), time_ms, error }))

@@ -39,9 +39,9 @@ impl Timeline<'_> {
         }
     }
 
-    /// Returns the first number that has neither a backup nor a mark, although a later number has one.
-    pub(crate) fn first_gap(&self) -> Option<u64> {
-        self.candidates.windows(2).find(|pair| pair[0].number + 1 != pair[1].number).map(|pair| pair[0].number + 1)
+    /// Returns the first number of each range that has neither a backup nor a mark, although a later number has one.
+    pub(crate) fn gaps(&self) -> impl Iterator<Item = u64> {
+        self.candidates.windows(2).filter(|pair| pair[0].number + 1 != pair[1].number).map(|pair| pair[0].number + 1)
     }
 }
 

@@ -13,6 +13,7 @@ use object_store::multipart::MultipartStore;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 
 use crate::location::{Location, Provider};
+use crate::transport::Transport;
 
 /// Uploads and listings in single requests, each of which can be retried.
 pub(crate) trait Bucket: MultipartStore + PaginatedListStore {}
@@ -26,7 +27,10 @@ pub(crate) enum Backend {
 }
 
 /// Builds a client without sending a request. A folder must exist.
-pub(crate) fn connect(location: &Location) -> object_store::Result<(Arc<dyn ObjectStore>, Backend)> {
+pub(crate) fn connect(
+    location: &Location,
+    transport: Transport,
+) -> object_store::Result<(Arc<dyn ObjectStore>, Backend)> {
     // `Storage` retries, because `object_store` does not retry all failures of listings and uploads.
     let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
     let options = location.options.iter().map(|(name, value)| (name.to_ascii_lowercase(), value));
@@ -41,6 +45,7 @@ pub(crate) fn connect(location: &Location) -> object_store::Result<(Arc<dyn Obje
             for (name, value) in options {
                 builder = builder.with_config(name.parse()?, value);
             }
+            let builder = builder.with_http_connector(transport);
             let store = Arc::new(builder.with_bucket_name(&location.bucket).with_retry(retry).build()?);
             Ok((store.clone(), Backend::Bucket(store)))
         }
@@ -49,6 +54,7 @@ pub(crate) fn connect(location: &Location) -> object_store::Result<(Arc<dyn Obje
             for (name, value) in options {
                 builder = builder.with_config(name.parse()?, value);
             }
+            let builder = builder.with_http_connector(transport);
             let store = Arc::new(builder.with_bucket_name(&location.bucket).with_retry(retry).build()?);
             Ok((store.clone(), Backend::Bucket(store)))
         }
@@ -57,6 +63,7 @@ pub(crate) fn connect(location: &Location) -> object_store::Result<(Arc<dyn Obje
             for (name, value) in options {
                 builder = builder.with_config(name.parse()?, value);
             }
+            let builder = builder.with_http_connector(transport);
             let store = Arc::new(builder.with_container_name(&location.bucket).with_retry(retry).build()?);
             Ok((store.clone(), Backend::Bucket(store)))
         }

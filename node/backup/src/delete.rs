@@ -51,7 +51,8 @@ impl Repository {
 
     /// Deletes the backups in chains that no point from `keep_from_ms` on needs.
     ///
-    /// Only backups of this store and with this prefix are deleted. The newest complete one of them always remains.
+    /// Only backups of this store and with this prefix are deleted. The complete one with the latest time always
+    /// remains, and so does the one with the highest versions.
     /// A name with another `-` after the prefix belongs to another archiver.
     pub async fn expire_chains(
         &self,
@@ -68,7 +69,9 @@ impl Repository {
         let mut complete: Vec<_> =
             catalog.complete.iter().filter(|it| is_selected(&it.name, &it.moment, &it.chain)).collect();
         let mut deleted = Deleted::default();
+        let highest = complete.iter().max_by_key(|it| it.moment.order()).map(|it| &it.id);
         let Some(newest) = complete.pop() else { return Ok(deleted) };
+        complete.retain(|it| Some(&it.id) != highest);
         let candidates = chain::timelines(&catalog.complete, &marks).into_iter().flat_map(|it| it.candidates);
         let needed: BTreeSet<_> =
             candidates.filter(|it| it.time_ms >= keep_from_ms).map(|it| &it.backup.name).collect();
@@ -110,7 +113,7 @@ impl Repository {
         let mut needed = Needed::default();
         for _ in 0..2 {
             match self.add_needs(self.catalog().await?, &data, &mut needed).await {
-                Err(error) if error.is_damage() => {
+                Err(error) if error.unreadable_object().is_some() => {
                     tracing::warn!(%error, "keeping unused backup data until the damaged backup is deleted");
                     deleted.blocked_by = Some(error.to_string());
                     return Ok(());

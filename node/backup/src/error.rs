@@ -42,6 +42,19 @@ pub enum Error {
     Full { object: String, reason: String },
     #[error("the storage rejects the time of a request for {object}: {reason}; correct the clocks, then try again")]
     ClockSkew { object: String, reason: String },
+    #[error(
+        "{object} is in an offline storage class: {reason}; restore it in the bucket, and exclude the backups from the \
+         lifecycle rule"
+    )]
+    Offline { object: String, reason: String },
+    #[error(
+        "access to {object} is denied: no credentials are set, and the identity of the machine or pod is unavailable \
+         ({reason}); set credentials, or check the identity"
+    )]
+    NoIdentity { object: String, reason: String },
+    /// The storage needs another setting, which `remedy` names.
+    #[error("cannot access {object}: {reason}; {remedy}")]
+    Setting { object: String, reason: String, remedy: String },
     #[error("cannot access {object}: {reason}; check the URL and the options of the storage")]
     Storage { object: String, reason: String },
 }
@@ -71,5 +84,13 @@ impl Error {
     /// Returns true if an object is missing or has wrong content.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. })
+    }
+
+    /// Returns the object if only this one can't be read, because it is damaged or offline.
+    pub fn unreadable_object(&self) -> Option<&str> {
+        match self {
+            Self::Damaged { object, .. } | Self::Offline { object, .. } => Some(object),
+            _ => None,
+        }
     }
 }

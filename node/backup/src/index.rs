@@ -34,6 +34,21 @@ pub(crate) struct Pack {
     pub used_bytes: u64,
 }
 
+impl Pack {
+    /// Checks the size of the pack. With `reads_all`, also checks each of its frames.
+    pub(crate) async fn check(&self, repository: &Repository, reads_all: bool) -> Result<(), Error> {
+        let reader = repository.reader(self.name.clone(), if reads_all { FIRST_READ_BYTES } else { 1 }).await?;
+        let mut reader = reader.ok_or_else(|| repository.storage.missing(&self.name))?;
+        if reader.bytes != self.bytes {
+            return Err(reader.damaged(&format!("it has {} bytes instead of {}", reader.bytes, self.bytes)));
+        }
+        while reads_all && !reader.is_at_end() {
+            reader.next().await?;
+        }
+        Ok(())
+    }
+}
+
 /// The position of a chunk's frame.
 #[derive(Clone, Copy)]
 pub(crate) struct Place {

@@ -15,7 +15,8 @@
 //!
 //! - An object appears completely or not at all. A backup is complete when its manifest exists.
 //! - No record reaches the caller before its hash is checked.
-//! - No decision depends on the storage's clock, or on the order of a listing.
+//! - No decision depends on the times of objects, or on the order of a listing.
+//! - The versions of a store decide which of its points is the newest, because a clock may have been wrong.
 
 mod catalog;
 mod chain;
@@ -28,6 +29,7 @@ mod folder;
 mod frame;
 mod header;
 mod index;
+mod key_file;
 mod location;
 mod mark;
 mod model;
@@ -38,17 +40,22 @@ mod repository;
 mod resolve;
 mod restore;
 mod storage;
+mod surprise;
 mod time;
+mod transport;
 mod upload;
 mod verify;
+mod versions;
 
 pub use crate::error::Error;
-pub use crate::location::{Location, MIN_KEY_BYTES};
+pub use crate::key_file::MIN_KEY_BYTES;
+pub use crate::location::Location;
 pub use crate::model::{
-    Backup, Chain, ChainPosition, Damaged, Deleted, Found, Listing, Mark, Moment, Parent, Part, PartitionState, Point,
-    Started, Target, Verified,
+    Backup, Chain, ChainPosition, Damaged, Deleted, Finding, Found, Listing, Mark, Moment, Parent, Part,
+    PartitionState, Point, Started, Target, Verified,
 };
 pub use crate::names::check_name;
 pub use crate::part::logical_bytes;
 pub use crate::repository::Repository;
+pub use crate::surprise::Surprise;
 pub use crate::time::format_time;

@@ -12,10 +12,14 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::key_file::{self, MIN_KEY_BYTES};
 
-/// Minimum length of an encryption key.
-pub const MIN_KEY_BYTES: usize = 32;
 const DEFAULT_RETRY_LIMIT_MS: u64 = 60_000;
+/// Variables of the Azure command line, and the options that they mean.
+const ALIASES: [(&str, &str); 2] =
+    [("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME"), ("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY")];
+/// The first one that is set replaces `AWS_REGION`, which EKS sets to the region of the cluster.
+const REGIONS: [&str; 2] = ["ANNULUS_BACKUP_REGION", "ANNULUS_BACKUP_DEFAULT_REGION"];
 
 const AZURE_CREDENTIALS: &str = "STORAGE_ACCOUNT_KEY STORAGE_ACCESS_KEY STORAGE_MASTER_KEY STORAGE_SAS_KEY \
     STORAGE_SAS_TOKEN STORAGE_TOKEN";
@@ -44,7 +48,15 @@ pub struct Location {
     pub(crate) path: String,
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) key: Option<Vec<u8>>,
+    /// The key that older releases read from the same file, if it differs.
+    #[serde(default)]
+    pub(crate) older_key: Option<Vec<u8>>,
     pub(crate) retry_limit_ms: u64,
+    #[serde(default)]
+    pub(crate) skips_read_back: bool,
+    /// Whether this process runs in a pod, whose identity may be unavailable for its first seconds.
+    #[serde(default)]
+    pub(crate) is_in_pod: bool,
 }
 
 impl Provider {
@@ -82,14 +94,31 @@ impl Location {
         key: Option<&[u8]>,
     ) -> Result<Self, Error> {
         let (provider, bucket, path) = parse_url(url)?;
-        let mut options = BTreeMap::new();
-        for (name, value) in environment {
-            if provider.has_option(&name) && !value.trim().is_empty() {
-                options.insert(name, value.trim().to_owned());
+        let trim = |value: String| value.trim_start_matches('\u{feff}').trim().to_owned();
+        let mut variables: BTreeMap<_, _> = environment.into_iter().map(|(name, value)| (name, trim(value))).collect();
+        variables.retain(|_, value| !value.is_empty());
+        for (alias, name) in ALIASES {
+            if let Some(value) = variables.remove(alias) {
+                variables.entry(name.to_owned()).or_insert(value);
             }
         }
-        let key = key.map(|key| key.trim_ascii().to_vec());
-        let location = Self { provider, bucket, path, options, key, retry_limit_ms: DEFAULT_RETRY_LIMIT_MS };
+        if let Some(region) = REGIONS.iter().find_map(|name| variables.remove(*name)) {
+            variables.insert("AWS_REGION".to_owned(), region);
+        }
+        let is_in_pod = variables.contains_key("KUBERNETES_SERVICE_HOST");
+        let options = variables.into_iter().filter(|(name, _)| provider.has_option(name)).collect();
+        let (key, older_key) = key.map(key_file::read).unzip();
+        let location = Self {
+            provider,
+            bucket,
+            path,
+            options,
+            key,
+            older_key: older_key.flatten(),
+            retry_limit_ms: DEFAULT_RETRY_LIMIT_MS,
+            skips_read_back: false,
+            is_in_pod,
+        };
         location.check()?;
         Ok(location)
     }
@@ -97,6 +126,11 @@ impl Location {
     /// Sets the time after which a failing request is no longer retried. The default is one minute.
     pub fn with_retry_limit(self, limit: Duration) -> Self {
         Self { retry_limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX), ..self }
+    }
+
+    /// Lets a backup reuse stored packs without reading them. It then misses damage that does not change their size.
+    pub fn without_read_back(self) -> Self {
+        Self { skips_read_back: true, ..self }
     }
 
     /// Returns true for a bucket with static credentials, whose options use no file and no identity of the process.
@@ -127,6 +161,13 @@ impl Location {
         }
         if self.provider != Provider::Folder && (!is_host_name(&self.bucket) || Path::parse(&self.path).is_err()) {
             return Err(invalid_url("has an invalid bucket or folder"));
+        }
+        let has_account =
+            ["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_USE_EMULATOR"].map(|it| self.options.contains_key(it));
+        if self.provider == Provider::Azure && has_account == [false; 2] {
+            return Err(Error::Invalid(
+                "set AZURE_STORAGE_ACCOUNT_NAME to the storage account of the container".into(),
+            ));
         }
         self.options.iter().try_for_each(|(name, value)| check_option(name, value))
     }

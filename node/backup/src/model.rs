@@ -4,14 +4,24 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::Error;
+
 /// A snapshot of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
     pub store: String,
     pub id: String,
-    /// Unix time on the caller's clock.
+    /// Unix time, which can be wrong.
     pub time_ms: u64,
     pub partitions: Vec<PartitionState>,
+}
+
+impl Moment {
+    /// Returns a value that orders the moments of one store without a clock. Each moment raises the version of every
+    /// partition.
+    pub(crate) fn order(&self) -> (u128, u64) {
+        (self.partitions.iter().map(|partition| u128::from(partition.highest_version)).sum(), self.time_ms)
+    }
 }
 
 /// One partition at a moment.
@@ -148,13 +158,22 @@ pub struct Point {
     pub clocks_ms: Vec<u64>,
 }
 
-/// The amount of data that was checked. Keys and bytes include the changes in marks.
+/// The amount of data that was checked, and its damage. Keys and bytes include the changes in marks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
     pub backups: u64,
     pub marks: u64,
     pub keys: u64,
     pub bytes: u64,
+    pub findings: Vec<Finding>,
+}
+
+/// An object that is damaged or offline.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    pub error: Error,
+    /// Names of the backups that use the object. Empty for a mark.
+    pub backups: Vec<String>,
 }
 
 /// The result of a deletion.

@@ -9,6 +9,7 @@ pub(crate) const HEADER: &str = "repository";
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DATA: &str = "data";
 pub(crate) const MARKS: &str = "marks";
+pub(crate) const RESTORES: &str = "restores";
 
 const MAX_NAME_BYTES: usize = 253;
 
@@ -47,6 +48,17 @@ pub(crate) fn new_pack(id: &str, partition: u32) -> String {
 
 pub(crate) fn mark(chain: &str, number: u64, time_ms: u64) -> String {
     format!("{MARKS}/{chain}/{number:010}-{time_ms}.mark")
+}
+
+pub(crate) fn restore(version: u64, time_ms: u64) -> String {
+    format!("{RESTORES}/{version}-{time_ms}.restore")
+}
+
+/// Returns the first version and the time of a restore.
+pub(crate) fn parse_restore(object: &str) -> Option<(u64, u64)> {
+    let (version, time_ms) =
+        object.strip_prefix(RESTORES)?.strip_prefix('/')?.strip_suffix(".restore")?.split_once('-')?;
+    Some((version.parse().ok()?, time_ms.parse().ok()?))
 }
 
 /// Returns the name of the backup if the object is its start or its manifest.

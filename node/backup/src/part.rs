@@ -11,7 +11,7 @@ use std::pin::{Pin, pin};
 
 use annulus_types::key::Key;
 use annulus_types::record::Record;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, TryStreamExt};
 
 use crate::error::Error;
 use crate::frame::Codec;
@@ -20,7 +20,6 @@ use crate::index::{Builder, Index, MAX_PREFIX_BYTES, Pack, Place};
 use crate::model::{Part, Started};
 use crate::names;
 use crate::repository::Repository;
-use crate::storage::PARALLEL_REQUESTS;
 use crate::upload::Upload;
 
 const MIN_CHUNK_BYTES: usize = 8 * 1024;
@@ -57,8 +56,8 @@ impl Repository {
             return Err(Error::Invalid(format!("the backup `{}` has no partition {partition}", started.name)));
         }
         let parent = match self.reusable_chunks(started, partition).await {
-            Err(error) if error.is_damage() => {
-                tracing::warn!(%error, "the previous backup is damaged; sending the whole partition");
+            Err(error) if !error.is_temporary() => {
+                tracing::warn!(%error, "the previous backup can't be read; sending the whole partition");
                 Reusable::default()
             }
             result => result?,
@@ -86,18 +85,14 @@ impl Repository {
         let Some(mut index) = Index::open(self, names::index(&parent.id, partition)).await? else {
             return Ok(reusable);
         };
-        // A pack that is mostly unused is replaced, so that a deletion can free it. A lost pack is replaced too.
-        let checks = stream::iter(&index.summary.packs).map(|pack| async move {
-            let is_mostly_used = pack.used_bytes >= pack.bytes / 2;
-            Ok::<_, Error>(is_mostly_used && self.storage.size(&pack.name).await? == Some(pack.bytes))
-        });
-        let is_reusable: Vec<bool> = checks.buffered(PARALLEL_REQUESTS).try_collect().await?;
         while let Some(entry) = index.next().await? {
-            if is_reusable[entry.place.pack as usize] {
+            // A pack that is mostly unused is replaced, so that a deletion can free it.
+            let pack = &index.summary.packs[entry.place.pack as usize];
+            if pack.used_bytes >= pack.bytes / 2 {
                 reusable.chunks.insert(entry.hash, entry.place);
             }
         }
-        reusable.packs = index.summary.packs.into_iter().map(|pack| (pack, None)).collect();
+        reusable.packs = index.summary.packs.into_iter().map(|pack| (pack, Reuse::Unchecked)).collect();
         Ok(reusable)
     }
 }
@@ -106,8 +101,16 @@ impl Repository {
 #[derive(Default)]
 struct Reusable {
     chunks: HashMap<Hash, Place>,
-    /// The parent's packs, with their numbers in the new index once they are used.
-    packs: Vec<(Pack, Option<u32>)>,
+    packs: Vec<(Pack, Reuse)>,
+}
+
+/// The state of one of the parent's packs. It is checked when the first chunk matches.
+#[derive(Clone, Copy)]
+enum Reuse {
+    Unchecked,
+    /// The pack has this number in the new index.
+    Used(u32),
+    Unreadable,
 }
 
 struct OpenPack {
@@ -159,13 +162,13 @@ impl Writer<'_> {
 
     async fn add_chunk(&mut self, chunk: &[u8], prefix: &[u8]) -> Result<(), Error> {
         let hash = self.repository.keys.chunk_hash(chunk);
-        let packs = &mut self.index.summary.packs;
-        if let Some(&place) = self.parent.chunks.get(&hash) {
-            let (pack, number) = &mut self.parent.packs[place.pack as usize];
-            let number = *number.get_or_insert_with(|| add_pack(packs, pack.name.clone(), pack.bytes));
+        if let Some(&place) = self.parent.chunks.get(&hash)
+            && let Reuse::Used(number) = self.reuse(place.pack).await?
+        {
             self.index.push(&hash, Place { pack: number, ..place }, prefix);
             return Ok(());
         }
+        let packs = &mut self.index.summary.packs;
         let pack = self.pack.get_or_insert_with(|| {
             let name = names::new_pack(self.id, self.partition);
             let upload = Upload::new(self.repository.storage.clone(), name.clone());
@@ -176,6 +179,22 @@ impl Writer<'_> {
         pack.upload.write(&frame).await?;
         self.index.push(&hash, Place { pack: pack.number, offset: offset as u32, length: frame.len() as u32 }, prefix);
         if pack.upload.bytes() >= PACK_BYTES { self.finish_pack().await } else { Ok(()) }
+    }
+
+    /// Adds a pack of the parent to the index, unless it is damaged, offline or forbidden.
+    async fn reuse(&mut self, number: u32) -> Result<Reuse, Error> {
+        let (pack, reuse) = &mut self.parent.packs[number as usize];
+        if matches!(reuse, Reuse::Unchecked) {
+            *reuse = match pack.check(self.repository, self.repository.storage.reads_back).await {
+                Ok(()) => Reuse::Used(add_pack(&mut self.index.summary.packs, pack.name.clone(), pack.bytes)),
+                Err(error) if error.is_temporary() => return Err(error),
+                Err(error) => {
+                    tracing::warn!(%error, "a pack of the previous backup can't be read; sending its chunks again");
+                    Reuse::Unreadable
+                }
+            };
+        }
+        Ok(*reuse)
     }
 
     async fn finish_pack(&mut self) -> Result<(), Error> {

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -63,7 +64,20 @@ impl Repository {
         let Some((stored, _)) = stored else {
             return Err(if has_backups { storage.missing(HEADER) } else { Error::NoRepository { url: storage.url } });
         };
-        Ok(Self { keys: Arc::new(header::decode(&storage, &stored, key)?), storage: Arc::new(storage) })
+        let keys = match (header::decode(&storage, &stored, key), &location.older_key) {
+            (Err(Error::KeyWrong { .. }), Some(older)) => header::decode(&storage, &stored, Some(older))?,
+            (keys, _) => keys?,
+        };
+        if may_create {
+            // A server that ignores ranges would accept a backup that can't be restored.
+            storage.size(HEADER).await?;
+        }
+        Ok(Self { keys: Arc::new(keys), storage: Arc::new(storage) })
+    }
+
+    /// Returns the time on the clock of the bucket's server. A folder has none.
+    pub fn server_time(&self) -> Option<SystemTime> {
+        self.storage.transport.server_time()
     }
 
     /// Returns the state of one backup.
@@ -75,18 +89,33 @@ impl Repository {
 
     /// Begins a backup. Fails if a complete or incomplete backup has this name.
     pub async fn begin(&self, name: &str, moment: Moment, chain: Option<ChainPosition>) -> Result<Started, Error> {
+        let started = self.new_start(name, moment, chain).await?;
+        if self.read_started(name).await?.is_none() {
+            self.create_description(names::started(name), &started).await?;
+        }
+        if self.is_current(&started).await? { Ok(started) } else { Err(Error::Exists { name: started.name }) }
+    }
+
+    /// Begins a backup in place of an incomplete one, without the right to delete. A later deletion removes the old data.
+    pub async fn begin_again(&self, name: &str, moment: Moment) -> Result<Started, Error> {
+        let started = self.new_start(name, moment, None).await?;
+        if let Found::Complete(backup) = self.find(name).await? {
+            return Err(Error::Exists { name: backup.name });
+        }
+        let codec = self.codec(names::started(name));
+        self.storage.put(&codec.name, codec.encode_json(&started).into()).await?;
+        Ok(started)
+    }
+
+    async fn new_start(&self, name: &str, moment: Moment, chain: Option<ChainPosition>) -> Result<Started, Error> {
         check_name(name)?;
         chain.iter().try_for_each(|position| check_name(&position.chain))?;
         let is_parent = |backup: &Backup| {
             backup.moment.store == moment.store && backup.moment.partitions.len() == moment.partitions.len()
         };
-        let parent = self.catalog().await?.complete.into_iter().rfind(is_parent);
+        let parent = self.catalog().await?.complete.into_iter().filter(is_parent).max_by_key(|it| it.moment.order());
         let parent = parent.map(|backup| Parent { name: backup.name, id: backup.id });
-        let started = Started { name: name.to_owned(), id: names::random_id(), moment, chain, parent };
-        if self.read_started(name).await?.is_none() {
-            self.create_description(names::started(name), &started).await?;
-        }
-        if self.is_current(&started).await? { Ok(started) } else { Err(Error::Exists { name: started.name }) }
+        Ok(Started { name: name.to_owned(), id: names::random_id(), moment, chain, parent })
     }
 
     /// Completes a backup. `parts` has one part for each partition, in any order. The call may be repeated.

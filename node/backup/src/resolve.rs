@@ -2,22 +2,35 @@
 //!
 //! Damage never causes a silent choice of an older point. The user gets an error, and can then name an older point.
 
-use crate::chain::{self, Candidate, Timeline};
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::chain::{self, Candidate, Marks, Timeline};
 use crate::error::Error;
 use crate::header::sha256;
 use crate::mark::MarkReader;
 use crate::model::{Backup, Found, Mark, Point, Target};
 use crate::names::MARKS;
 use crate::repository::Repository;
+use crate::storage::PARALLEL_REQUESTS;
 use crate::time::format_time;
 
+/// A candidate, with its chain if it has one.
+type Choice<'a> = (Option<&'a Timeline<'a>>, Candidate<'a>);
+
 impl Repository {
-    /// Returns the point for a target. The newest point is chosen among all stores in the repository.
+    /// Returns the point for a target, among all stores in the repository.
     pub async fn resolve(&self, target: &Target) -> Result<Point, Error> {
+        self.resolve_in(None, target).await
+    }
+
+    /// Like [`Self::resolve`], but only for the store whose id starts with `store`. A name needs no store.
+    pub async fn resolve_in(&self, store: Option<&str>, target: &Target) -> Result<Point, Error> {
         match target {
             Target::Name(name) => self.point(self.complete_backup(name).await?, Vec::new()).await,
-            Target::Latest => self.newest_point(u64::MAX).await,
-            Target::Time(time_ms) => self.newest_point(*time_ms).await,
+            Target::Latest => self.newest_point(store, u64::MAX).await,
+            Target::Time(time_ms) => self.newest_point(store, *time_ms).await,
         }
     }
 
@@ -37,8 +50,11 @@ impl Repository {
         self.storage.damaged(&format!("{MARKS}/{}", timeline.chain), &reason)
     }
 
-    async fn newest_point(&self, limit_ms: u64) -> Result<Point, Error> {
-        let catalog = self.catalog().await?;
+    async fn newest_point(&self, store: Option<&str>, limit_ms: u64) -> Result<Point, Error> {
+        let mut catalog = self.catalog().await?;
+        if let Some(store) = store {
+            self.keep_store(&mut catalog.complete, store)?;
+        }
         let marks = chain::marks(&self.storage.list(MARKS).await?);
         let timelines = chain::timelines(&catalog.complete, &marks);
         let single = catalog.complete.iter().filter(|it| it.chain.is_none() && it.moment.time_ms <= limit_ms);
@@ -48,7 +64,9 @@ impl Repository {
         let chained = timelines.iter().filter_map(|timeline| {
             Some((Some(timeline), *timeline.candidates.iter().rfind(|candidate| candidate.time_ms <= limit_ms)?))
         });
-        let newest = single.chain(chained).max_by_key(|(_, candidate)| candidate.time_ms);
+        let mut choices: Vec<Choice> = single.chain(chained).collect();
+        choices.sort_by_key(|(_, candidate)| candidate.time_ms);
+        let newest = if limit_ms == u64::MAX { self.newest_state(&choices, &marks).await? } else { choices.pop() };
         let newest_ms = newest.map_or(0, |(_, candidate)| candidate.time_ms);
         let may_be_newer =
             |time_ms: Option<u64>| time_ms.is_none_or(|time_ms| (newest_ms..=limit_ms).contains(&time_ms));
@@ -69,6 +87,45 @@ impl Repository {
             following.extend((position.number..candidate.number).map(|before| marks[timeline.chain][&(before + 1)]));
         }
         self.point(candidate.backup.clone(), following).await
+    }
+
+    fn keep_store(&self, complete: &mut Vec<Backup>, store: &str) -> Result<(), Error> {
+        let all: BTreeSet<&str> = complete.iter().map(|backup| backup.moment.store.as_str()).collect();
+        let matching = all.iter().filter(|id| id.starts_with(store)).count();
+        if matching != 1 && !all.is_empty() {
+            let (url, all) = (&self.storage.url, Vec::from_iter(all).join(", "));
+            let problem = if matching == 0 { "no store" } else { "several stores" };
+            return Err(Error::NoPoint(format!(
+                "{url} has {problem} whose id starts with {store:?}; choose one of {all}"
+            )));
+        }
+        complete.retain(|backup| backup.moment.store.starts_with(store));
+        Ok(())
+    }
+
+    /// Finds the choice with the highest versions of each store, and returns the one with the latest time. `choices` is
+    /// sorted by time.
+    async fn newest_state<'a>(&self, choices: &[Choice<'a>], marks: &Marks) -> Result<Option<Choice<'a>>, Error> {
+        let order = async |(place, choice): (usize, &Choice<'a>)| {
+            let (timeline, Candidate { number, backup, .. }) = *choice;
+            let is_mark = backup.chain.as_ref().is_some_and(|position| position.number != number);
+            let Some(chain) = timeline.filter(|_| is_mark).map(|it| it.chain) else {
+                return Ok((backup.moment.order(), *choice));
+            };
+            match MarkReader::open(self, chain, marks[chain][&number], None).await {
+                Ok(reader) => Ok((reader.moment.order(), *choice)),
+                // Damage of an earlier chain must not prevent the restore of a later one.
+                Err(error) if error.unreadable_object().is_some() && place + 1 < choices.len() => {
+                    Ok((backup.moment.order(), *choice))
+                }
+                Err(error) => Err(error),
+            }
+        };
+        let orders = stream::iter(choices.iter().enumerate()).map(&order).buffered(PARALLEL_REQUESTS);
+        let mut orders: Vec<_> = orders.try_collect().await?;
+        orders.sort_by_key(|(order, _)| *order);
+        let of_stores: BTreeMap<_, _> = orders.into_iter().map(|(_, it)| (&it.1.backup.moment.store, it)).collect();
+        Ok(of_stores.into_values().max_by_key(|(_, candidate)| candidate.time_ms))
     }
 
     async fn point(&self, backup: Backup, marks: Vec<Mark>) -> Result<Point, Error> {

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::error::Error;
 use crate::header::sha256;
 use crate::mark::MarkReader;
-use crate::model::{Mark, Part, Point};
+use crate::model::{Backup, Mark, Part, Point};
 use crate::repository::Repository;
 use crate::storage::PARALLEL_REQUESTS;
 
@@ -100,6 +100,17 @@ impl Repository {
     ) -> Result<(), Error> {
         let selection = Selection { parts: &point.backup.parts, marks: &point.marks, prefix, skips_deletions: true };
         self.read(point, selection, &|list| sink(list).boxed_local()).await
+    }
+
+    /// Returns whether a backup has a key with this prefix.
+    pub async fn has_prefix(&self, backup: &Backup, prefix: &[u8]) -> Result<bool, Error> {
+        let mut chunks = self.chunks(&backup.id, &backup.parts, prefix);
+        while let Some(chunk) = chunks.try_next().await? {
+            if chunk.records.iter().any(|record| record.key.bytes().starts_with(prefix)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn read(&self, point: &Point, selection: Selection<'_>, sink: Sink<'_>) -> Result<(), Error> {

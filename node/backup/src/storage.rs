@@ -16,6 +16,7 @@ use crate::connect::{Backend, Bucket, connect};
 use crate::error::Error;
 use crate::location::{Location, Provider};
 use crate::object::Object;
+use crate::transport::Transport;
 use crate::{failure, folder};
 
 /// Maximum number of small requests that one operation sends at the same time.
@@ -30,8 +31,12 @@ pub(crate) struct Storage {
     pub store: Arc<dyn ObjectStore>,
     pub backend: Backend,
     pub url: String,
+    pub transport: Transport,
+    /// Whether a backup reads the packs that it reuses.
+    pub reads_back: bool,
     root: Path,
     retry_limit: Duration,
+    is_in_pod: bool,
 }
 
 impl Storage {
@@ -47,11 +52,14 @@ impl Storage {
         } else if std::fs::exists(&location.path).is_ok_and(|exists| !exists) {
             return Err(Error::NoRepository { url });
         }
-        let (store, backend) = connect(location).map_err(|error| match location.provider {
+        let transport = Transport::default();
+        let (store, backend) = connect(location, transport.clone()).map_err(|error| match location.provider {
             Provider::Folder => failure::of_folder(url.clone(), &error),
             _ => Error::Invalid(format!("the options for {url} are invalid: {error}")),
         })?;
-        Ok(Self { store, backend, url, root, retry_limit: Duration::from_millis(location.retry_limit_ms) })
+        let (reads_back, is_in_pod) = (!location.skips_read_back, location.is_in_pod);
+        let retry_limit = Duration::from_millis(location.retry_limit_ms);
+        Ok(Self { store, backend, url, transport, reads_back, root, retry_limit, is_in_pod })
     }
 
     pub(crate) fn path(&self, name: &str) -> Path {
@@ -86,8 +94,9 @@ impl Storage {
                 Ok(result) => return Ok(result),
                 Err(error) => self.failure(name, &error),
             };
+            let is_temporary = error.is_temporary() || (self.is_in_pod && matches!(error, Error::NoIdentity { .. }));
             // The first attempt can be late because the caller did not poll it, so it is always repeated.
-            if !error.is_temporary() || (start.elapsed() >= self.retry_limit && pause_ms > FIRST_PAUSE_MS) {
+            if !is_temporary || (start.elapsed() >= self.retry_limit && pause_ms > FIRST_PAUSE_MS) {
                 return Err(error);
             }
             tracing::debug!(%error, "retrying a request to the backup storage");
@@ -127,11 +136,19 @@ impl Storage {
 
     /// Writes an object unless it exists. The caller must read it to find out which writer was first.
     pub(crate) async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
-        match self.put_with_mode(name, bytes.clone(), PutMode::Create).await {
-            // Some buckets have no conditional writes, and some file systems have no hard links.
-            Err(Error::Storage { .. }) if self.size(name).await?.is_some() => Ok(()),
-            Err(Error::Storage { .. }) => self.put(name, bytes).await,
-            result => result,
+        let Err(error) = self.put_with_mode(name, bytes.clone(), PutMode::Create).await else { return Ok(()) };
+        // Some buckets have no conditional writes. A file system without hard links may report a missing permission.
+        let is_unsupported =
+            matches!((&self.backend, &error), (_, Error::Storage { .. }) | (Backend::Folder(_), Error::Setting { .. }));
+        // A bucket that forbids overwriting rejects the second attempt, if the response to the first one was lost.
+        let may_exist = is_unsupported || matches!(error, Error::Denied { .. } | Error::Setting { .. });
+        if !may_exist {
+            return Err(error);
+        }
+        match self.size(name).await {
+            Ok(Some(_)) => Ok(()),
+            Ok(None) if is_unsupported => self.put(name, bytes).await,
+            _ => Err(error),
         }
     }
 
@@ -161,7 +178,13 @@ impl Storage {
                 let results = self.store.delete_stream(stream::iter(paths).boxed());
                 results.map(if_exists).try_for_each(|_| async { Ok(()) }).boxed()
             };
-            self.retry(&names[0], &remove).await?;
+            self.retry(&names[0], &remove).await.map_err(|error| match error {
+                Error::Storage { object, reason } if reason.starts_with("501") || reason.starts_with("405") => {
+                    let remedy = "the server can't delete several objects at once; set AWS_DISABLE_BULK_DELETE=true";
+                    Error::Setting { object, reason, remedy: remedy.to_owned() }
+                }
+                error => error,
+            })?;
         }
         Ok(())
     }
@@ -187,11 +210,20 @@ impl Storage {
         let path = self.path(name);
         let put = || async {
             match self.store.put_opts(&path, bytes.clone().into(), mode.clone().into()).await {
-                Ok(_) | Err(object_store::Error::AlreadyExists { .. }) if mode == PutMode::Create => Ok(()),
+                // `object_store` also reports a 409 that asks for a retry in this way.
+                Err(error @ object_store::Error::AlreadyExists { .. })
+                    if mode == PutMode::Create && !self.asks_for_retry(name, &error) =>
+                {
+                    Ok(())
+                }
                 result => result.map(drop),
             }
         };
         self.retry(name, &|| put().boxed()).await
+    }
+
+    fn asks_for_retry(&self, name: &str, error: &object_store::Error) -> bool {
+        self.failure(name, error).is_temporary()
     }
 
     async fn on_disk<T: Send + 'static>(

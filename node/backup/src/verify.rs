@@ -1,6 +1,8 @@
 //! Reads backups and marks completely, and checks every hash and count.
+//!
+//! A deletion may run at the same time. Objects that it has removed are no damage.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use annulus_types::record::Record;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -9,7 +11,7 @@ use crate::chain;
 use crate::error::Error;
 use crate::index::{Index, Pack};
 use crate::mark::MarkReader;
-use crate::model::{Backup, Verified};
+use crate::model::{Backup, Finding, Mark, Part, Verified};
 use crate::names::{self, MARKS};
 use crate::part::logical_bytes;
 use crate::repository::Repository;
@@ -18,7 +20,7 @@ use crate::storage::PARALLEL_REQUESTS;
 const PARALLEL_PACKS: usize = 4;
 
 impl Repository {
-    /// Checks one backup, or all complete backups and all marks. Returns the first damage as an error.
+    /// Checks one backup, or all complete backups and all marks. The result lists each object that is damaged or offline.
     ///
     /// `progress` receives the size of the keys and values that were checked since its last call.
     pub async fn verify(&self, name: Option<&str>, progress: impl Fn(u64)) -> Result<Verified, Error> {
@@ -44,73 +46,120 @@ impl Verifier<'_> {
             return Ok(self.verified);
         }
         let catalog = repository.catalog().await?;
-        if let Some(unreadable) = catalog.unreadable.first() {
-            return Err(unreadable.error.clone());
+        for unreadable in catalog.unreadable {
+            self.record(unreadable.error, Some(&unreadable.name));
         }
         let objects = repository.storage.list(MARKS).await?;
-        for timeline in chain::timelines(&catalog.complete, &chain::marks(&objects)) {
-            timeline.first_gap().map_or(Ok(()), |number| Err(repository.gap(&timeline, number)))?;
+        let marks = chain::marks(&objects);
+        if chain::timelines(&catalog.complete, &marks).iter().any(|timeline| timeline.gaps().next().is_some()) {
+            // A deletion removes a backup before its marks, so a second look at the backups shows only real gaps.
+            for timeline in chain::timelines(&repository.catalog().await?.complete, &marks) {
+                timeline.gaps().for_each(|number| self.record(repository.gap(&timeline, number), None));
+            }
         }
         for backup in &catalog.complete {
             self.check_backup(backup).await?;
         }
         let marks = stream::iter(objects.iter().filter_map(|object| names::parse_mark(&object.name, object.bytes)));
-        let readers = marks.map(|(chain, mark)| MarkReader::open(repository, chain, mark, None));
-        let mut readers = readers.buffered(PARALLEL_REQUESTS);
-        while let Some(mut reader) = readers.try_next().await? {
-            while let Some((_, records)) = reader.next().await? {
-                self.count(&records);
-            }
-            self.verified.marks += 1;
+        let open = async |(chain, mark)| (chain, mark, MarkReader::open(repository, chain, mark, None).await);
+        let mut readers = marks.map(&open).buffered(PARALLEL_REQUESTS);
+        while let Some((chain, mark, reader)) = readers.next().await {
+            self.check_mark(chain, mark, reader).await?;
         }
         Ok(self.verified)
     }
 
-    async fn check_backup(&mut self, backup: &Backup) -> Result<(), Error> {
-        let repository = self.repository;
-        let mut counts = vec![(0, 0); backup.parts.len()];
-        let mut chunks = repository.chunks(&backup.id, &backup.parts, b"");
-        while let Some(chunk) = chunks.try_next().await? {
-            let (keys, bytes) = &mut counts[chunk.partition as usize];
-            *keys += chunk.records.len() as u64;
-            *bytes += self.count(&chunk.records);
+    async fn check_mark(&mut self, chain: &str, mark: Mark, reader: Result<MarkReader, Error>) -> Result<(), Error> {
+        let read = async {
+            let mut reader = reader?;
+            while let Some((_, records)) = reader.next().await? {
+                self.verified.keys += records.len() as u64;
+                self.verified.bytes += self.report(&records);
+            }
+            Ok(())
+        };
+        match unreadable(read.await)? {
+            None => self.verified.marks += 1,
+            Some(_) if self.is_deleted(&names::mark(chain, mark.number, mark.time_ms)).await => {}
+            Some(error) => self.record(error, None),
         }
-        if let Some((part, _)) = backup.parts.iter().zip(counts).find(|(part, it)| (part.keys, part.bytes) != *it) {
-            let index = names::index(&backup.id, part.partition);
-            return Err(repository.storage.damaged(&index, "its counts differ from those of its chunks"));
-        }
-        let indexes = stream::iter(&backup.parts).map(|part| Index::of_part(repository, &backup.id, part));
-        let mut indexes = indexes.buffered(PARALLEL_REQUESTS);
-        let mut packs = BTreeMap::new();
-        while let Some(index) = indexes.try_next().await? {
-            let new = index.summary.packs.into_iter().filter(|pack| self.packs.insert(pack.name.clone()));
-            packs.extend(new.map(|pack| (pack.name.clone(), pack)));
-        }
-        let checks = stream::iter(packs.values()).map(Ok);
-        checks.try_for_each_concurrent(PARALLEL_PACKS, |pack| check_unused_bytes(repository, pack)).await?;
-        self.verified.backups += 1;
         Ok(())
     }
 
-    /// Returns the size of the keys and values.
-    fn count(&mut self, records: &[Record]) -> u64 {
+    async fn check_backup(&mut self, backup: &Backup) -> Result<(), Error> {
+        let (repository, mut errors) = (self.repository, Vec::new());
+        let is_damaged = unreadable(self.check_chunks(backup, &backup.parts).await)?.is_some();
+        // The chunks end at the first damage, so each part and each pack is then read on its own.
+        for part in backup.parts.chunks(1).filter(|_| is_damaged) {
+            errors.extend(unreadable(self.check_chunks(backup, part).await)?);
+        }
+        let indexes = stream::iter(&backup.parts).map(|part| Index::of_part(repository, &backup.id, part));
+        let (mut indexes, mut packs) = (indexes.buffered(PARALLEL_REQUESTS), Vec::new());
+        while let Some(index) = indexes.next().await {
+            match index {
+                Ok(index) => packs.extend(index.summary.packs),
+                Err(error) => errors.extend(unreadable(Err(error))?),
+            }
+        }
+        packs.retain(|pack| self.packs.insert(pack.name.clone()) || is_damaged);
+        let check = async |pack: Pack| pack.check(repository, is_damaged || pack.used_bytes < pack.bytes).await;
+        let mut checks = stream::iter(packs).map(&check).buffered(PARALLEL_PACKS);
+        while let Some(result) = checks.next().await {
+            errors.extend(unreadable(result)?);
+        }
+        if !errors.is_empty() && self.is_deleted(&names::manifest(&backup.name, &backup.id)).await {
+            return Ok(());
+        }
+        errors.into_iter().for_each(|error| self.record(error, Some(&backup.name)));
+        self.verified.backups += 1;
+        self.verified.keys += backup.keys;
+        self.verified.bytes += backup.bytes;
+        Ok(())
+    }
+
+    async fn check_chunks(&self, backup: &Backup, parts: &[Part]) -> Result<(), Error> {
+        let mut counts = vec![(0, 0); backup.parts.len()];
+        let mut chunks = self.repository.chunks(&backup.id, parts, b"");
+        while let Some(chunk) = chunks.try_next().await? {
+            let (keys, bytes) = &mut counts[chunk.partition as usize];
+            *keys += chunk.records.len() as u64;
+            *bytes += self.report(&chunk.records);
+        }
+        let Some(part) = parts.iter().find(|part| (part.keys, part.bytes) != counts[part.partition as usize]) else {
+            return Ok(());
+        };
+        let index = names::index(&backup.id, part.partition);
+        Err(self.repository.storage.damaged(&index, "its counts differ from those of its chunks"))
+    }
+
+    async fn is_deleted(&self, object: &str) -> bool {
+        self.repository.storage.size(object).await == Ok(None)
+    }
+
+    /// Adds an object to the findings once, with all backups that use it.
+    fn record(&mut self, error: Error, backup: Option<&String>) {
+        let findings = &mut self.verified.findings;
+        let is_same =
+            |known: &Finding| backup.is_some() && known.error.unreadable_object() == error.unreadable_object();
+        match findings.iter_mut().rfind(|known| is_same(known)) {
+            Some(known) if known.backups.last() == backup => {}
+            Some(known) => known.backups.extend(backup.cloned()),
+            None => findings.push(Finding { error, backups: Vec::from_iter(backup.cloned()) }),
+        }
+    }
+
+    /// Reports the progress, and returns the size of the keys and values.
+    fn report(&self, records: &[Record]) -> u64 {
         let bytes = records.iter().map(logical_bytes).sum();
-        self.verified.keys += records.len() as u64;
-        self.verified.bytes += bytes;
         (self.progress)(bytes);
         bytes
     }
 }
 
-/// Checks the size of a pack. If the backup does not use all of its frames, checks these too.
-async fn check_unused_bytes(repository: &Repository, pack: &Pack) -> Result<(), Error> {
-    let reader = repository.reader(pack.name.clone(), 1).await?;
-    let mut reader = reader.ok_or_else(|| repository.storage.missing(&pack.name))?;
-    if reader.bytes != pack.bytes {
-        return Err(reader.damaged(&format!("it has {} bytes instead of {}", reader.bytes, pack.bytes)));
+/// Returns the error of a single object as a value. Any other error ends the check.
+fn unreadable(result: Result<(), Error>) -> Result<Option<Error>, Error> {
+    match result {
+        Err(error) if error.unreadable_object().is_some() => Ok(Some(error)),
+        result => result.map(|()| None),
     }
-    while pack.used_bytes < pack.bytes && !reader.is_at_end() {
-        reader.next().await?;
-    }
-    Ok(())
 }

@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
+use annulus_client::backup::{Restore, Stage};
 use annulus_client::node::{Disk, Nodes};
 use annulus_client::{Client, MemberId, Ring, state_text};
 use annulus_command::exit::Failure;
@@ -28,6 +29,9 @@ const ELECTION_POLL: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 const READY_POLL: Duration = Duration::from_millis(50);
 
+/// Time for the state of a restore. It needs a response from every partition.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Results of a member's health checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Health {
@@ -49,21 +53,47 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     let mut ring = Ring::clone(&*client.ring().await?);
     let nodes = client.nodes();
-    let (health, security, findings) =
-        tokio::join!(check_health(&nodes, &ring), Reports::collect(&nodes, &ring), Findings::collect(&nodes, &ring));
+    let (health, security, findings, restore) = tokio::join!(
+        check_health(&nodes, &ring),
+        Reports::collect(&nodes, &ring),
+        Findings::collect(&nodes, &ring),
+        unfinished_restore(&client, &ring)
+    );
     let findings = findings.recent(unix_time());
     replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_WAIT)).await;
     learn_leaders(&nodes, &mut ring, &health).await;
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
-        Format::Json => write_json(&mut out, &ring, &health, &security, &findings)?,
+        Format::Json => write_json(&mut out, &ring, &health, &security, &findings, restore.as_ref())?,
         Format::Text => write_text(&mut out, &ring, &health, &security, &findings)?,
     }
     out.flush()?;
+    if let Some(restore) = &restore {
+        return Err(Failure::Unavailable(describe_restore(restore)).see("restoring"));
+    }
     match findings.problem() {
         Some(problem) if ring.leaderless() == 0 => Err(Failure::Damaged(problem)),
         _ => check_leaders(&ring).map_err(|failure| failure.see(troubleshooting::NO_LEADER)),
     }
+}
+
+/// Returns a restore that keeps the store closed. Without the right `admin`, or without all leaders, it is unknown.
+async fn unfinished_restore(client: &Client, ring: &Ring) -> Option<Restore> {
+    let admin = client.admin().await.ok().filter(|_| ring.leaderless() == 0)?;
+    let restore = admin.with_deadline(RESTORE_TIMEOUT).restore().await.ok()?;
+    matches!(restore.stage, Stage::Loading | Stage::Cancelling).then_some(restore)
+}
+
+fn describe_restore(restore: &Restore) -> String {
+    let remedy = match restore.stage {
+        Stage::Cancelling => "repeat `annulus backup cancel-restore`",
+        _ => "repeat `annulus backup restore`, or empty the store with `annulus backup cancel-restore`",
+    };
+    let (time, bytes) = (annulus_backup::format_time(restore.time_ms), indicatif::BinaryBytes(restore.bytes));
+    format!(
+        "the store rejects clients, because the restore of the state of {time} is unfinished, with {bytes} so far. If its \
+         command has stopped, {remedy}."
+    )
 }
 
 /// Fails if partitions have no leader, or may have none.
@@ -237,7 +267,12 @@ fn write_json(
     health: &[Health],
     security: &Reports,
     findings: &Findings,
+    restore: Option<&Restore>,
 ) -> io::Result<()> {
+    let restore = restore.map(|restore| {
+        let time = annulus_backup::format_time(restore.time_ms);
+        json!({"time": time, "bytes": restore.bytes, "cancelling": restore.stage == Stage::Cancelling})
+    });
     let members = ring::by_name(ring).into_iter().zip(health).map(|(member, health)| {
         json!({
             "id": member.id.to_string(), "name": member.name, "zone": member.zone, "state": state_text(member.state),
@@ -250,7 +285,7 @@ fn write_json(
         "cluster": ring.cluster.to_string(), "epoch": ring.epoch, "partitions": ring.partitions(),
         "leaderless": ring.leaderless(), "unknown_leaders": ring.unknown_leaders(),
         "replication_factor": ring.replication_factor, "resizing": ring.resizing(), "replica_advice": ring.replica_advice(),
-        "members": members.collect::<Vec<_>>(), "integrity": findings.to_json(),
+        "members": members.collect::<Vec<_>>(), "integrity": findings.to_json(), "unfinished_restore": restore,
         "security": {"members": security.to_json(), "warnings": security.warnings(0, unix_time())},
     });
     writeln!(out, "{status}")
@@ -287,7 +322,7 @@ mod tests {
             let health = [Health { alive: true, ready: true, disk }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
             write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
             let text = String::from_utf8(text).unwrap();
             assert_eq!(text.contains("Disks are full or nearly full"), reported.is_some(), "{text}");
             assert!(text.contains(reported.unwrap_or_default()), "{text}");
@@ -331,7 +366,7 @@ mod tests {
             let health = [Health { alive: true, ready: true, disk: None }];
             let (mut text, mut json) = (Vec::new(), Vec::new());
             write_text(&mut text, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
-            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default()).unwrap();
+            write_json(&mut json, &ring, &health, &Reports::default(), &Findings::default(), None).unwrap();
             assert!(String::from_utf8(text).unwrap().lines().next().unwrap().ends_with(first_line), "{leaders:?}");
             let json: Value = serde_json::from_slice(&json).unwrap();
             assert_eq!((&json["leaderless"], &json["unknown_leaders"]), (&counts.0.into(), &counts.1.into()));

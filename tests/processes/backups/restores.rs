@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use annulus_client::{Condition, PutOptions};
 use annulus_core::partition::restore::VERSION_GAP;
-use annulus_harness::{Bank, Dev, Http, Store, problem, until};
-use annulus_test_s3::Faults;
+use annulus_harness::{Bank, Dev, Http, Store, annulus, problem, until};
+use annulus_test_s3::{Faults, Rule};
 use http::Method;
 use serde_json::json;
 
@@ -71,9 +71,65 @@ async fn a_store_with_keys_gets_only_a_prefix() {
     assert_eq!(storage.json(Some(&dev), "restore backups --prefix data/001 --into found/1")["keys"], 50);
     assert_eq!(client.get("found/107").await.unwrap().unwrap().value, before[&b"data/00107"[..]].1);
     assert_eq!(content(&dev).await.len(), 150);
+    client.put("data/00000", "newer").await.unwrap();
+    storage.check(None, "restore backups --prefix data/ --into data/ --dry-run", 0, "would restore 150 keys");
+    let restored = storage.json(Some(&dev), "restore backups --prefix data/ --into data/ --if-absent");
+    assert_eq!([&restored["keys"], &restored["skipped"]], [50, 100]);
+    assert_eq!(client.get("data/00000").await.unwrap().unwrap().value, "newer");
+    client.delete_some("data/001", None).await.unwrap();
+    storage.check(Some(&dev), "create backups", 0, "150 keys");
+    storage.check(Some(&dev), "restore backups --prefix data/001 --into x/", 0, "has some: use --name");
+    storage.check(Some(&dev), "restore backups --prefix dtaa/ --into x/", 0, "check the prefix");
+    storage.check(None, "restore backups --time 2999-01-01T00:00:00Z --dry-run", 0, "is in the future");
+    storage.check(None, "restore backups --store none --dry-run", 2, "has no store");
     storage.check(Some(&dev), "restore backups --prefix data/", 2, "--into");
     storage.check(Some(&dev), "restore backups --time 2001-01-01T00:00:00Z", 2, "2001");
     storage.check(None, "list elsewhere", 2, "has no backups");
+}
+
+#[tokio::test]
+async fn each_restore_of_a_backup_has_higher_versions_also_without_the_right_to_write() {
+    let (storage, dev) = (Storage::start(), store(1, 1).await);
+    let mut last = client(&dev).put("key", "").await.unwrap().version;
+    storage.check(Some(&dev), "create URL", 0, "1 key");
+    drop(dev);
+    for may_write in [true, true, false, false] {
+        let rule = Rule { matches: |method, _| method == "PUT", times: u64::MAX, status: 403, body: "" };
+        storage.server.set_faults(Faults { rule: (!may_write).then_some(rule), ..Faults::default() });
+        let dev = store(1, 1).await;
+        assert_eq!(storage.check(Some(&dev), "restore URL", 0, "restored").contains("not recorded"), !may_write);
+        let first = client(&dev).put("key", "").await.unwrap().version;
+        assert!(first > last && first.0 < 1 << 53, "{first:?} after {last:?}");
+        fill(&client(&dev), 100, 1).await;
+        last = client(&dev).put("key", "").await.unwrap().version;
+    }
+}
+
+#[tokio::test]
+async fn the_status_shows_an_unfinished_restore() {
+    let dev = store(1, 2).await;
+    client(&dev).admin().await.unwrap().begin_restore(1, 0).await.unwrap();
+    let output = annulus().args(["status", "--endpoint", &dev.address(0)]).output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(4) && errors.contains("cancel-restore"), "{output:?}");
+}
+
+#[tokio::test]
+async fn backups_continue_without_the_right_to_delete() {
+    let (storage, dev) = (Storage::start(), store(1, 2).await);
+    fill(&client(&dev), 20, 20).await;
+    let set_rule = |matches| {
+        let rule = Rule { matches, times: u64::MAX, status: 403, body: "" };
+        storage.server.set_faults(Faults { rule: Some(rule), ..Faults::default() });
+    };
+    set_rule(|method, path| method == "PUT" && path.contains("/data/"));
+    storage.check(Some(&dev), "create URL --name broken", 1, "denied");
+    let admin = client(&dev).admin().await.unwrap();
+    admin.end_moment(admin.moments().await.unwrap()[0]).await.unwrap();
+    set_rule(|_, path| path.contains("?delete"));
+    storage.check(Some(&dev), "create URL --name next", 0, "were not removed");
+    storage.check(Some(&dev), "create URL --name broken", 0, "20 keys");
+    storage.check(None, "verify URL", 0, "backups: 2");
 }
 
 #[tokio::test]

@@ -29,12 +29,38 @@ pub struct Faults {
     pub expire_after_requests: Option<u64>,
     /// The request with this number and all later ones have no effect and get no response.
     pub stall_from_request: Option<u64>,
+    /// Rejects the requests that it matches.
+    pub rule: Option<Rule>,
+    pub ranges: Ranges,
+}
+
+/// A rule of a bucket, such as a missing right or a retention period.
+#[derive(Debug, Clone, Copy)]
+pub struct Rule {
+    /// Receives the method and the path with its query.
+    pub matches: fn(&str, &str) -> bool,
+    /// It applies only to this number of requests.
+    pub times: u64,
+    pub status: u16,
+    pub body: &'static str,
+}
+
+/// The response to a request for a range of bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Ranges {
+    #[default]
+    Standard,
+    /// The right bytes and `Content-Range`, with the status 200.
+    Status200,
+    /// The whole object.
+    Ignored,
 }
 
 /// The handling of one request.
 pub(crate) enum Action {
     Serve,
     Reject { status: u16, code: &'static str },
+    Respond { status: u16, body: &'static str },
     Close,
     CloseInResponse,
     Stall,
@@ -70,7 +96,8 @@ impl State {
     }
 
     /// Counts a request, and chooses its fault.
-    pub(crate) fn admit(&self, is_upload: bool, bytes: u64) -> Action {
+    pub(crate) fn admit(&self, method: &str, path: &str, bytes: u64) -> Action {
+        let is_upload = method == "PUT";
         let mut counts = self.counts();
         counts.total_requests += 1;
         counts.total_bytes += bytes;
@@ -78,7 +105,10 @@ impl State {
         counts.uploaded_bytes += if is_upload { bytes } else { 0 };
         let (faults, number) = (counts.faults, counts.last_number);
         let is_due = |every: Option<u64>| every.is_some_and(|every| number.is_multiple_of(every));
-        if faults.stall_from_request.is_some_and(|first| number >= first) {
+        if let Some(rule) = counts.faults.rule.as_mut().filter(|rule| rule.times > 0 && (rule.matches)(method, path)) {
+            rule.times -= 1;
+            Action::Respond { status: rule.status, body: rule.body }
+        } else if faults.stall_from_request.is_some_and(|first| number >= first) {
             counts.stalled += 1;
             Action::Stall
         } else if faults.rejects_request_time {

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-pub use crate::faults::Faults;
 use crate::faults::State;
+pub use crate::faults::{Faults, Ranges, Rule};
 pub use crate::service::{ACCESS_KEY, SECRET_KEY};
 
 /// The only bucket of a server.

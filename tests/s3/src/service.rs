@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, DATE, IF_NONE_MATCH};
-use http::{HeaderValue, Method, Request, Response};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
@@ -23,7 +23,7 @@ use s3s::{Body, S3Request, S3Result};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
-use crate::faults::{Action, State};
+use crate::faults::{Action, Ranges, State};
 
 /// The value of `AWS_ACCESS_KEY_ID` that a server accepts.
 pub const ACCESS_KEY: &str = "test-access-key";
@@ -62,7 +62,7 @@ impl Service {
         let (head, body) = request.into_parts();
         let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
         let faults_changed = self.state.faults_changed.notified();
-        let action = self.state.admit(head.method == Method::PUT, body.len() as u64);
+        let action = self.state.admit(head.method.as_str(), &head.uri.to_string(), body.len() as u64);
         // A separate task finishes the request even if the client disconnects.
         let serve = || tokio::spawn(self.clone().serve(Request::from_parts(head, Body::from(body))));
         match action {
@@ -70,6 +70,9 @@ impl Service {
             Action::Reject { status, code } => {
                 let text = format!("<Error><Code>{code}</Code><Message>A test set this fault.</Message></Error>");
                 Response::builder().status(status).body(Body::from(text)).map_err(io::Error::other)
+            }
+            Action::Respond { status, body } => {
+                Response::builder().status(status).body(Body::from(body.to_owned())).map_err(io::Error::other)
             }
             Action::Close => Err(closed()),
             Action::CloseInResponse => first_half(serve().await??).await,
@@ -86,6 +89,13 @@ impl Service {
         let is_write = [Method::PUT, Method::POST].contains(request.method());
         let file = self.root.join(request.uri().path().trim_start_matches('/'));
         let mut response = self.s3.call(request).await.map_err(|_| closed())?;
+        let ranges = self.state.counts().faults.ranges;
+        if ranges != Ranges::Standard && response.status() == StatusCode::PARTIAL_CONTENT {
+            *response.status_mut() = StatusCode::OK;
+            if ranges == Ranges::Ignored {
+                response = Response::new(Body::from(std::fs::read(&file)?));
+            }
+        }
         if self.state.counts().faults.clock_is_off {
             let now = SystemTime::now() - CLOCK_DIFFERENCE;
             if is_write && response.status().is_success() {

@@ -54,7 +54,7 @@ async fn every_mark_is_restored_from_the_newest_backup_before_it() {
         assert_eq!(restore(&repository, &Target::Name("auto-6".into())).await.unwrap(), states[6]);
         let error = repository.resolve(&Target::Time(999)).await.unwrap_err().to_string();
         assert!(error.contains("from 1970-01-01T00:00:01.000Z to 1970-01-01T00:00:10.000Z"), "{error}");
-        let verified = repository.verify(None, |_| {}).await.unwrap();
+        let verified = crate::support::verify(&repository, None).await.unwrap();
         assert_eq!((verified.backups, verified.marks), (3, 9));
     }
 }
@@ -105,7 +105,7 @@ async fn a_missing_mark_is_reported_with_the_last_time_before_it() {
     assert_eq!(period(&repository).await, (1000, 8000, 7));
     let error = repository.resolve(&Target::Latest).await.unwrap_err();
     assert!(error.to_string().contains("mark 8 is missing, and the last point before it is at 1970-01-01T00:00:08"));
-    assert_eq!(repository.verify(None, |_| {}).await, Err(error));
+    assert_eq!(crate::support::verify(&repository, None).await, Err(error));
     assert_eq!(restore(&repository, &Target::Time(8000)).await.unwrap(), states[7]);
 }
 
@@ -122,7 +122,7 @@ async fn expiry_keeps_what_the_period_needs() {
     assert_eq!(restore(&repository, &Target::Time(5000)).await.unwrap(), states[4]);
     repository.expire_chains(None, "auto-", 99_000).await.unwrap();
     assert_eq!(period(&repository).await, (7000, 10_000, 3));
-    assert_eq!(repository.verify(None, |_| {}).await.unwrap().marks, 3);
+    assert_eq!(crate::support::verify(&repository, None).await.unwrap().marks, 3);
     assert_eq!(restore(&repository, &Target::Latest).await.unwrap(), states[9]);
 
     let mut store = Store::new(1);

@@ -4,7 +4,7 @@ use std::fs;
 
 use annulus_backup::{Error, Repository, Target};
 
-use crate::support::{KEY, Place, Store, assert_restores, restore};
+use crate::support::{self, KEY, Place, Store, assert_restores, restore};
 
 /// Writes a backup with a compressed and a raw chunk, and a mark. Returns the store.
 async fn write_small(place: &Place) -> Store {
@@ -18,11 +18,17 @@ async fn write_small(place: &Place) -> Store {
 }
 
 async fn verify(place: &Place) -> Result<(), Error> {
-    Repository::open(&place.location).await?.verify(None, |_| {}).await.map(drop)
+    support::verify(&Repository::open(&place.location).await?, None).await.map(drop)
 }
 
 async fn restore_latest(place: &Place) -> Result<(), Error> {
     restore(&Repository::open(&place.location).await?, &Target::Latest).await.map(drop)
+}
+
+fn flip(place: &Place, object: &str, byte: usize) {
+    let mut bytes = fs::read(place.folder.join(object)).unwrap();
+    bytes[byte] ^= 1;
+    fs::write(place.folder.join(object), bytes).unwrap();
 }
 
 fn assert_names(result: Result<(), Error>, name: &str) {
@@ -84,11 +90,9 @@ async fn only_verify_reads_the_unused_bytes_of_a_pack() {
     let pack = place.objects().into_iter().find(|name| name.ends_with(".pack")).unwrap();
     store.change(0, 4096);
     store.back_up(&repository, "second").await.unwrap();
-    let mut bytes = fs::read(place.folder.join(&pack)).unwrap();
-    bytes[100] ^= 1;
-    fs::write(place.folder.join(&pack), bytes).unwrap();
+    flip(&place, &pack, 100);
     restore_latest(&place).await.unwrap();
-    assert_names(repository.verify(Some("second"), |_| {}).await.map(drop), &pack);
+    assert_names(support::verify(&repository, Some("second")).await.map(drop), &pack);
 }
 
 #[tokio::test]
@@ -121,6 +125,38 @@ async fn a_new_backup_does_not_reuse_a_lost_pack() {
     store.back_up(&repository, "second").await.unwrap();
     repository.delete("first").await.unwrap();
     assert_restores(&repository, &store).await;
+}
+
+#[tokio::test]
+async fn a_new_backup_does_not_reuse_a_pack_with_a_flipped_bit() {
+    for place in Place::all() {
+        let (repository, mut store) = (place.open().await, Store::filled(2, 100, 4096));
+        let first = store.back_up(&repository, "first").await.unwrap();
+        flip(&place, place.objects().iter().find(|name| name.ends_with(".pack")).unwrap(), 100_000);
+        let second = store.back_up(&repository, "second").await.unwrap();
+        assert!(second.uploaded_bytes < first.uploaded_bytes * 2 / 3, "the other pack is reused");
+        support::verify(&repository, Some("second")).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn verify_lists_every_damaged_object_with_the_backups_that_use_it() {
+    let place = Place::folder(None);
+    let (repository, mut store) = (place.open().await, Store::filled(3, 30, 100));
+    store.back_up(&repository, "first").await.unwrap();
+    let mut damaged = Vec::from_iter(place.objects().into_iter().filter(|name| name.ends_with(".pack")));
+    store.back_up_in_chain(&repository, "second", "chain", 0).await;
+    for number in 1..=2 {
+        store.mark(&repository, "chain", number).await;
+    }
+    damaged.extend(place.objects().into_iter().filter(|name| name.ends_with(".mark")));
+    damaged.iter().for_each(|object| flip(&place, object, 20));
+    let findings = repository.verify(None, |_| {}).await.unwrap().findings;
+    assert_eq!((findings.len(), damaged.len()), (5, 5), "{findings:?}");
+    for (finding, object) in findings.into_iter().zip(damaged) {
+        assert_eq!(finding.backups.len(), if object.ends_with(".pack") { 2 } else { 0 });
+        assert_names(Err(finding.error), &object);
+    }
 }
 
 #[tokio::test]

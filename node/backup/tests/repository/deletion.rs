@@ -87,7 +87,7 @@ async fn a_backup_is_complete_or_fails_if_it_is_deleted_at_any_request() {
         }
         let existed = repository.delete("backup").await.unwrap().existed;
         backup.await;
-        assert_eq!(repository.verify(None, |_| {}).await.unwrap().backups, u64::from(!existed));
+        assert_eq!(crate::support::verify(&repository, None).await.unwrap().backups, u64::from(!existed));
         repository.delete("backup").await.unwrap();
         assert_eq!(place.objects(), ["repository"]);
     }

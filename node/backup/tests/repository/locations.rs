@@ -1,6 +1,6 @@
-//! URLs, options and names. These tests send no request.
+//! URLs, options, key files and names. These tests send no request.
 
-use annulus_backup::{Error, Location, check_name};
+use annulus_backup::{Error, Location, Repository, check_name};
 
 use crate::support::KEY;
 
@@ -24,7 +24,7 @@ fn only_buckets_with_static_credentials_are_self_contained() {
         ("gs://bucket", "GOOGLE_APPLICATION_CREDENTIALS=key.json".into(), false),
         ("az://container", "AZURE_STORAGE_ACCOUNT_NAME=a AZURE_STORAGE_ACCOUNT_KEY=b".into(), true),
         ("az://container", "AZURE_STORAGE_ACCOUNT_NAME=a".into(), false),
-        ("az://container", "AZURE_STORAGE_ACCOUNT_KEY=b AZURE_USE_AZURE_CLI=true".into(), false),
+        ("az://container", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=b AZURE_USE_AZURE_CLI=true".into(), false),
         ("file:///backups", CREDENTIALS.into(), false),
         ("backups", CREDENTIALS.into(), false),
     ] {
@@ -54,4 +54,37 @@ fn invalid_input_is_rejected_without_repeating_secrets() {
     for name in ["", ".", "..", ".a", "a/b", "a b", "ü", &"a".repeat(254)] {
         assert!(check_name(name).is_err(), "{name}");
     }
+}
+
+#[test]
+fn a_container_needs_its_account_and_the_chosen_region_replaces_that_of_the_platform() {
+    assert!(location("az://container", "").unwrap_err().to_string().contains("AZURE_STORAGE_ACCOUNT_NAME"));
+    for name in ["ANNULUS_BACKUP_REGION", "ANNULUS_BACKUP_DEFAULT_REGION"] {
+        let chosen = location("s3://bucket", &format!("AWS_REGION=cluster {name}=bucket")).unwrap();
+        assert_eq!(chosen, location("s3://bucket", "AWS_REGION=bucket").unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_key_opens_its_backups_however_its_file_was_saved() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |key: &[u8]| Location::new(folder.path().to_str().unwrap(), [], Some(key)).unwrap();
+    let utf16 = |bytes: fn(u16) -> [u8; 2]| {
+        let text = format!("\u{feff}{}\r\n", str::from_utf8(KEY).unwrap());
+        Vec::from_iter(text.encode_utf16().flat_map(bytes))
+    };
+    let with_mark = [b"\xEF\xBB\xBF", KEY, b"\r\n"].concat();
+    Repository::open_or_create(&at(&with_mark)).await.unwrap();
+    for file in [KEY.to_vec(), [KEY, b"\n"].concat(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        Repository::open(&at(&file)).await.unwrap();
+    }
+    // Random bytes that start with a line feed.
+    assert!(matches!(Repository::open(&at(&[&b"\n"[..], &[0xFE; 31]].concat())).await, Err(Error::KeyWrong { .. })));
+
+    // An older release took the byte order mark for a part of the key.
+    std::fs::remove_file(folder.path().join("repository")).unwrap();
+    let mut older = serde_json::to_value(at(KEY)).unwrap();
+    older["key"] = serde_json::json!(with_mark.trim_ascii());
+    Repository::open_or_create(&serde_json::from_value(older).unwrap()).await.unwrap();
+    Repository::open(&at(&with_mark)).await.unwrap();
 }

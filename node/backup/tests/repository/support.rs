@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use annulus_backup::{
-    Backup, ChainPosition, Error, Location, Moment, Part, PartitionState, Point, Repository, Started, Target,
+    Backup, ChainPosition, Error, Location, Moment, Part, PartitionState, Point, Repository, Started, Target, Verified,
 };
 use annulus_test_s3::Server;
 use annulus_types::key::Key;
@@ -92,13 +92,20 @@ pub fn position(chain: &str, number: u64) -> Option<ChainPosition> {
 pub struct Store {
     pub time_ms: u64,
     pub version: u64,
+    pub id: &'static str,
     partitions: Vec<BTreeMap<Key, Content>>,
     changed: BTreeSet<Key>,
 }
 
 impl Store {
     pub fn new(partitions: usize) -> Self {
-        Self { time_ms: 1000, version: 0, partitions: vec![BTreeMap::new(); partitions], changed: BTreeSet::new() }
+        Self {
+            time_ms: 1000,
+            version: 0,
+            id: "store",
+            partitions: vec![BTreeMap::new(); partitions],
+            changed: BTreeSet::new(),
+        }
     }
 
     pub fn filled(partitions: usize, keys: u64, value_bytes: usize) -> Self {
@@ -132,7 +139,7 @@ impl Store {
         let state =
             |partition| PartitionState { clock_ms: self.clock_ms(partition), highest_version: self.version, bytes: 0 };
         let partitions = (0..self.partitions.len()).map(state).collect();
-        Moment { store: "store".into(), id: format!("{:016x}", self.time_ms), time_ms: self.time_ms, partitions }
+        Moment { store: self.id.into(), id: format!("{:016x}", self.time_ms), time_ms: self.time_ms, partitions }
     }
 
     /// Returns the result that a restore of the current state must have.
@@ -231,8 +238,14 @@ pub async fn restore_prefix(repository: &Repository, point: &Point, prefix: &[u8
     restored.into_inner()
 }
 
+/// Returns the first finding as an error.
+pub async fn verify(repository: &Repository, name: Option<&str>) -> Result<Verified, Error> {
+    let verified = repository.verify(name, |_| {}).await?;
+    verified.findings.first().map_or(Ok(()), |finding| Err(finding.error.clone())).map(|()| verified)
+}
+
 /// Checks that the newest point has the store's content, and that the repository has no damage.
 pub async fn assert_restores(repository: &Repository, store: &Store) {
     assert!(restore(repository, &Target::Latest).await.unwrap() == store.expected(), "the restored keys differ");
-    repository.verify(None, |_| {}).await.unwrap();
+    verify(repository, None).await.unwrap();
 }

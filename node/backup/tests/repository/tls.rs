@@ -15,8 +15,11 @@ const TEST: &str = "tls::https_trusts_the_certificates_of_the_system_and_works_w
 const LOCATION: &str = "ANNULUS_TEST_LOCATION";
 
 /// Starts a TLS proxy for the server. Returns its location and its certificate.
-async fn start_proxy(server: &Server) -> (Location, String) {
-    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+async fn start_proxy(server: &Server, is_ca: rcgen::IsCa) -> (Location, String) {
+    let (mut parameters, signing_key) =
+        (rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap(), rcgen::KeyPair::generate().unwrap());
+    parameters.is_ca = is_ca;
+    let identity = rcgen::CertifiedKey { cert: parameters.self_signed(&signing_key).unwrap(), signing_key };
     let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
     let config = ServerConfig::builder_with_provider(crypto::ring::default_provider().into());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
@@ -44,14 +47,18 @@ async fn https_trusts_the_certificates_of_the_system_and_works_without_them() {
     if let Ok(location) = std::env::var(LOCATION) {
         return match Repository::open_or_create(&serde_json::from_str(&location).unwrap()).await {
             Ok(_) => println!("result: opened"),
-            Err(Error::Storage { reason, .. }) => println!("result: {reason}"),
+            Err(Error::Setting { remedy, .. }) => println!("result: {remedy}"),
             Err(error) => panic!("{error}"),
         };
     }
     let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
-    let (location, certificate) = start_proxy(&server).await;
-    std::fs::write(folder.path().join("present"), certificate).unwrap();
-    for (file, expected) in [("present", "result: opened"), ("absent", "result: invalid peer certificate")] {
+    for (file, is_ca, expected) in [
+        ("present", rcgen::IsCa::NoCa, "result: opened"),
+        ("absent", rcgen::IsCa::NoCa, "set SSL_CERT_FILE"),
+        ("present", rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained), "CA:FALSE"),
+    ] {
+        let (location, certificate) = start_proxy(&server, is_ca).await;
+        std::fs::write(folder.path().join("present"), certificate).unwrap();
         let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
         child.args(["--exact", TEST, "--nocapture"]).env(LOCATION, serde_json::to_string(&location).unwrap());
         child.env("SSL_CERT_FILE", folder.path().join(file)).env("SSL_CERT_DIR", folder.path().join("absent"));

@@ -84,6 +84,9 @@ pub(crate) struct CreateBackup {
     /// Send all data through this process. By default, members upload to buckets themselves if they can
     #[arg(long)]
     pub(crate) upload_here: bool,
+    /// Reuse the stored chunks of the previous backup without reading them. This saves downloads, and misses their damage
+    #[arg(long, env = "ANNULUS_BACKUP_NO_READ_BACK")]
+    pub(crate) no_read_back: bool,
     /// Keep running, and archive all changes for a restore to a point in time
     #[arg(long, help_heading = CONTINUOUS)]
     pub(crate) continuous: bool,
@@ -99,7 +102,7 @@ pub(crate) struct CreateBackup {
     #[arg(long, default_value = "7d", value_parser = input::duration, value_name = "DURATION")]
     #[arg(requires = "continuous", help_heading = CONTINUOUS)]
     pub(crate) keep_for: Duration,
-    /// Serve /healthz, and /readyz, which fails while the archive is behind
+    /// Serve /healthz, /periods, and /readyz, which fails while the archive is behind
     #[arg(long, value_name = "IP:PORT", requires = "continuous", help_heading = CONTINUOUS)]
     pub(crate) listen: Option<SocketAddr>,
     #[command(flatten)]
@@ -130,12 +133,21 @@ pub(crate) struct RestoreBackup {
     /// Restore the last backup or archived point at or before this time, such as 2030-01-31T09:15:00Z
     #[arg(long, value_parser = input::time_ms, conflicts_with = "name")]
     pub(crate) time: Option<u64>,
+    /// Use only the backups of the store whose id starts with this text, as `annulus backup list` shows it
+    #[arg(long = "store", value_name = "ID", conflicts_with = "name")]
+    pub(crate) store_id: Option<String>,
     /// Restore only the keys with this prefix, as ordinary writes into a running store
     #[arg(long, requires = "into")]
     pub(crate) prefix: Option<OsString>,
     /// Replace --prefix with this in each key. Existing keys with the same names are overwritten
     #[arg(long, requires = "prefix", value_name = "PREFIX", conflicts_with = "admin")]
     pub(crate) into: Option<OsString>,
+    /// With --prefix: write only the keys that do not exist
+    #[arg(long, requires = "prefix")]
+    pub(crate) if_absent: bool,
+    /// Show the state that would be restored, and all warnings. This changes nothing, and needs no store
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     /// Succeed without changes if the store has already finished this restore
     #[arg(long, conflicts_with = "prefix")]
     pub(crate) skip_if_restored: bool,

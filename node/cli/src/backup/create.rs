@@ -4,14 +4,16 @@ use std::time::{Duration, Instant};
 
 use annulus_api::route::Route;
 use annulus_backup::{Backup, check_name, format_time};
-use annulus_backup_coordinator::archive::{self, Due, Options};
+use annulus_backup_coordinator::archive::{self, Due, Options, Periods};
 use annulus_backup_coordinator::{Created, Writer};
 use annulus_command::exit::Failure;
 use annulus_command::output::{keys, span};
-use annulus_http::response::text;
+use annulus_http::response::{content, text};
+use bytes::Bytes;
 use http::StatusCode;
 use serde_json::json;
 
+use super::inspect::periods_json;
 use super::meter::Stderr;
 use super::open;
 use super::report::{Report, failure, repository_failure, size};
@@ -21,6 +23,7 @@ use crate::args::CreateBackup;
 const DEFAULT_NAME: &str = "continuous";
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 const HEALTH: &str = Route::Health.path();
+const PERIODS: &str = "/periods";
 const READY: &str = Route::Ready.path();
 
 /// Creates a backup.
@@ -55,18 +58,24 @@ pub(super) async fn archive(arguments: &CreateBackup) -> Result<Report, Failure>
         return Err(Failure::Usage("--interval must be at most 1m".to_owned()));
     }
     let options = Options { name: arguments.name.as_deref().unwrap_or(DEFAULT_NAME), interval, full_every, keep_for };
-    let due = Due::default();
+    let (due, periods) = (Due::default(), Periods::default());
     let archive = async {
-        let Err(error) = archive::run(&writer(arguments).await?, &options, &due).await;
+        let Err(error) = archive::run(&writer(arguments).await?, &options, &due, &periods).await;
         Err(failure(error))
     };
     let Some(address) = arguments.listen else { return archive.await };
-    let probed = due.clone();
+    let (probed, listed) = (due.clone(), periods.clone());
     let respond = move |path: &str| match path {
         HEALTH => text(StatusCode::OK, "ok"),
         READY if probed.is_met() => text(StatusCode::OK, "ready"),
         READY => text(StatusCode::SERVICE_UNAVAILABLE, "the archive has no recent point that can be restored"),
-        _ => text(StatusCode::NOT_FOUND, "this port has /healthz and /readyz"),
+        PERIODS => match listed.get() {
+            Some(periods) => {
+                content("application/json", Bytes::from(json!({"periods": periods_json(&periods)}).to_string()))
+            }
+            None => text(StatusCode::SERVICE_UNAVAILABLE, "the backups are not listed yet"),
+        },
+        _ => text(StatusCode::NOT_FOUND, "this port has /healthz, /readyz and /periods"),
     };
     tokio::select! {
         result = archive => result,
@@ -80,5 +89,6 @@ pub(super) async fn archive(arguments: &CreateBackup) -> Result<Report, Failure>
 async fn writer(arguments: &CreateBackup) -> Result<Writer, Failure> {
     arguments.name.as_deref().map(check_name).transpose().map_err(repository_failure)?;
     let (location, store) = (open::location(&arguments.storage)?, open::store(&arguments.store).await?);
+    let location = if arguments.no_read_back { location.without_read_back() } else { location };
     Writer::open(store, location, arguments.upload_here, Box::new(Stderr)).await.map_err(failure)
 }

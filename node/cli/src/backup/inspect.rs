@@ -1,13 +1,14 @@
 //! `annulus backup list`, `verify` and `delete`. They need no store.
 
-use std::time::Instant;
+use std::io::Write;
+use std::time::{Duration, Instant};
 
 use annulus_backup::{
-    Backup, Chain, Damaged, Deleted, Error, Found, Listing, Repository, Started, Verified, format_time,
+    Backup, Chain, Damaged, Deleted, Error, Finding, Found, Listing, Repository, Started, Verified, format_time,
 };
 use annulus_backup_coordinator::Transfer;
 use annulus_command::exit::Failure;
-use annulus_command::output::{self, escape_line, keys, span};
+use annulus_command::output::{self, Format, escape_line, keys, span};
 use serde_json::{Value, json};
 
 use super::meter::Meter;
@@ -33,10 +34,15 @@ fn listing_json(Listing { complete, incomplete, chains, damaged }: &Listing) -> 
     });
     let damaged =
         damaged.iter().map(|Damaged { name, message }| json!({ "name": name, "state": "damaged", "error": message }));
+    json!({ "backups": complete.chain(incomplete).chain(damaged).collect::<Vec<_>>(), "periods": periods_json(chains) })
+}
+
+/// Describes the periods that can be restored.
+pub(super) fn periods_json(chains: &[Chain]) -> Value {
     let periods = chains.iter().map(|Chain { store, marks, first_time_ms, last_time_ms, .. }| {
         json!({ "store": store, "from": format_time(*first_time_ms), "to": format_time(*last_time_ms), "points": marks + 1 })
     });
-    json!({ "backups": complete.chain(incomplete).chain(damaged).collect::<Vec<_>>(), "periods": periods.collect::<Vec<_>>() })
+    periods.collect()
 }
 
 fn listing_lines(Listing { complete, incomplete, chains, damaged }: &Listing) -> Vec<String> {
@@ -53,10 +59,13 @@ fn listing_lines(Listing { complete, incomplete, chains, damaged }: &Listing) ->
         true => vec!["no backups".to_owned()],
         false => output::table(&["name", "state", "store", "time", "keys", "size", "uploaded"], &[4, 5, 6], &rows),
     };
-    lines.extend(chains.iter().map(|chain| {
+    lines.extend(chains.iter().enumerate().map(|(place, chain)| {
         let (store, from, to) =
             (short(&chain.store), format_time(chain.first_time_ms), format_time(chain.last_time_ms));
-        format!("changes of store {store} are archived from {from} to {to}")
+        let before_ms = chains[..place].iter().filter(|it| it.store == chain.store).map(|it| it.last_time_ms).max();
+        let gap = before_ms.and_then(|before_ms| chain.first_time_ms.checked_sub(before_ms)).map(Duration::from_millis);
+        let gap = gap.map(|gap| format!(", after a gap of {}", span(gap))).unwrap_or_default();
+        format!("changes of store {store} are archived from {from} to {to}{gap}")
     }));
     lines.extend(
         damaged.iter().map(|it| escape_line(format!("`{}` can't be read: {}", it.name, it.message).as_bytes())),
@@ -71,8 +80,11 @@ pub(super) async fn verify(arguments: &VerifyBackup) -> Result<Report, Failure> 
     let Listing { complete, incomplete, .. } = repository.list().await.map_err(repository_failure)?;
     let selected = complete.iter().filter(|backup| name.is_none_or(|name| name == backup.name));
     let meter = Meter::new(selected.map(|backup| backup.bytes).sum());
-    let Verified { backups, marks, keys: count, bytes } =
+    let Verified { backups, marks, keys: count, bytes, findings } =
         repository.verify(name, |bytes| meter.add(bytes)).await.map_err(repository_failure)?;
+    if !findings.is_empty() {
+        return Err(damage(&findings, arguments.storage.output));
+    }
     if backups == 0 {
         return Err(Failure::Refused("there is no complete backup to verify".to_owned()));
     }
@@ -84,6 +96,23 @@ pub(super) async fn verify(arguments: &VerifyBackup) -> Result<Report, Failure> 
     let seconds = began.elapsed().as_secs_f64();
     let json = json!({ "backups": backups, "marks": marks, "keys": count, "bytes": bytes, "seconds": seconds });
     Ok(Report { json, lines: vec![line] })
+}
+
+/// Lists the objects that can't be read. With JSON output, also prints them for scripts.
+fn damage(findings: &[Finding], format: Format) -> Failure {
+    if format == Format::Json {
+        let objects = findings.iter().map(|Finding { error, backups }| {
+            json!({ "object": error.unreadable_object(), "error": error.to_string(), "backups": backups })
+        });
+        // The failure below matters more than a closed output.
+        let _ = writeln!(std::io::stdout(), "{}", json!({ "damaged": objects.collect::<Vec<_>>() }));
+    }
+    let mut text = format!("objects that can't be read: {}", findings.len());
+    for Finding { error, backups } in findings {
+        let users = if backups.is_empty() { String::new() } else { format!(" (used by {})", backups.join(", ")) };
+        text += &format!("\n  {}", escape_line(format!("{error}{users}").as_bytes()));
+    }
+    Failure::Refused(text).see("damaged-backup")
 }
 
 /// Deletes a backup. Succeeds if it does not exist, so that an interrupted deletion can be repeated.

@@ -1,6 +1,6 @@
 //! The messages for the events of a backup or a restore.
 
-use annulus_backup::format_time;
+use annulus_backup::{Surprise, format_time};
 use annulus_backup_coordinator::Event;
 use annulus_command::output;
 
@@ -15,6 +15,15 @@ pub(super) fn text(event: Event<'_>) -> String {
         Event::RemovingIncomplete { name } => {
             format!("removing the incomplete backup `{name}`, which can no longer be resumed")
         }
+        Event::CleanupFailed(error) => format!("incomplete backups were not removed; the new backup continues: {error}"),
+        Event::ClocksDiffer { member_ms, local_ms, chosen_ms } => {
+            let [member, local, chosen] = [member_ms, local_ms, chosen_ms].map(format_time);
+            format!("warning: a member's clock shows {member}, and this machine's shows {local}; using {chosen}; correct the other clock")
+        }
+        Event::Surprise(surprise) => format!("warning: {}", surprise_text(surprise)),
+        Event::RestoreNotRecorded(error) => {
+            format!("the restore is not recorded, so only the clock keeps the versions of a later restore above its own: {error}")
+        }
         Event::CompletingIncomplete { name } => format!("completing the backup `{name}`, which has all its parts"),
         Event::MemberUploadFailed { address, reason } => {
             format!("the member at {address} could not upload, so this process takes over: {reason}")
@@ -25,7 +34,7 @@ pub(super) fn text(event: Event<'_>) -> String {
             format!("{}: {count}, {bytes} as of {time}; archiving the changes after it", backup.name)
         }
         Event::ChainLost => {
-            "the archive has lost its last moment or its last backup; starting again with a full backup".to_owned()
+            "the archive has lost its last moment or its last backup, or the clocks were set back; starting again with a full backup".to_owned()
         }
         Event::MarkFailed(error) => format!("the latest changes are not archived yet; retrying: {}", failure(error)),
         Event::FullBackupFailed(error) => {
@@ -51,4 +60,9 @@ pub(super) fn text(event: Event<'_>) -> String {
             format!("the restore has stopped after {}; correct the cause, then repeat it", output::keys(keys))
         }
     }
+}
+
+/// Describes a surprise in one line. The id of a store comes from the repository.
+pub(super) fn surprise_text(surprise: &Surprise) -> String {
+    output::escape_line(surprise.to_string().as_bytes())
 }

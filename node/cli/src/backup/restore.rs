@@ -4,16 +4,17 @@ use std::ffi::OsStr;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use annulus_backup::{Point, Repository, Target, format_time};
-use annulus_backup_coordinator::restore::{self, Restored};
+use annulus_backup::{Point, Repository, Surprise, Target, format_time};
+use annulus_backup_coordinator::restore::{self, Prefix, Request, Restored};
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, keys, span};
 use annulus_command::{eprintln, input};
 use serde_json::json;
 
 use super::meter::Stderr;
+use super::notices::surprise_text;
 use super::open;
-use super::report::{Report, failure, repository_failure, size};
+use super::report::{Report, failure, size};
 use crate::args::{AdminConnect, RestoreBackup};
 
 /// Restores a backup, or a part of it.
@@ -22,46 +23,47 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     let repository = open::repository(&arguments.storage).await?;
     let target =
         arguments.name.clone().map(Target::Name).or(arguments.time.map(Target::Time)).unwrap_or(Target::Latest);
-    if target == Target::Latest {
-        warn_about_other_stores(&repository).await?;
+    let request = Request { target, store: arguments.store_id.as_deref() };
+    if let Some(names) = arguments.prefix.as_deref().zip(arguments.into.as_deref()) {
+        return restore_prefix(&repository, &request, names, arguments).await;
     }
-    if let Some((prefix, into)) = arguments.prefix.as_deref().zip(arguments.into.as_deref()) {
-        let point = repository.resolve(&target).await.map_err(repository_failure)?;
-        return restore_prefix(&repository, &point, (prefix, into), arguments).await;
+    if arguments.dry_run {
+        let (point, surprises) = request.resolve(&repository, &Stderr).await.map_err(failure)?;
+        let (backup, time) = (describe_backup(&point), format_time(point.time_ms));
+        let text = format!("would restore {backup}, as of {time}; nothing was changed");
+        return Ok(report(
+            &point,
+            &warnings(&surprises),
+            (known_keys(&point), point.backup.bytes),
+            Duration::ZERO,
+            text,
+        ));
     }
     let store = open::store(&arguments.store).await?;
-    let Restored { point, bytes, was_finished } =
-        restore::run(&store, &repository, &target, arguments.skip_if_restored, &Stderr).await.map_err(failure)?;
+    let Restored { point, surprises, bytes, was_finished } =
+        restore::run(&store, &repository, &request, arguments.skip_if_restored, &Stderr).await.map_err(failure)?;
+    let warnings = warnings(&surprises);
     if was_finished {
         let text =
             format!("the store was already restored from `{}`, and has keys; nothing was changed", point.backup.name);
         return if arguments.skip_if_restored {
-            Ok(report(&point, (known_keys(&point), bytes), Duration::ZERO, text))
+            Ok(report(&point, &warnings, (known_keys(&point), bytes), Duration::ZERO, text))
         } else {
             Err(Failure::Refused(text).see("store-not-empty"))
         };
     }
-    let changes = if point.marks.is_empty() { "" } else { " and the changes after it" };
-    let text = format!(
-        "restored `{}` with {}{changes} in {}; the store has {} as of {}",
-        point.backup.name,
-        keys(point.backup.keys),
-        span(began.elapsed()),
-        size(bytes),
-        format_time(point.time_ms)
-    );
-    Ok(report(&point, (known_keys(&point), bytes), began.elapsed(), text))
+    let (backup, took, time) = (describe_backup(&point), span(began.elapsed()), format_time(point.time_ms));
+    let text = format!("restored {backup} in {took}; the store has {} as of {time}", size(bytes));
+    Ok(report(&point, &warnings, (known_keys(&point), bytes), began.elapsed(), text))
 }
 
-/// The newest backup can be that of a new, empty store.
-async fn warn_about_other_stores(repository: &Repository) -> Result<(), Failure> {
-    let backups = repository.list().await.map_err(repository_failure)?.complete;
-    if backups.iter().any(|backup| backup.moment.store != backups[0].moment.store) {
-        eprintln!(
-            "annulus: this URL has backups of several stores; using the newest. `annulus backup list` shows the others"
-        );
-    }
-    Ok(())
+fn describe_backup(point: &Point) -> String {
+    let changes = if point.marks.is_empty() { "" } else { " and the changes after it" };
+    format!("`{}` with {}{changes}", point.backup.name, keys(point.backup.keys))
+}
+
+fn warnings(surprises: &[Surprise]) -> Vec<String> {
+    surprises.iter().map(surprise_text).collect()
 }
 
 /// Returns the number of keys, unless archived changes may have added or deleted some.
@@ -69,25 +71,64 @@ fn known_keys(point: &Point) -> Option<u64> {
     point.marks.is_empty().then_some(point.backup.keys)
 }
 
-fn report(point: &Point, (keys, bytes): (Option<u64>, u64), took: Duration, text: String) -> Report {
-    let (name, time) = (&point.backup.name, format_time(point.time_ms));
-    let json = json!({ "name": name, "time": time, "keys": keys, "bytes": bytes, "seconds": took.as_secs_f64() });
+fn report(
+    point: &Point,
+    warnings: &[String],
+    (keys, bytes): (Option<u64>, u64),
+    took: Duration,
+    text: String,
+) -> Report {
+    let (name, store, time) = (&point.backup.name, &point.backup.moment.store, format_time(point.time_ms));
+    let json = json!({
+        "name": name, "store": store, "time": time, "keys": keys, "bytes": bytes, "seconds": took.as_secs_f64(),
+        "warnings": warnings,
+    });
     Report { json, lines: vec![text] }
 }
 
 /// Restores the keys with a prefix into a running store.
 async fn restore_prefix(
     repository: &Repository,
-    point: &Point,
+    request: &Request<'_>,
     (prefix, into): (&OsStr, &OsStr),
     arguments: &RestoreBackup,
 ) -> Result<Report, Failure> {
     let (began, prefix, into) = (Instant::now(), input::name(prefix), input::name(into));
-    let client = arguments.store.connect.client()?;
-    let copied = restore::copy_prefix(&client, repository, point, (&prefix, &into), &Stderr).await.map_err(failure)?;
+    let (point, surprises) = request.resolve(repository, &Stderr).await.map_err(failure)?;
+    let copied = if arguments.dry_run {
+        restore::count_prefix(repository, &point, &prefix).await
+    } else {
+        let selected = Prefix { from: &prefix, into: &into, if_absent: arguments.if_absent };
+        restore::copy_prefix(&arguments.store.connect.client()?, repository, &point, selected, &Stderr).await
+    };
+    let (copied, mut warnings) = (copied.map_err(failure)?, warnings(&surprises));
+    if copied.keys + copied.skipped == 0 {
+        let warning = no_keys(repository, &point, &prefix).await;
+        eprintln!("annulus: warning: {warning}");
+        warnings.push(warning);
+    }
     let (count, into, time) = (keys(copied.keys), output::name(&into), format_time(point.time_ms));
-    let text = format!("restored {count} under `{into}` from `{}` as of {time}", point.backup.name);
-    Ok(report(point, (Some(copied.keys), copied.bytes), began.elapsed(), text))
+    let what = format!("{count} under `{into}` from `{}` as of {time}", point.backup.name);
+    let text = match (arguments.dry_run, arguments.if_absent) {
+        (true, true) => format!("would restore up to {what}; nothing was changed"),
+        (true, false) => format!("would restore {what}; nothing was changed"),
+        (false, true) => format!("restored {what}; existing keys that kept their values: {}", copied.skipped),
+        (false, false) => format!("restored {what}"),
+    };
+    let mut report = report(&point, &warnings, (Some(copied.keys), copied.bytes), began.elapsed(), text);
+    report.json["skipped"] = json!(copied.skipped);
+    Ok(report)
+}
+
+/// Explains that a point has no key with a prefix.
+async fn no_keys(repository: &Repository, point: &Point, prefix: &[u8]) -> String {
+    let remedy = match restore::last_backup_with(repository, point, prefix).await {
+        Some(backup) => {
+            format!("the backup of {} has some: use --name {}", format_time(backup.moment.time_ms), backup.name)
+        }
+        None => "check the prefix, or choose an earlier state with --time".to_owned(),
+    };
+    format!("no key starts with `{}` as of {}; {remedy}", output::name(prefix), format_time(point.time_ms))
 }
 
 /// Removes the keys of an unfinished restore.

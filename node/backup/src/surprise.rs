@@ -1,0 +1,94 @@
+//! Finds the ways in which a point may differ from the state that the user expects. This module does no I/O.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::model::{Listing, Point, Target};
+use crate::time::format_time;
+
+/// A point may be this much older than the requested time, and a requested time this much ahead of the clock.
+const TOLERANCE_MS: u64 = 30_000;
+
+/// A fact that the user must know before a restore. Times are Unix times.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Surprise {
+    /// No point is close to the requested time.
+    Gap { requested_ms: u64, point_ms: u64, next_ms: Option<u64> },
+    /// The requested time has not come yet.
+    Future { requested_ms: u64, point_ms: u64 },
+    /// The user has not chosen one of several stores. `others` has the last time of each other store.
+    SeveralStores { chosen: String, others: BTreeMap<String, u64> },
+    /// The store's newest state is not the one with the latest time.
+    LaterTime { latest_ms: u64 },
+}
+
+impl Listing {
+    /// Returns the surprises of the point that was chosen for a target. `is_store_chosen`: the user has named a store.
+    pub fn surprises(&self, target: &Target, is_store_chosen: bool, point: &Point, now_ms: u64) -> Vec<Surprise> {
+        let (store, point_ms) = (&point.backup.moment.store, point.time_ms);
+        let backups = self.complete.iter().map(|backup| (&backup.moment.store, backup.moment.time_ms));
+        let mut others = BTreeMap::<String, u64>::new();
+        for (store, time_ms) in backups.clone().chain(self.chains.iter().map(|it| (&it.store, it.last_time_ms))) {
+            let latest_ms = others.entry(store.clone()).or_default();
+            *latest_ms = time_ms.max(*latest_ms);
+        }
+        let latest_ms = others.remove(store).unwrap_or_default();
+        let of_time = match *target {
+            Target::Name(_) => return Vec::new(),
+            Target::Latest => (latest_ms > point_ms + TOLERANCE_MS).then_some(Surprise::LaterTime { latest_ms }),
+            Target::Time(requested_ms) if requested_ms > now_ms + TOLERANCE_MS => {
+                Some(Surprise::Future { requested_ms, point_ms })
+            }
+            Target::Time(requested_ms) => (requested_ms > point_ms + TOLERANCE_MS).then(|| {
+                let later = backups.filter(|(of, time_ms)| *of == store && *time_ms > requested_ms);
+                Surprise::Gap { requested_ms, point_ms, next_ms: later.map(|(_, time_ms)| time_ms).min() }
+            }),
+        };
+        let is_ambiguous = !is_store_chosen && !others.is_empty();
+        of_time
+            .into_iter()
+            .chain(is_ambiguous.then(|| Surprise::SeveralStores { chosen: store.clone(), others }))
+            .collect()
+    }
+}
+
+impl fmt::Display for Surprise {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Gap { requested_ms, point_ms, next_ms } => {
+                let missing = std::time::Duration::from_secs((requested_ms - point_ms) / 1000);
+                let [requested, point] = [*requested_ms, *point_ms].map(format_time);
+                let missing = humantime::format_duration(missing);
+                write!(
+                    f,
+                    "no point is close to {requested}: the restore lacks the writes of the {missing} after {point}"
+                )?;
+                next_ms.iter().try_for_each(|next_ms| write!(f, "; the next backup is at {}", format_time(*next_ms)))
+            }
+            Self::Future { requested_ms, point_ms } => {
+                let [requested, point] = [*requested_ms, *point_ms].map(format_time);
+                write!(
+                    f,
+                    "{requested} is in the future, so the restore has the state of {point}; check the date and the time zone"
+                )
+            }
+            Self::SeveralStores { chosen, others } => {
+                let mut others = Vec::from_iter(others);
+                others.sort_by_key(|(_, time_ms)| std::cmp::Reverse(**time_ms));
+                write!(
+                    f,
+                    "the location has backups of several stores, and the restore uses {chosen:.8}; the others include"
+                )?;
+                for (store, time_ms) in others.into_iter().take(3) {
+                    write!(f, " {store:.8} (until {}),", format_time(*time_ms))?;
+                }
+                f.write_str(" which you can choose with --store, or `store` on Kubernetes")
+            }
+            Self::LaterTime { latest_ms } => write!(
+                f,
+                "a point with lower versions has the later time {}; a clock was wrong, or the store was reset to older volumes",
+                format_time(*latest_ms)
+            ),
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Chooses the versions of a restored store, so that they are above those of the original and of all earlier restores.
+//!
+//! Each backup and each recorded restore shows a version that a store had at some time. That store may have issued one
+//! version per microsecond since then. A new restore starts above all these estimates. So the records are enough if a
+//! clock is wrong, and the clock is enough if a restore can't write its record.
+
+use crate::error::Error;
+use crate::model::{Moment, Point};
+use crate::names::{self, RESTORES};
+use crate::repository::Repository;
+
+/// The step by which a recovery raises versions. The store adds the same amount to the floor.
+const GAP: u64 = 1 << 32;
+const VERSIONS_PER_MS: u64 = 1000;
+/// Thirty years. A wrong clock must not use up the numbers.
+const MAX_ELAPSED_MS: u64 = 30 * 365 * 86_400_000;
+/// A store accepts versions up to 2⁵², and needs room for new ones below that.
+const MAX_FLOOR: u64 = (1 << 52) - (1 << 48);
+
+impl Point {
+    /// Returns a version that the original store has not reached by `now_ms`.
+    pub fn version_floor(&self, now_ms: u64) -> u64 {
+        estimate((self.highest_version, self.time_ms), now_ms).max(self.highest_version)
+    }
+}
+
+impl Repository {
+    /// Like [`Point::version_floor`], but also for the stores of all other backups, and for those of earlier restores.
+    pub async fn version_floor(&self, point: &Point, now_ms: u64) -> Result<u64, Error> {
+        let (objects, catalog) = (self.storage.list(RESTORES).await?, self.catalog().await?);
+        let restores = objects.iter().filter_map(|object| names::parse_restore(&object.name));
+        let highest = |moment: &Moment| moment.partitions.iter().map(|it| it.highest_version).max().unwrap_or(0);
+        let backups = catalog.complete.iter().map(|backup| (highest(&backup.moment), backup.moment.time_ms));
+        Ok(restores.chain(backups).map(|known| estimate(known, now_ms)).fold(point.version_floor(now_ms), u64::max))
+    }
+
+    /// Records that a store starts above this floor.
+    pub async fn record_restore(&self, point: &Point, floor: u64, now_ms: u64) -> Result<(), Error> {
+        let codec = self.codec(names::restore(floor.saturating_add(GAP), now_ms));
+        let description = serde_json::json!({"name": point.backup.name, "time_ms": point.time_ms});
+        self.storage.put_if_absent(&codec.name, codec.encode_json(&description).into()).await
+    }
+}
+
+fn estimate((version, time_ms): (u64, u64), now_ms: u64) -> u64 {
+    let elapsed_ms = now_ms.saturating_sub(time_ms).min(MAX_ELAPSED_MS);
+    version.saturating_add(elapsed_ms * VERSIONS_PER_MS + GAP).min(MAX_FLOOR)
+}
