@@ -71,7 +71,9 @@ impl Reports {
             if let Some(problem) = problem {
                 warnings.push(format!("{name} has a certificate problem: {problem}"));
             } else if let Some(expiry) = expires_at.filter(|at| *at < now_s + EXPIRY_WARNING_S).map(output::date) {
-                warnings.push(format!("The certificate of {name} expires at {expiry}. `annulus certs` renews it."));
+                warnings.push(format!(
+                    "The certificate of {name}, or its CA, expires at {expiry}. `annulus certs` renews the certificate."
+                ));
             }
         }
         for (name, result) in &self.0 {
@@ -145,7 +147,7 @@ mod tests {
         let expected = [
             "node-1 uses version 3 of the policy instead of 4. Check its connection to the other members.",
             "node-2 has a certificate problem: the key is damaged",
-            "The certificate of node-3 expires at 1970-01-01T00:01:00Z. `annulus certs` renews it.",
+            "The certificate of node-3, or its CA, expires at 1970-01-01T00:01:00Z. `annulus certs` renews the certificate.",
             "node-4 has a certificate problem: TLS failed: the certificate expired",
         ];
         assert_eq!(reports.warnings(0, 0), expected);

@@ -46,6 +46,27 @@ impl Certificate {
         })
     }
 
+    /// Returns the CA that expires first, among those that the first certificate of `chain` depends on. The CAs are in
+    /// `chain` and in `trusted`, both in PEM. A CA that was renewed with the same key counts with its later expiry.
+    pub fn first_expiring_ca(chain: &[u8], trusted: &[u8]) -> Option<Self> {
+        let read = |pem| CertificateDer::pem_slice_iter(pem).map_while(Result::ok);
+        let ders: Vec<_> = read(chain).chain(read(trusted)).collect();
+        let mut rest: Vec<_> =
+            ders.iter().filter_map(|der| Some((X509Certificate::from_der(der).ok()?.1, der))).collect();
+        let (mut signed, mut issuers) = ((!rest.is_empty()).then(|| rest.remove(0).0)?, Vec::new());
+        while signed.issuer() != signed.subject() || issuers.is_empty() {
+            let has_signed = |ca: &X509Certificate<'_>| {
+                ca.subject() == signed.issuer() && signed.verify_signature(Some(ca.public_key())).is_ok()
+            };
+            let places = (0..rest.len()).filter(|place| has_signed(&rest[*place].0));
+            let Some(place) = places.max_by_key(|place| rest[*place].0.validity().not_after) else { break };
+            let (issuer, der) = rest.remove(place);
+            issuers.extend(Self::from_der(der));
+            signed = issuer;
+        }
+        issuers.into_iter().min_by_key(|issuer| issuer.not_after_s)
+    }
+
     /// Whether it has exactly this name. A wildcard does not count.
     pub fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|own| own.eq_ignore_ascii_case(name))

@@ -65,7 +65,7 @@ pub enum Role {
 /// The certificates that a member uses now.
 #[derive(Debug, Clone)]
 pub struct InUse {
-    /// The member's certificate, with the earliest expiry in its chain.
+    /// The member's certificate, with the earliest expiry in its chain, including the trusted CA.
     pub certificate: Certificate,
     /// The trusted CAs.
     pub authorities: Vec<Certificate>,
@@ -84,6 +84,8 @@ struct Configs {
     server: Acceptor,
     client: Arc<ClientConfig>,
     certificate: Certificate,
+    /// The CA of `certificate` that expires first.
+    issuer: Option<Certificate>,
     authorities: Vec<Certificate>,
 }
 
@@ -117,8 +119,14 @@ impl MemberTls {
 
     /// The certificates in use, after a check of the files.
     pub fn in_use(&self) -> InUse {
-        let Configs { certificate, authorities, .. } = &*self.configs.get();
-        let problem = self.configs.error().map(|error| error.to_string()).or_else(|| expired(certificate));
+        let Configs { certificate, issuer, authorities, .. } = &*self.configs.get();
+        // Members ignore the expiry of a trusted CA, but most clients do not.
+        let of_issuer = issuer.as_ref().filter(|issuer| issuer.not_after_s < unix_time()).map(|issuer| {
+            let (name, time) = (issuer.common_name.escape_default(), time_text(issuer.not_after_s));
+            format!("its CA `{name}` expired at {time}, so clients reject it; renew the CA")
+        });
+        let problem =
+            self.configs.error().map(|error| error.to_string()).or(of_issuer).or_else(|| expired(certificate));
         InUse { certificate: certificate.clone(), authorities: authorities.clone(), problem }
     }
 
@@ -154,6 +162,8 @@ impl Configs {
         let expiries = intermediates.iter().filter_map(|der| Some(Certificate::from_der(der)?.not_after_s));
         certificate.not_after_s =
             expiries.filter(|end_s| *end_s >= unix_time()).fold(certificate.not_after_s, i64::min);
+        let issuer = Certificate::first_expiring_ca(&chain.bytes, &ca.bytes);
+        certificate.not_after_s = issuer.iter().map(|it| it.not_after_s).fold(certificate.not_after_s, i64::min);
         let name = ServerName::try_from(member_name).ok().filter(|_| certificate.has_name(member_name));
         let name = name.ok_or_else(|| {
             chain.error(format!(
@@ -171,6 +181,6 @@ impl Configs {
 
         let server = Acceptor::new(&identity, &clients);
         let client = Arc::new(client_config(roots, Some(identity)));
-        Ok(Self { server, client, certificate, authorities: Certificate::all_in(&ca.bytes) })
+        Ok(Self { server, client, certificate, issuer, authorities: Certificate::all_in(&ca.bytes) })
     }
 }

@@ -153,3 +153,17 @@ async fn only_a_client_without_a_faster_curve_gets_p384() {
         }
     }
 }
+
+#[test]
+fn the_expiry_of_the_trusted_ca_counts_and_that_of_other_cas_does_not() {
+    let until = |seconds: i64| Validity { not_before_s: unix_time() - 3600, not_after_s: unix_time() + seconds };
+    for seconds in [600, -600] {
+        let (validity, unrelated) = (until(seconds), Authority::new("ca", until(-1200)).unwrap());
+        let ca = Authority::new("ca", validity).unwrap();
+        let (certificate, key) = ca.member(NAME, &[], until(86_400)).unwrap().to_pem();
+        let ca = Pem::Text(unrelated.0.certificate + &ca.0.certificate);
+        let in_use = MemberTls::new(MemberFiles { certificate, key, ca, member_name: NAME.into() }).unwrap().in_use();
+        assert_eq!(in_use.certificate.not_after_s, validity.not_after_s);
+        assert_eq!(in_use.problem.is_some_and(|problem| problem.contains("its CA `ca` expired")), seconds < 0);
+    }
+}

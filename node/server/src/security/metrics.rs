@@ -17,6 +17,10 @@ impl Collector for Security {
         encode("access_rejections", "Rejected handshakes, credentials and requests", &self.audit.rejections)?;
         encode("audit_lost_lines", "Lines that could not be written to the audit log", &self.audit.lost_lines)?;
         let Some(expires_at) = status.expires_at.map(ConstGauge::new) else { return Ok(()) };
-        encode("certificate_expiry_timestamp_seconds", "Expiry of the member's certificate", &expires_at)
+        encode(
+            "certificate_expiry_timestamp_seconds",
+            "First expiry of the member's certificate and its CAs",
+            &expires_at,
+        )
     }
 }
