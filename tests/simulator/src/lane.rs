@@ -22,8 +22,7 @@ use annulus_core::partition;
 use annulus_core::replica::Replica;
 use annulus_core::time::Instant;
 use annulus_storage::{
-    self as storage, Checkpointed, Checkpointer, Disk, FollowUp, Frozen, IdentityFile, LaneSpace, LaneState, Segment,
-    Wal,
+    self as storage, Checkpointed, Checkpointer, FollowUp, Frozen, IdentityFile, LaneSpace, LaneState, Segment, Wal,
 };
 use bytes::Bytes;
 

@@ -22,6 +22,8 @@ const MIN_STORED_BYTES: u64 = 8 * 1024;
 const WINDOW_BYTES: u64 = 1024 * 1024;
 /// The disk must have this many times the space of the entries that are stored at once.
 const SPACE_FACTOR: u64 = 4;
+/// Number of election timeouts without a leader after which a replica counts as cut off.
+const ELECTIONS_WITHOUT_CONTACT: u32 = 6;
 
 impl Replica {
     /// Returns whether this replica has a leader, and has applied an entry of its term and all that it missed while it was away.
@@ -30,6 +32,12 @@ impl Replica {
         let applied = self.applied();
         let has_caught_up = self.leads() || self.election.missed_until.is_some_and(|index| applied.index >= index);
         self.leader().is_some() && (self.is_damaged() || (applied.term == self.term() && has_caught_up))
+    }
+
+    /// Returns whether this replica leads, or has heard from a leader so recently that an election may still be running.
+    pub fn is_in_contact(&self, now: Instant) -> bool {
+        let limit = self.settings.election_timeout * ELECTIONS_WITHOUT_CONTACT;
+        self.leads() || self.election.last_contact.is_some_and(|at| now.since(at) < limit)
     }
 
     /// Returns the size of the entries in memory that followers still need.

@@ -8,17 +8,17 @@ use bytes::Bytes;
 use super::caller::Caller;
 use super::edge::Edge;
 use crate::metrics::CONTENT_TYPE;
-use crate::router::Router;
+use crate::router::{NodeStatus, Router};
 
 /// Liveness probe. Always succeeds.
 pub(super) fn health() -> Response {
     content("text/plain; charset=utf-8", Bytes::from_static(b"ok\n"))
 }
 
-/// Readiness probe. Succeeds if the member is in the ring and has caught up, and otherwise lists the reasons.
+/// Readiness probe. Succeeds if the member can serve, and otherwise lists the reasons.
 pub(super) fn ready<R: Router>(edge: &Edge<R>, caller: &Caller) -> Result<Response, Problem> {
-    let reasons = edge.router.status().not_ready;
-    if reasons.is_empty() {
+    let NodeStatus { can_serve, not_ready: reasons, .. } = edge.router.status();
+    if can_serve {
         return Ok(content("text/plain; charset=utf-8", Bytes::from_static(b"ready\n")));
     }
     if !caller.may(Can::Metrics, b"") {

@@ -248,7 +248,8 @@ impl Router for NodeRouter {
 
     fn status(&self) -> NodeStatus {
         let mut status = self.parts.membership.status(&self.parts.shared, &self.parts.links, &self.parts.clock);
-        if status.not_ready.is_empty() && self.parts.security.awaits_policy(|| self.map()) {
+        if status.can_serve && self.parts.security.awaits_policy(|| self.map()) {
+            status.can_serve = false;
             status.not_ready.push("this member has not received the store's policy yet".to_owned());
         }
         status

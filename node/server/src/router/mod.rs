@@ -119,8 +119,10 @@ pub struct NodeStatus {
     pub cluster: Option<ClusterId>,
     /// Epoch of the newest map that it knows; 0 before bootstrap.
     pub epoch: u64,
-    /// One sentence for each reason. Empty if the member is ready.
+    /// One sentence for each reason. Empty if all replicas of the member have a leader and have caught up.
     pub not_ready: Vec<String>,
+    /// Whether it should get requests. Unlike `not_ready`, this does not change during elections and moves.
+    pub can_serve: bool,
     /// Whether its store was recovered without it.
     pub is_given_up: bool,
     pub lanes: usize,

@@ -469,7 +469,7 @@ impl Rounds {
 
     fn update_gauges(&self, now: Instant) {
         let (mut replicas, mut moves_in, mut leaders, mut settled, mut log_bytes) = (0, 0, 0, 0, 0);
-        let (mut locks, mut lock_waiters) = (0, 0);
+        let (mut locks, mut lock_waiters, mut in_contact) = (0, 0, 0);
         let (mut open_txns, mut oldest_txn_ms) = (0, 0);
         let (mut moments, mut moment_bytes) = (0, 0);
         for replica in self.lane.replicas() {
@@ -492,6 +492,7 @@ impl Rounds {
                 oldest_txn_ms = oldest_ms.max(oldest_txn_ms);
             }
             settled += usize::from(replica.is_settled());
+            in_contact += usize::from(replica.is_in_contact(now));
         }
         let gauges = self.gauges();
         gauges.set_health(LaneHealth::of(self.lane.replicas()));
@@ -503,6 +504,7 @@ impl Rounds {
         gauges.replicas.store(replicas, Ordering::Relaxed);
         gauges.leaders.store(leaders, Ordering::Relaxed);
         gauges.settled.store(settled, Ordering::Relaxed);
+        gauges.in_contact.store(in_contact, Ordering::Relaxed);
         gauges.locks.store(locks, Ordering::Relaxed);
         gauges.lock_waiters.store(lock_waiters, Ordering::Relaxed);
         gauges.open_txns.store(open_txns, Ordering::Relaxed);

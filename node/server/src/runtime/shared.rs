@@ -46,6 +46,8 @@ pub struct LaneGauges {
     pub leaders: AtomicUsize,
     /// Voting replicas that have a leader and have caught up with it.
     pub settled: AtomicUsize,
+    /// Voting replicas that have had a leader in the last seconds.
+    pub in_contact: AtomicUsize,
     /// Locks that are held, of groups led here.
     pub locks: AtomicU64,
     /// Requests that wait for locks of groups led here.

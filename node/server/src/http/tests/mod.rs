@@ -244,6 +244,7 @@ impl Router for Fake {
             is_given_up: false,
             epoch: self.map().map_or(0, |map| map.epoch),
             not_ready: self.not_ready.borrow().clone(),
+            can_serve: self.not_ready.borrow().is_empty(),
             lanes: 2,
             replicas: 9,
             leaders: 3,

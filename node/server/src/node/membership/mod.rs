@@ -16,6 +16,7 @@
 //! No member follows a map that is not on its disk, or that is older than its own. A member that restarted with an
 //! older map would drop the replicas that it has received since.
 
+mod readiness;
 mod recovery;
 
 use std::path::PathBuf;
@@ -64,6 +65,7 @@ struct Inner {
     /// True once this member has a map.
     joined: watch::Sender<bool>,
     stopping: AtomicBool,
+    serving: readiness::Serving,
     /// Number of the current eviction, or 0. It keeps the timer of one eviction from ending a later one.
     eviction: AtomicU64,
     evictions: AtomicU64,
@@ -149,6 +151,7 @@ impl Membership {
             changing: Mutex::new(()),
             joined,
             stopping: AtomicBool::new(false),
+            serving: readiness::Serving::default(),
             eviction: AtomicU64::new(0),
             evictions: AtomicU64::new(0),
         };
@@ -401,10 +404,14 @@ impl Membership {
             shared.gauges.iter().map(|gauges| of(gauges).load(Ordering::Relaxed)).sum::<usize>()
         };
         let (replicas, settled) = (sum(|gauges| &gauges.replicas), sum(|gauges| &gauges.settled));
-        let reason = phase_obstacle(shared.phase())
-            .or_else(|| why_not_ready(map.as_deref(), shared.member, replicas, settled, links));
-        let mut not_ready: Vec<String> = reason.into_iter().collect();
-        if inner.stopping.load(Ordering::Relaxed) {
+        let unsettled = readiness::why_not_ready(map.as_deref(), shared.member, replicas, settled, links);
+        let (obstacle, is_stopping) = (phase_obstacle(shared.phase()), inner.stopping.load(Ordering::Relaxed));
+        let can_serve = inner.serving.update(unsettled.is_none(), sum(|gauges| &gauges.in_contact), replicas)
+            && map.as_ref().is_some_and(|map| map.member(shared.member).is_some())
+            && obstacle.is_none()
+            && !is_stopping;
+        let mut not_ready: Vec<String> = obstacle.or(unsettled).into_iter().collect();
+        if is_stopping {
             not_ready.push("this member is stopping".to_owned());
         }
         let info = inner.info.clone();
@@ -420,6 +427,7 @@ impl Membership {
             cluster: map.as_ref().map(|map| map.cluster),
             epoch: map.as_ref().map_or(0, |map| map.epoch),
             not_ready,
+            can_serve,
             is_given_up: shared.phase() == Phase::GivenUp,
             lanes: shared.lanes,
             replicas,
@@ -487,37 +495,6 @@ fn phase_obstacle(phase: Phase) -> Option<String> {
         }
         Phase::GivenUp => Some(Rejection::GivenUp.to_string()),
     }
-}
-
-fn why_not_ready(
-    map: Option<&Map>,
-    member: MemberId,
-    replicas: usize,
-    settled: usize,
-    links: &Links,
-) -> Option<String> {
-    let Some(map) = map else {
-        return Some("this member belongs to no cluster yet: it waits for its bootstrap, or to be added".to_owned());
-    };
-    if map.member(member).is_none() {
-        return Some("this member was removed from its store".to_owned());
-    }
-    if settled < replicas {
-        let missing = replicas - settled;
-        let peers = links.states();
-        let up = peers.iter().filter(|(_, up)| *up).count();
-        return Some(format!(
-            "{missing} of {replicas} replicas have no leader or are behind it (the member list counts as one); links to {up} of {} other members are up",
-            peers.len()
-        ));
-    }
-    let votes =
-        map.groups().filter(|group| map.group(*group).is_some_and(|(voters, _)| voters.contains(&member))).count();
-    if replicas < votes {
-        return Some(format!("{} of {votes} replicas of this member are still being created", votes - replicas));
-    }
-    let is_joining = map.member(member).is_some_and(|member| member.state == annulus_core::map::MemberState::Joining);
-    is_joining.then(|| "this member is joining, and has not received all its replicas yet".to_owned())
 }
 
 /// Sends a map to a lane, and retries while its inbox is full. A failed lane exits the process, so this can't loop
