@@ -60,6 +60,30 @@ spec:
               destination:
                 description: Location to write the backups to.
                 properties:
+                  caBundle:
+                    description: 'Certificates of the private CAs that have signed the certificate of the storage. Default: only public CAs.'
+                    nullable: true
+                    properties:
+                      configMap:
+                        description: Name of a ConfigMap.
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      key:
+                        description: 'Key with the certificates. Default: ca.crt.'
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[-A-Za-z0-9._]+$
+                        type: string
+                      secret:
+                        description: Name of a Secret, instead of configMap.
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set either configMap or secret, but not both
+                      rule: has(self.configMap) != has(self.secret)
                   credentialsSecret:
                     description: Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Without it, the pods use their own identity. For the variables, see docs/backups.md
                     maxLength: 253
@@ -70,6 +94,86 @@ spec:
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     type: string
+                  env:
+                    description: Additional environment variables of the pods that access the backups, such as AZURE_STORAGE_ACCOUNT_NAME. They replace those of credentialsSecret.
+                    items:
+                      description: EnvVar represents an environment variable present in a Container.
+                      properties:
+                        name:
+                          description: Name of the environment variable. Must be a C_IDENTIFIER.
+                          type: string
+                        value:
+                          description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                          type: string
+                        valueFrom:
+                          description: Source for the environment variable's value. Cannot be used if value is not empty.
+                          properties:
+                            configMapKeyRef:
+                              description: Selects a key of a ConfigMap.
+                              properties:
+                                key:
+                                  description: The key to select.
+                                  type: string
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  type: string
+                                optional:
+                                  description: Specify whether the ConfigMap or its key must be defined
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, ''metadata.labels[''<KEY>'']'', ''metadata.annotations[''<KEY>'']'', spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                              properties:
+                                apiVersion:
+                                  description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                  type: string
+                                fieldPath:
+                                  description: Path of the field to select in the specified API version.
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            resourceFieldRef:
+                              description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                              properties:
+                                containerName:
+                                  description: 'Container name: required for volumes, optional for env vars'
+                                  type: string
+                                divisor:
+                                  description: Specifies the output format of the exposed resources, defaults to "1"
+                                  nullable: true
+                                  x-kubernetes-int-or-string: true
+                                resource:
+                                  description: 'Required: resource to select'
+                                  type: string
+                              required:
+                              - resource
+                              type: object
+                            secretKeyRef:
+                              description: Selects a key of a secret in the pod's namespace
+                              properties:
+                                key:
+                                  description: The key of the secret to select from.  Must be a valid secret key.
+                                  type: string
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  type: string
+                                optional:
+                                  description: Specify whether the Secret or its key must be defined
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
                   podAnnotations:
                     additionalProperties:
                       type: string
@@ -191,6 +295,32 @@ spec:
                         description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                         type: object
                     type: object
+                  securityContext:
+                    description: 'User and groups of these pods, for a shared volume that ignores fsGroup. Default: those of the members.'
+                    nullable: true
+                    properties:
+                      runAsGroup:
+                        description: 'Id of the primary group. Range: 0 to 2147483647.'
+                        format: int64
+                        maximum: 2147483647.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      runAsUser:
+                        description: 'Id of the user. Range: 1 to 2147483647.'
+                        format: int64
+                        maximum: 2147483647.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      supplementalGroups:
+                        description: 'Ids of additional groups. Example: [2000].'
+                        items:
+                          format: int64
+                          type: integer
+                        maxItems: 16
+                        type: array
+                    type: object
                   serviceAccountName:
                     description: 'ServiceAccount of the pods that access the backups, for a cloud identity. A StorageAccess must grant it the right admin. Default: the store''s ServiceAccount NAME-admin.'
                     maxLength: 253
@@ -259,9 +389,14 @@ spec:
                 description: 'If true, the operator starts no backups, deletes none, and stops archiving changes. Default: false.'
                 type: boolean
               timeZone:
-                description: 'Time zone of schedule. Default: UTC. Example: Europe/Berlin.'
+                description: 'Time zone of schedule and verifySchedule. Default: UTC. Example: Europe/Berlin.'
                 maxLength: 64
                 minLength: 1
+                nullable: true
+                type: string
+              verifySchedule:
+                description: 'Times at which a pod reads all backups and checks them, in the format of schedule. Default: never. Example: 0 5 * * 0.'
+                maxLength: 256
                 nullable: true
                 type: string
             required:
@@ -274,8 +409,10 @@ spec:
             - message: 'cluster can''t be changed: create another StorageBackupSchedule'
               rule: self.cluster == oldSelf.cluster
             - message: schedule must have five fields (minute, hour, day, month, day of the week), such as '0 3 * * *', or be @hourly, @daily, @weekly, @monthly or @yearly
-              rule: self.schedule.matches('^(@(hourly|daily|weekly|monthly|yearly)|[^ ]+( +[^ ]+){4})$')
+              rule: self.schedule.matches('^(@(hourly|daily|weekly|monthly|yearly|annually|midnight)|[^ ]+( +[^ ]+){4})$')
           status:
+            default:
+              observedGeneration: 0
             description: The latest results, and the time of the next backup.
             nullable: true
             properties:
@@ -284,7 +421,9 @@ spec:
                 description: |-
                   Conditions of the schedule. Each is True in the following case:
 
-                  - Ready: the next backup can start, and the last one has not failed.
+                  - Ready: the next backup can start and the last one has not failed, or the schedule is suspended.
+                  - Stalled: the spec is invalid. Absent otherwise.
+                  - Verified: the last check has found no damage. Only with spec.verifySchedule.
                   - Archiving: the archive has a state that is less than a minute old. Only with spec.continuous.
 
                   For causes and remedies, see docs/troubleshooting.md
@@ -331,12 +470,20 @@ spec:
                 description: Time of spec.schedule for which the last backup was created.
                 nullable: true
                 type: string
+              lastSkippedAt:
+                description: Time of the backup that followed the last skipped time.
+                nullable: true
+                type: string
               lastSuccess:
                 description: Name of the newest complete StorageBackup.
                 nullable: true
                 type: string
               lastSuccessAt:
                 description: Time of the state that this backup contains.
+                nullable: true
+                type: string
+              lastVerifiedAt:
+                description: Time at which the last check of spec.verifySchedule ended. The condition Verified has its result.
                 nullable: true
                 type: string
               message:
@@ -350,6 +497,30 @@ spec:
               observedGeneration:
                 default: 0
                 description: Generation of the spec that this status describes.
+                format: int64
+                type: integer
+              periods:
+                description: The newest periods that can be restored to any time, as the archiving pod has last reported them. It is updated about once per minute.
+                items:
+                  description: A period in which all changes of a store are archived.
+                  properties:
+                    from:
+                      default: ''
+                      description: Time of the first state.
+                      type: string
+                    store:
+                      default: ''
+                      description: Unique id of the store.
+                      type: string
+                    to:
+                      default: ''
+                      description: Time of the last state.
+                      type: string
+                  type: object
+                type: array
+              skippedRuns:
+                default: 0
+                description: Number of times of spec.schedule that got no backup of their own.
                 format: int64
                 type: integer
             type: object

@@ -52,6 +52,10 @@ resources:
   limits:
     memory: 64Mi
 
+# User of the operator, the members, the Jobs and the sidecars. Fixed: 65532. Assigned: the pods name no user and no group,
+# and the platform assigns them. Auto: Assigned on OpenShift, and Fixed elsewhere.
+podUser: Auto
+
 # PriorityClass of the operator pods, such as system-cluster-critical. If empty, the cluster's default is used.
 priorityClassName: ""
 

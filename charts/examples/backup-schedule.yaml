@@ -12,6 +12,7 @@ spec:
     encryptionSecret: backup-key
   schedule: "0 3 * * *"
   timeZone: Europe/Berlin
+  verifySchedule: "0 5 * * 0"
   retention:
     count: 14
     maxAge: 14d

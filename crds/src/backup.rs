@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 #[cfg(feature = "kubernetes")]
-use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::api::core::v1::{EnvVar, ResourceRequirements};
 #[cfg(feature = "kubernetes")]
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 #[cfg(not(feature = "kubernetes"))]
-use crate::objects::ResourceRequirements;
+use crate::objects::{EnvVar, ResourceRequirements};
 use crate::schema;
 
 /// Key of the encryption key in its Secret.
@@ -44,6 +44,14 @@ pub struct Location {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::object_name")]
     pub credentials_secret: Option<String>,
+    /// Additional environment variables of the pods that access the backups, such as AZURE_STORAGE_ACCOUNT_NAME. They
+    /// replace those of credentialsSecret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    pub env: Vec<EnvVar>,
+    /// Certificates of the private CAs that have signed the certificate of the storage. Default: only public CAs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_bundle: Option<CaBundle>,
     /// Name of a Secret whose key `key` has at least 32 random bytes. They encrypt the backups. Keep a copy outside
     /// Kubernetes, because a restore needs it. Default: no encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -63,6 +71,57 @@ pub struct Location {
     /// CPU and memory of these pods, as in a container. Default: requests of 50m and 64Mi, and no limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
+    /// User and groups of these pods, for a shared volume that ignores fsGroup. Default: those of the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security_context: Option<PodUser>,
+}
+
+/// Certificates in PEM, in a ConfigMap or a Secret of this namespace.
+#[derive(Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(not(feature = "kubernetes"), derive(JsonSchema))]
+#[cfg_attr(feature = "kubernetes", derive(KubeSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(feature = "kubernetes", x_kube(
+    validation = Rule::new("has(self.configMap) != has(self.secret)").message("set either configMap or secret, but not both"),
+))]
+pub struct CaBundle {
+    /// Name of a ConfigMap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::object_name")]
+    pub config_map: Option<String>,
+    /// Name of a Secret, instead of configMap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::object_name")]
+    pub secret: Option<String>,
+    /// Key with the certificates. Default: ca.crt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), pattern(r"^[-A-Za-z0-9._]+$"))]
+    pub key: Option<String>,
+}
+
+impl CaBundle {
+    /// Returns the key, or its default.
+    pub fn key(&self) -> &str {
+        self.key.as_deref().unwrap_or(crate::security::CA_KEY)
+    }
+}
+
+/// User and groups of a pod.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct PodUser {
+    /// Id of the user. Range: 1 to 2147483647.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 2_147_483_647))]
+    pub run_as_user: Option<i64>,
+    /// Id of the primary group. Range: 0 to 2147483647.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 2_147_483_647))]
+    pub run_as_group: Option<i64>,
+    /// Ids of additional groups. Example: [2000].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub supplemental_groups: Vec<i64>,
 }
 
 /// A folder on a volume.
@@ -93,6 +152,7 @@ pub struct Folder {
     validation = Rule::new("has(self.backup) != has(self.source)").message("set either backup or source, but not both"),
     validation = Rule::new("has(self.source) || (!has(self.name) && !has(self.time))").message("name and time need source"),
     validation = Rule::new("!has(self.name) || !has(self.time)").message("set either name or time, but not both"),
+    validation = Rule::new("!has(self.store) || (has(self.source) && !has(self.name))").message("store needs source, and no name"),
 ))]
 pub struct Restore {
     /// Name of a StorageBackup in this namespace.
@@ -110,6 +170,11 @@ pub struct Restore {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::time")]
     pub time: Option<String>,
+    /// Start of the id of the store whose backups count, if source has several. The id is in status.clusterId of a
+    /// StorageBackup. Default: all stores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 36), pattern(r"^[-0-9a-f]+$"))]
+    pub store: Option<String>,
 }
 
 /// A backup before the deletion of a store.
@@ -142,6 +207,9 @@ pub struct Progress {
     /// Size of the keys and values in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
+    /// Ways in which the restored state may differ from the requested one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl Progress {

@@ -74,6 +74,12 @@ pub mod labels {
 
 /// Annotations that the operator reads or writes.
 pub mod annotations {
+    /// On objects without an owner. Argo CD takes such an object for a leftover of an application with the store's name,
+    /// and would prune it.
+    pub const KEPT_BY_ARGO: [(&str, &str); 2] = [
+        ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+        ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ];
     /// On a cluster: comma-separated names of members to drain. Their replicas move away, but they remain members.
     pub const DRAIN: &str = "annulus.dev/drain";
     /// On a cluster: comma-separated names of the members to remove first when scaling down.

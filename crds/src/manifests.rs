@@ -1,9 +1,10 @@
 //! The manifests of the custom resources, generated from their types.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+    CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use kube::CustomResourceExt;
+use serde_json::json;
 
 use crate::storage_access::StorageAccess;
 use crate::storage_backup::StorageBackup;
@@ -17,10 +18,10 @@ const KEEP: &str = "helm.sh/resource-policy";
 /// Returns the file name and YAML manifest of each custom resource. The files are in this crate's directory.
 pub fn manifests() -> Vec<(&'static str, String)> {
     vec![
-        ("storagecluster.yaml", yaml(&with_plain_descriptions(StorageCluster::crd()))),
-        ("storageaccess.yaml", yaml(&with_plain_descriptions(StorageAccess::crd()))),
-        ("storagebackup.yaml", yaml(&with_plain_descriptions(StorageBackup::crd()))),
-        ("storagebackupschedule.yaml", yaml(&with_plain_descriptions(StorageBackupSchedule::crd()))),
+        ("storagecluster.yaml", yaml(&completed(StorageCluster::crd()))),
+        ("storageaccess.yaml", yaml(&completed(StorageAccess::crd()))),
+        ("storagebackup.yaml", yaml(&completed(StorageBackup::crd()))),
+        ("storagebackupschedule.yaml", yaml(&completed(StorageBackupSchedule::crd()))),
     ]
 }
 
@@ -36,7 +37,7 @@ pub fn chart_templates() -> Vec<(&'static str, String)> {
 }
 
 fn template(crd: CustomResourceDefinition) -> String {
-    let mut crd = with_plain_descriptions(crd);
+    let mut crd = completed(crd);
     crd.metadata.annotations.get_or_insert_default().insert(KEEP.to_owned(), "keep".to_owned());
     let template = yaml(&crd);
     assert!(!template.contains("{{"), "a description contains double braces, which Helm would evaluate");
@@ -49,11 +50,14 @@ fn yaml(crd: &CustomResourceDefinition) -> String {
     text.replace("- Off\n", "- 'Off'\n").replace("default: Off\n", "default: 'Off'\n")
 }
 
-/// Converts the descriptions for `kubectl explain`, which shows them as plain text.
-fn with_plain_descriptions(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
+/// Converts the descriptions for `kubectl explain`, which shows them as plain text. Gives new resources a status with
+/// generation 0, because kstatus takes a resource without a status for healthy.
+fn completed(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
     for version in &mut crd.spec.versions {
         if let Some(schema) = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut()) {
             convert_descriptions(schema);
+            let status = schema.properties.as_mut().and_then(|properties| properties.get_mut("status"));
+            status.expect("each resource has a status").default = Some(JSON(json!({"observedGeneration": 0})));
         }
     }
     crd

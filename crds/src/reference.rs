@@ -25,13 +25,16 @@ In headings, `[]` means each item of a list, and `*` means each value of a map.
 ";
 
 /// Paths and names of embedded Kubernetes types. Kubernetes documents their fields.
-const KUBERNETES_TYPES: [(&str, &str); 8] = [
+const KUBERNETES_TYPES: [(&str, &str); 11] = [
+    ("spec.destination.env[]", "EnvVar"),
     ("spec.destination.resources", "ResourceRequirements"),
+    ("spec.finalBackup.destination.env[]", "EnvVar"),
     ("spec.finalBackup.destination.resources", "ResourceRequirements"),
     ("spec.podTemplate.affinity", "Affinity"),
     ("spec.podTemplate.env[]", "EnvVar"),
     ("spec.podTemplate.tolerations[]", "Toleration"),
     ("spec.resources", "ResourceRequirements"),
+    ("spec.restore.source.env[]", "EnvVar"),
     ("spec.restore.source.resources", "ResourceRequirements"),
     ("status.conditions[]", "Condition"),
 ];

@@ -67,6 +67,8 @@ pub enum DeletionPolicy {
 #[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageBackupStatus {
+    /// Generation of the spec that this status describes.
+    pub observed_generation: i64,
     /// State of the backup.
     ///
     /// - Pending: the backup can't start or continue yet. It fails after 10 minutes in this state.
@@ -123,6 +125,8 @@ pub struct StorageBackupStatus {
     ///
     /// - Complete: the backup has succeeded.
     /// - DataRemoved: the data of a failed or deleted backup is no longer in the destination.
+    /// - Reconciling: the backup has not ended. Absent otherwise.
+    /// - Stalled: the backup has failed. Absent otherwise.
     ///
     /// For causes and remedies, see docs/troubleshooting.md
     pub conditions: Vec<Condition>,

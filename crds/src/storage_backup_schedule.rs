@@ -32,7 +32,7 @@ use crate::schema;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[x_kube(
     validation = Rule::new("self.cluster == oldSelf.cluster").message("cluster can't be changed: create another StorageBackupSchedule"),
-    validation = Rule::new("self.schedule.matches('^(@(hourly|daily|weekly|monthly|yearly)|[^ ]+( +[^ ]+){4})$')")
+    validation = Rule::new("self.schedule.matches('^(@(hourly|daily|weekly|monthly|yearly|annually|midnight)|[^ ]+( +[^ ]+){4})$')")
         .message("schedule must have five fields (minute, hour, day, month, day of the week), such as '0 3 * * *', or be @hourly, @daily, @weekly, @monthly or @yearly"),
 )]
 pub struct StorageBackupScheduleSpec {
@@ -45,7 +45,12 @@ pub struct StorageBackupScheduleSpec {
     /// missed times, the operator makes one backup. Example: 0 3 * * *.
     #[schemars(length(max = 256))]
     pub schedule: String,
-    /// Time zone of schedule. Default: UTC. Example: Europe/Berlin.
+    /// Times at which a pod reads all backups and checks them, in the format of schedule. Default: never. Example:
+    /// 0 5 * * 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256))]
+    pub verify_schedule: Option<String>,
+    /// Time zone of schedule and verifySchedule. Default: UTC. Example: Europe/Berlin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: Option<String>,
@@ -105,13 +110,39 @@ pub struct StorageBackupScheduleStatus {
     /// Time at which that backup failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure_at: Option<String>,
+    /// Number of times of spec.schedule that got no backup of their own.
+    pub skipped_runs: i64,
+    /// Time of the backup that followed the last skipped time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_skipped_at: Option<String>,
+    /// Time at which the last check of spec.verifySchedule ended. The condition Verified has its result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_verified_at: Option<String>,
+    /// The newest periods that can be restored to any time, as the archiving pod has last reported them. It is updated
+    /// about once per minute.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub periods: Vec<Period>,
     /// Conditions of the schedule. Each is True in the following case:
     ///
-    /// - Ready: the next backup can start, and the last one has not failed.
+    /// - Ready: the next backup can start and the last one has not failed, or the schedule is suspended.
+    /// - Stalled: the spec is invalid. Absent otherwise.
+    /// - Verified: the last check has found no damage. Only with spec.verifySchedule.
     /// - Archiving: the archive has a state that is less than a minute old. Only with spec.continuous.
     ///
     /// For causes and remedies, see docs/troubleshooting.md
     pub conditions: Vec<Condition>,
+}
+
+/// A period in which all changes of a store are archived.
+#[derive(JsonSchema, Deserialize, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Period {
+    /// Unique id of the store.
+    pub store: String,
+    /// Time of the first state.
+    pub from: String,
+    /// Time of the last state.
+    pub to: String,
 }
 
 fn yes() -> bool {

@@ -49,6 +49,7 @@ pub const MAX_REPLICAS: i32 = 1000;
     printcolumn(name = "Ring", type_ = "string", json_path = ".status.ring", description = "Whether all moves have finished: Balanced, Moving or Unknown"),
     printcolumn(name = "Epoch", type_ = "integer", json_path = ".status.mapEpoch", description = "Version of the list of members and assignments"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.phase", description = "Current activity of the operator"),
+    printcolumn(name = "Available", type_ = "string", json_path = r#".status.conditions[?(@.type=="Available")].status"#, description = "Whether the store serves all keys"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Waits for", type_ = "string", json_path = ".status.plan.gate", description = "Reason why the next step waits", priority = 1),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.plan.message", description = "Explanation of the current step or wait, and what to do", priority = 1),
@@ -471,6 +472,9 @@ pub struct StorageClusterStatus {
     /// - Rolling: members are restarting one at a time.
     /// - Replacing: a new member is replacing a lost member.
     /// - Mending: missing Kubernetes objects are being recreated.
+    /// - Restarting: a member is restarting, and needs no help.
+    /// - NodeDown: the node of a member is down.
+    /// - Degraded: a member is not ready for another reason. See the condition Degraded.
     /// - Waiting: the next step is blocked. See plan.gate.
     /// - Failing: a step failed. See plan.message.
     /// - Invalid: a part of the spec is ignored. See the condition Progressing.
@@ -546,6 +550,8 @@ pub struct StorageClusterStatus {
     ///   StoreRefuses).
     /// - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
     /// - Restored: the store has received all keys of the backup. Only with spec.restore.
+    /// - Ready: the store is available, and matches the spec or is paused. Flux and other users of kstatus read it.
+    /// - Stalled: the store can't become ready without help. Absent otherwise.
     ///
     /// For causes and remedies, see docs/troubleshooting.md
     pub conditions: Vec<Condition>,
@@ -603,6 +609,9 @@ pub struct MemberStatus {
     /// which its node has failed to start it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unheard_since: Option<String>,
+    /// Time at which the operator replaces the member, unless it has contact again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace_at: Option<String>,
     /// Disk usage of the member's volume, as of lastChecked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,

@@ -215,6 +215,20 @@ fn the_operator_may_update_its_lease() {
 }
 
 #[test]
+fn no_pod_names_a_user_on_openshift() {
+    let openshift = ["--api-versions", "security.openshift.io/v1"];
+    for (arguments, is_assigned) in [
+        (&openshift[..], true),
+        (&["--set", "podUser=Assigned"], true),
+        (&[openshift[0], openshift[1], "--set", "podUser=Fixed"], false),
+        (&[], false),
+    ] {
+        let text = String::from_utf8(template(&chart("annulus-operator"), arguments).stdout).unwrap();
+        assert_eq!((text.contains("ANNULUS_ASSIGNED_USERS"), text.contains("65532")), (is_assigned, !is_assigned));
+    }
+}
+
+#[test]
 fn the_operators_pod_meets_the_restricted_standard() {
     for values in [&[], EVERYTHING] {
         let documents = rendered(values);

@@ -20,6 +20,7 @@
 
 pub mod addresses;
 pub mod apply;
+mod archiver;
 pub mod backups;
 pub mod caches;
 pub mod context;

@@ -51,6 +51,9 @@ struct Arguments {
     /// Give every store a NetworkPolicy that allows its peer and admin ports only to members and to the operator's pods
     #[arg(long, env = "ANNULUS_MEMBER_NETWORK_POLICY")]
     member_network_policy: bool,
+    /// Set no user and no group in members, Jobs and sidecars, because the platform assigns them, as OpenShift does
+    #[arg(long, env = "ANNULUS_ASSIGNED_USERS")]
+    assigned_users: bool,
     #[command(flatten)]
     inject: Inject,
     /// Log format
@@ -116,7 +119,13 @@ enum MissingCluster {
 }
 
 impl Inject {
-    fn settings(self, namespaces: &BTreeSet<String>, node_image: &str, own_namespace: &str) -> Option<Injection> {
+    fn settings(
+        self,
+        namespaces: &BTreeSet<String>,
+        node_image: &str,
+        own_namespace: &str,
+        omits_user: bool,
+    ) -> Option<Injection> {
         self.inject.then(|| Injection {
             listen: self.webhook_listen,
             places: WebhookObjects {
@@ -131,6 +140,7 @@ impl Inject {
                 pull_policy: self.sidecar_pull_policy,
                 version: VERSION.to_owned(),
                 allows_image: self.sidecar_allow_image,
+                omits_user,
                 cpu_limit: self.sidecar_cpu_limit,
                 missing: match self.sidecar_missing_cluster {
                     MissingCluster::Refuse => Missing::Refuse,
@@ -198,7 +208,12 @@ async fn main() -> ExitCode {
     };
     let namespaces = arguments.namespaces.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
     let namespaces = namespaces.collect::<BTreeSet<_>>();
-    let injection = arguments.inject.settings(&namespaces, &arguments.node_image, &arguments.lease_namespace);
+    let injection = arguments.inject.settings(
+        &namespaces,
+        &arguments.node_image,
+        &arguments.lease_namespace,
+        arguments.assigned_users,
+    );
     let settings = Settings {
         namespaces,
         node_image: arguments.node_image,
@@ -208,6 +223,7 @@ async fn main() -> ExitCode {
         lease_name: arguments.lease_name,
         identity: arguments.identity,
         isolates_members: arguments.member_network_policy,
+        omits_user: arguments.assigned_users,
         injection,
     };
     match operate::run(settings, shutdown_signal()).await {

@@ -135,7 +135,7 @@ impl Default for Metrics {
         registry.register("cluster_ready_members", "Members in the ring that are caught up", metrics.ready.clone());
         registry.register("cluster_moves_left", "Remaining replica moves", metrics.moves.clone());
         registry.register("cluster_waits", "1 for the gate that blocks the next step", metrics.waits.clone());
-        let expiry = "Time at which the first certificate of a cluster's members expires";
+        let expiry = "Time at which the first certificate of a cluster's members, or one of its CAs, expires";
         registry.register("cluster_certificate_expiry_timestamp_seconds", expiry, metrics.certificate_expiry.clone());
         registry.register("cluster_rolled", "Members restarted by rollouts", metrics.rolled.clone());
         registry.register("sidecars", "Pods with a sidecar, by its version", metrics.sidecars.clone());

@@ -71,6 +71,8 @@ pub struct Cluster {
     pub security: Option<Settings>,
     /// Inputs of the NetworkPolicy.
     pub network: Network,
+    /// Whether pods name no user, because the platform assigns one.
+    pub omits_user: bool,
     /// Members to drain: they lose all replicas but remain members.
     pub drain: BTreeSet<String>,
     /// Members that leave first, in this order.
@@ -143,6 +145,8 @@ pub struct Volume {
     pub store: Option<ClusterId>,
     /// Whether it is labelled as kept although no member uses it.
     pub is_retained: bool,
+    /// Whether it has options that keep Argo CD from pruning it.
+    pub is_kept_by_argo: bool,
     /// Whether the storage class allows expansion. `None` if unknown.
     pub may_grow: Option<bool>,
     /// Reason why the claim has no volume.
@@ -162,7 +166,7 @@ pub struct Pod {
     pub node_is_down: bool,
     /// Zone of the pod's node.
     pub zone: Option<String>,
-    /// The `Ready` condition: the member is in the ring and caught up. Can still be true during deletion.
+    /// The `Ready` condition: the member can serve. Can still be true during deletion.
     pub is_ready: bool,
     /// Unix time at which the container started. `None` if it is not running.
     pub started_s: Option<i64>,
@@ -340,6 +344,18 @@ impl Member {
     /// Returns whether the pod is ready, is not terminating, and is on a node that is up.
     pub fn is_ready(&self) -> bool {
         self.has_pod() && self.pod.as_ref().is_some_and(|pod| pod.is_ready && !pod.node_is_down)
+    }
+
+    /// Returns whether the member is ready, and all its replicas have a leader and have caught up. A pod stays ready during
+    /// elections and moves, so a step that takes another member away needs this.
+    pub fn is_settled(&self) -> bool {
+        self.is_ready() && self.why_unsettled().is_none()
+    }
+
+    /// Returns the reasons why the member is not settled, if it has reported any.
+    pub fn why_unsettled(&self) -> Option<String> {
+        let reasons = self.answer.as_ref()?.other.get("not_ready")?.as_array().filter(|reasons| !reasons.is_empty())?;
+        Some(Vec::from_iter(reasons.iter().filter_map(serde_json::Value::as_str)).join("; "))
     }
 
     /// Returns whether the pod exists and is neither terminating nor finished.

@@ -55,6 +55,8 @@ pub struct Settings {
     pub identity: String,
     /// Whether every store gets a NetworkPolicy for its peer and admin ports.
     pub isolates_members: bool,
+    /// Whether pods name no user, because the platform assigns one.
+    pub omits_user: bool,
     /// `None` disables sidecar injection.
     pub injection: Option<Injection>,
 }
@@ -181,6 +183,7 @@ fn defaults(settings: &Settings) -> Defaults {
         node_image: settings.node_image.clone(),
         operator_namespace: settings.lease_namespace.clone(),
         isolates_members: settings.isolates_members,
+        omits_user: settings.omits_user,
         clock: Arc::new(Timestamp::now),
     }
 }

@@ -31,7 +31,7 @@ const SOON: Duration = Duration::from_millis(500);
 const WAITING: Duration = Duration::from_secs(2);
 /// Delay of the next round when idle. Watches report changed objects, so this only polls the store.
 const QUIET: Duration = Duration::from_secs(10);
-/// Attempts per round if the map changes between reading it and sending a step. Each move changes the map. With a pause between
+/// Attempts per round if the map or an object changes between reading it and sending a step. Each move changes the map. With a pause between
 /// attempts, a scale-down could finish before the operator manages to cancel it.
 const MAX_ATTEMPTS: u32 = 10;
 const GONE: Round = Round { again: QUIET, status: None, acted: false };
@@ -79,7 +79,7 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
     }
     for _ in 1..MAX_ATTEMPTS {
         match act(context, stores, resource, false).await {
-            Err(Error::Apply(error)) if error.is_map_changed() => {}
+            Err(Error::Apply(error)) if error.is_outdated() => {}
             result => return result,
         }
     }
@@ -87,7 +87,7 @@ pub async fn reconcile(context: &Context, resource: &StorageCluster) -> Result<R
 }
 
 /// Reads the resource, its objects and the store without caches, plans, and applies the plan. Only the last attempt of a round reports
-/// a changed map in the status.
+/// an outdated plan in the status.
 async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, is_last: bool) -> Result<Round, Error> {
     let namespace = resource.namespace().unwrap_or_default();
     let api = Api::<StorageCluster>::namespaced(context.client.clone(), &namespace);
@@ -110,7 +110,7 @@ async fn act(context: &Context, stores: &dyn Stores, resource: &StorageCluster, 
     }
     match done {
         Ok(()) => events::publish_kept_volumes(&context.recorder, &observed, &planned).await,
-        Err(error) if error.is_map_changed() && !is_last => return Err(error.into()),
+        Err(error) if error.is_outdated() && !is_last => return Err(error.into()),
         Err(_) => {}
     }
     if done.is_ok()

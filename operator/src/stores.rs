@@ -17,6 +17,7 @@ use annulus_access::VersionedPolicy;
 use annulus_client::admin::{Admin, Changed, Members};
 use annulus_client::node::{Bootstrap, Status};
 use annulus_client::{Client, ClusterId, Ring};
+use annulus_crds::storage_backup_schedule::Period;
 use annulus_tls::Connector;
 use futures_util::future::BoxFuture;
 
@@ -65,6 +66,10 @@ pub trait Stores: Send + Sync {
     fn evict(&self, address: String) -> BoxFuture<'_, Result<u64, Error>>;
     /// Returns whether a Service address accepts connections.
     fn accepts(&self, address: String) -> BoxFuture<'_, bool>;
+    /// Returns the periods that an archiving pod reports. `None` if it does not respond, or runs an older release.
+    fn archived_periods(&self, _address: String) -> BoxFuture<'_, Option<Vec<Period>>> {
+        Box::pin(async { None })
+    }
 }
 
 /// The operator's identity in one store.
@@ -167,6 +172,10 @@ impl Http {
 }
 
 impl Stores for Http {
+    fn archived_periods(&self, address: String) -> BoxFuture<'_, Option<Vec<Period>>> {
+        Box::pin(async move { crate::archiver::periods(&address).await })
+    }
+
     fn with_credentials(self: Arc<Self>, credentials: Credentials) -> Arc<dyn Stores> {
         Arc::new(Self { credentials, ..Self::default() })
     }

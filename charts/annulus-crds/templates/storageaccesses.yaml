@@ -131,6 +131,8 @@ spec:
             - subjects
             type: object
           status:
+            default:
+              observedGeneration: 0
             description: Whether the rights are in effect.
             nullable: true
             properties:

@@ -71,6 +71,30 @@ spec:
               destination:
                 description: Location to write the backup to. Its url and volume can't be changed later.
                 properties:
+                  caBundle:
+                    description: 'Certificates of the private CAs that have signed the certificate of the storage. Default: only public CAs.'
+                    nullable: true
+                    properties:
+                      configMap:
+                        description: Name of a ConfigMap.
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      key:
+                        description: 'Key with the certificates. Default: ca.crt.'
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[-A-Za-z0-9._]+$
+                        type: string
+                      secret:
+                        description: Name of a Secret, instead of configMap.
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set either configMap or secret, but not both
+                      rule: has(self.configMap) != has(self.secret)
                   credentialsSecret:
                     description: Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Without it, the pods use their own identity. For the variables, see docs/backups.md
                     maxLength: 253
@@ -81,6 +105,86 @@ spec:
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     type: string
+                  env:
+                    description: Additional environment variables of the pods that access the backups, such as AZURE_STORAGE_ACCOUNT_NAME. They replace those of credentialsSecret.
+                    items:
+                      description: EnvVar represents an environment variable present in a Container.
+                      properties:
+                        name:
+                          description: Name of the environment variable. Must be a C_IDENTIFIER.
+                          type: string
+                        value:
+                          description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                          type: string
+                        valueFrom:
+                          description: Source for the environment variable's value. Cannot be used if value is not empty.
+                          properties:
+                            configMapKeyRef:
+                              description: Selects a key of a ConfigMap.
+                              properties:
+                                key:
+                                  description: The key to select.
+                                  type: string
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  type: string
+                                optional:
+                                  description: Specify whether the ConfigMap or its key must be defined
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, ''metadata.labels[''<KEY>'']'', ''metadata.annotations[''<KEY>'']'', spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                              properties:
+                                apiVersion:
+                                  description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                  type: string
+                                fieldPath:
+                                  description: Path of the field to select in the specified API version.
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            resourceFieldRef:
+                              description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                              properties:
+                                containerName:
+                                  description: 'Container name: required for volumes, optional for env vars'
+                                  type: string
+                                divisor:
+                                  description: Specifies the output format of the exposed resources, defaults to "1"
+                                  nullable: true
+                                  x-kubernetes-int-or-string: true
+                                resource:
+                                  description: 'Required: resource to select'
+                                  type: string
+                              required:
+                              - resource
+                              type: object
+                            secretKeyRef:
+                              description: Selects a key of a secret in the pod's namespace
+                              properties:
+                                key:
+                                  description: The key of the secret to select from.  Must be a valid secret key.
+                                  type: string
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  type: string
+                                optional:
+                                  description: Specify whether the Secret or its key must be defined
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
                   podAnnotations:
                     additionalProperties:
                       type: string
@@ -202,6 +306,32 @@ spec:
                         description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                         type: object
                     type: object
+                  securityContext:
+                    description: 'User and groups of these pods, for a shared volume that ignores fsGroup. Default: those of the members.'
+                    nullable: true
+                    properties:
+                      runAsGroup:
+                        description: 'Id of the primary group. Range: 0 to 2147483647.'
+                        format: int64
+                        maximum: 2147483647.0
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      runAsUser:
+                        description: 'Id of the user. Range: 1 to 2147483647.'
+                        format: int64
+                        maximum: 2147483647.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      supplementalGroups:
+                        description: 'Ids of additional groups. Example: [2000].'
+                        items:
+                          format: int64
+                          type: integer
+                        maxItems: 16
+                        type: array
+                    type: object
                   serviceAccountName:
                     description: 'ServiceAccount of the pods that access the backups, for a cloud identity. A StorageAccess must grant it the right admin. Default: the store''s ServiceAccount NAME-admin.'
                     maxLength: 253
@@ -248,6 +378,8 @@ spec:
             - message: 'destination.url and destination.volume can''t be changed: create another StorageBackup'
               rule: 'has(self.destination.url) ? (has(oldSelf.destination.url) && self.destination.url == oldSelf.destination.url) : (has(self.destination.volume) && has(oldSelf.destination.volume) && self.destination.volume == oldSelf.destination.volume)'
           status:
+            default:
+              observedGeneration: 0
             description: Progress and result of the backup.
             nullable: true
             properties:
@@ -271,6 +403,8 @@ spec:
 
                   - Complete: the backup has succeeded.
                   - DataRemoved: the data of a failed or deleted backup is no longer in the destination.
+                  - Reconciling: the backup has not ended. Absent otherwise.
+                  - Stalled: the backup has failed. Absent otherwise.
 
                   For causes and remedies, see docs/troubleshooting.md
                 items:
@@ -330,6 +464,11 @@ spec:
                 default: ''
                 description: Cause of a wait or a failure, and what to do.
                 type: string
+              observedGeneration:
+                default: 0
+                description: Generation of the spec that this status describes.
+                format: int64
+                type: integer
               pendingSince:
                 description: Time since which the backup is Pending.
                 nullable: true

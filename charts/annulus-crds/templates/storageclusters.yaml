@@ -37,6 +37,10 @@ spec:
       jsonPath: .status.phase
       name: Status
       type: string
+    - description: Whether the store serves all keys
+      jsonPath: .status.conditions[?(@.type=="Available")].status
+      name: Available
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -133,6 +137,30 @@ spec:
                   destination:
                     description: Location to write the backup to.
                     properties:
+                      caBundle:
+                        description: 'Certificates of the private CAs that have signed the certificate of the storage. Default: only public CAs.'
+                        nullable: true
+                        properties:
+                          configMap:
+                            description: Name of a ConfigMap.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: 'Key with the certificates. Default: ca.crt.'
+                            maxLength: 253
+                            nullable: true
+                            pattern: ^[-A-Za-z0-9._]+$
+                            type: string
+                          secret:
+                            description: Name of a Secret, instead of configMap.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set either configMap or secret, but not both
+                          rule: has(self.configMap) != has(self.secret)
                       credentialsSecret:
                         description: Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Without it, the pods use their own identity. For the variables, see docs/backups.md
                         maxLength: 253
@@ -143,6 +171,86 @@ spec:
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
+                      env:
+                        description: Additional environment variables of the pods that access the backups, such as AZURE_STORAGE_ACCOUNT_NAME. They replace those of credentialsSecret.
+                        items:
+                          description: EnvVar represents an environment variable present in a Container.
+                          properties:
+                            name:
+                              description: Name of the environment variable. Must be a C_IDENTIFIER.
+                              type: string
+                            value:
+                              description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                              type: string
+                            valueFrom:
+                              description: Source for the environment variable's value. Cannot be used if value is not empty.
+                              properties:
+                                configMapKeyRef:
+                                  description: Selects a key of a ConfigMap.
+                                  properties:
+                                    key:
+                                      description: The key to select.
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      type: string
+                                    optional:
+                                      description: Specify whether the ConfigMap or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                                fieldRef:
+                                  description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, ''metadata.labels[''<KEY>'']'', ''metadata.annotations[''<KEY>'']'', spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                                  properties:
+                                    apiVersion:
+                                      description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                      type: string
+                                    fieldPath:
+                                      description: Path of the field to select in the specified API version.
+                                      type: string
+                                  required:
+                                  - fieldPath
+                                  type: object
+                                resourceFieldRef:
+                                  description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                                  properties:
+                                    containerName:
+                                      description: 'Container name: required for volumes, optional for env vars'
+                                      type: string
+                                    divisor:
+                                      description: Specifies the output format of the exposed resources, defaults to "1"
+                                      nullable: true
+                                      x-kubernetes-int-or-string: true
+                                    resource:
+                                      description: 'Required: resource to select'
+                                      type: string
+                                  required:
+                                  - resource
+                                  type: object
+                                secretKeyRef:
+                                  description: Selects a key of a secret in the pod's namespace
+                                  properties:
+                                    key:
+                                      description: The key of the secret to select from.  Must be a valid secret key.
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      type: string
+                                    optional:
+                                      description: Specify whether the Secret or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                              type: object
+                          required:
+                          - name
+                          type: object
+                        maxItems: 64
+                        type: array
                       podAnnotations:
                         additionalProperties:
                           type: string
@@ -263,6 +371,32 @@ spec:
                               x-kubernetes-int-or-string: true
                             description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                             type: object
+                        type: object
+                      securityContext:
+                        description: 'User and groups of these pods, for a shared volume that ignores fsGroup. Default: those of the members.'
+                        nullable: true
+                        properties:
+                          runAsGroup:
+                            description: 'Id of the primary group. Range: 0 to 2147483647.'
+                            format: int64
+                            maximum: 2147483647.0
+                            minimum: 0.0
+                            nullable: true
+                            type: integer
+                          runAsUser:
+                            description: 'Id of the user. Range: 1 to 2147483647.'
+                            format: int64
+                            maximum: 2147483647.0
+                            minimum: 1.0
+                            nullable: true
+                            type: integer
+                          supplementalGroups:
+                            description: 'Ids of additional groups. Example: [2000].'
+                            items:
+                              format: int64
+                              type: integer
+                            maxItems: 16
+                            type: array
                         type: object
                       serviceAccountName:
                         description: 'ServiceAccount of the pods that access the backups, for a cloud identity. A StorageAccess must grant it the right admin. Default: the store''s ServiceAccount NAME-admin.'
@@ -649,6 +783,30 @@ spec:
                     description: Location of the backups, instead of backup. Without name and time, the newest state there is restored.
                     nullable: true
                     properties:
+                      caBundle:
+                        description: 'Certificates of the private CAs that have signed the certificate of the storage. Default: only public CAs.'
+                        nullable: true
+                        properties:
+                          configMap:
+                            description: Name of a ConfigMap.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                          key:
+                            description: 'Key with the certificates. Default: ca.crt.'
+                            maxLength: 253
+                            nullable: true
+                            pattern: ^[-A-Za-z0-9._]+$
+                            type: string
+                          secret:
+                            description: Name of a Secret, instead of configMap.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: set either configMap or secret, but not both
+                          rule: has(self.configMap) != has(self.secret)
                       credentialsSecret:
                         description: Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID. Without it, the pods use their own identity. For the variables, see docs/backups.md
                         maxLength: 253
@@ -659,6 +817,86 @@ spec:
                         maxLength: 253
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
+                      env:
+                        description: Additional environment variables of the pods that access the backups, such as AZURE_STORAGE_ACCOUNT_NAME. They replace those of credentialsSecret.
+                        items:
+                          description: EnvVar represents an environment variable present in a Container.
+                          properties:
+                            name:
+                              description: Name of the environment variable. Must be a C_IDENTIFIER.
+                              type: string
+                            value:
+                              description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                              type: string
+                            valueFrom:
+                              description: Source for the environment variable's value. Cannot be used if value is not empty.
+                              properties:
+                                configMapKeyRef:
+                                  description: Selects a key of a ConfigMap.
+                                  properties:
+                                    key:
+                                      description: The key to select.
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      type: string
+                                    optional:
+                                      description: Specify whether the ConfigMap or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                                fieldRef:
+                                  description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, ''metadata.labels[''<KEY>'']'', ''metadata.annotations[''<KEY>'']'', spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                                  properties:
+                                    apiVersion:
+                                      description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                      type: string
+                                    fieldPath:
+                                      description: Path of the field to select in the specified API version.
+                                      type: string
+                                  required:
+                                  - fieldPath
+                                  type: object
+                                resourceFieldRef:
+                                  description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                                  properties:
+                                    containerName:
+                                      description: 'Container name: required for volumes, optional for env vars'
+                                      type: string
+                                    divisor:
+                                      description: Specifies the output format of the exposed resources, defaults to "1"
+                                      nullable: true
+                                      x-kubernetes-int-or-string: true
+                                    resource:
+                                      description: 'Required: resource to select'
+                                      type: string
+                                  required:
+                                  - resource
+                                  type: object
+                                secretKeyRef:
+                                  description: Selects a key of a secret in the pod's namespace
+                                  properties:
+                                    key:
+                                      description: The key of the secret to select from.  Must be a valid secret key.
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      type: string
+                                    optional:
+                                      description: Specify whether the Secret or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                              type: object
+                          required:
+                          - name
+                          type: object
+                        maxItems: 64
+                        type: array
                       podAnnotations:
                         additionalProperties:
                           type: string
@@ -780,6 +1018,32 @@ spec:
                             description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
                             type: object
                         type: object
+                      securityContext:
+                        description: 'User and groups of these pods, for a shared volume that ignores fsGroup. Default: those of the members.'
+                        nullable: true
+                        properties:
+                          runAsGroup:
+                            description: 'Id of the primary group. Range: 0 to 2147483647.'
+                            format: int64
+                            maximum: 2147483647.0
+                            minimum: 0.0
+                            nullable: true
+                            type: integer
+                          runAsUser:
+                            description: 'Id of the user. Range: 1 to 2147483647.'
+                            format: int64
+                            maximum: 2147483647.0
+                            minimum: 1.0
+                            nullable: true
+                            type: integer
+                          supplementalGroups:
+                            description: 'Ids of additional groups. Example: [2000].'
+                            items:
+                              format: int64
+                              type: integer
+                            maxItems: 16
+                            type: array
+                        type: object
                       serviceAccountName:
                         description: 'ServiceAccount of the pods that access the backups, for a cloud identity. A StorageAccess must grant it the right admin. Default: the store''s ServiceAccount NAME-admin.'
                         maxLength: 253
@@ -816,6 +1080,12 @@ spec:
                       rule: has(self.url) != has(self.volume)
                     - message: url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; for a folder, set volume
                       rule: '!has(self.url) || self.url.matches(''^(s3|gs|az)://[^/@]+(/.*)?$'')'
+                  store:
+                    description: 'Start of the id of the store whose backups count, if source has several. The id is in status.clusterId of a StorageBackup. Default: all stores.'
+                    maxLength: 36
+                    nullable: true
+                    pattern: ^[-0-9a-f]+$
+                    type: string
                   time:
                     description: 'Restores the last state in source that is not newer than this time. Example: 2026-12-01T10:00:00Z.'
                     format: date-time
@@ -828,6 +1098,8 @@ spec:
                   rule: has(self.source) || (!has(self.name) && !has(self.time))
                 - message: set either name or time, but not both
                   rule: '!has(self.name) || !has(self.time)'
+                - message: store needs source, and no name
+                  rule: '!has(self.store) || (has(self.source) && !has(self.name))'
               security:
                 description: Authentication of clients, and the audit log.
                 properties:
@@ -1105,6 +1377,8 @@ spec:
             - message: 'restore can''t be added to an existing store: create a new StorageCluster with it'
               rule: '!has(self.restore) || has(oldSelf.restore)'
           status:
+            default:
+              observedGeneration: 0
             description: Observed state of the store, as of lastChecked.
             nullable: true
             properties:
@@ -1128,6 +1402,8 @@ spec:
                   - ScaleDownBlocked: a member can't be removed or drained. The other members lack space (DiskSpace), too few members would remain (ReplicationFactor, DrainRefused), or the store rejects the change (QuorumAtRisk, StoreRefuses).
                   - SecurityReady: spec.security, spec.tls and spec.access are in effect on all members.
                   - Restored: the store has received all keys of the backup. Only with spec.restore.
+                  - Ready: the store is available, and matches the spec or is paused. Flux and other users of kstatus read it.
+                  - Stalled: the store can't become ready without help. Absent otherwise.
 
                   For causes and remedies, see docs/troubleshooting.md
                 items:
@@ -1195,6 +1471,11 @@ spec:
                     description: Time of the state that the backup contains.
                     nullable: true
                     type: string
+                  warnings:
+                    description: Ways in which the restored state may differ from the requested one.
+                    items:
+                      type: string
+                    type: array
                 type: object
               formatLevel:
                 description: Version of the store's data format. It increases when all members support a higher level. After that, members can no longer run older releases.
@@ -1346,6 +1627,10 @@ spec:
                       default: false
                       description: Whether the member is up to date and serves requests.
                       type: boolean
+                    replaceAt:
+                      description: Time at which the operator replaces the member, unless it has contact again.
+                      nullable: true
+                      type: string
                     replicas:
                       default: 0
                       description: Number of partition replicas on the member.
@@ -1397,6 +1682,9 @@ spec:
                   - Rolling: members are restarting one at a time.
                   - Replacing: a new member is replacing a lost member.
                   - Mending: missing Kubernetes objects are being recreated.
+                  - Restarting: a member is restarting, and needs no help.
+                  - NodeDown: the node of a member is down.
+                  - Degraded: a member is not ready for another reason. See the condition Degraded.
                   - Waiting: the next step is blocked. See plan.gate.
                   - Failing: a step failed. See plan.message.
                   - Invalid: a part of the spec is ignored. See the condition Progressing.
@@ -1513,6 +1801,11 @@ spec:
                     description: Time of the state that the backup contains.
                     nullable: true
                     type: string
+                  warnings:
+                    description: Ways in which the restored state may differ from the requested one.
+                    items:
+                      type: string
+                    type: array
                 type: object
               ring:
                 default: ''

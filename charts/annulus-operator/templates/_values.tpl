@@ -53,6 +53,7 @@ image:
 nodeImage:
   repository: annulus/node
   tag: ""
+podUser: Auto
 logFormat: json
 logLevel: info
 resources:

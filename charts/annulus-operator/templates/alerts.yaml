@@ -133,7 +133,7 @@ spec:
         severity: critical
       annotations:
         summary: {{ "A certificate of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} expires in {{ $value | humanizeDuration }}" | quote }}
-        {{- include "annulus-operator.alertHelp" (list . "AnnulusCertificateExpiring" "The certificate has not been renewed. The store stops working when it expires. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusCertificateExpiring" "The certificate, or one of its CAs, has not been renewed. The store stops working when it expires. Run `kubectl annulus status {{ $labels.cluster }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
     - alert: AnnulusSecurityNotReady
       expr: max by (namespace, cluster) (annulus_operator_cluster_condition{condition="SecurityReady"}) == 0
       for: 30m
@@ -158,6 +158,14 @@ spec:
       annotations:
         summary: {{ "Changes of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} are not being archived" | quote }}
         {{- include "annulus-operator.alertHelp" (list . "AnnulusArchivingDown" "A restore would lack the changes of at least the last 10 minutes. Run `kubectl describe storagebackupschedule {{ $labels.schedule }} --namespace {{ $labels.namespace }}` to see the cause.") | nindent 8 }}
+    - alert: AnnulusBackupsUnverified
+      expr: max by (namespace, cluster, schedule) (annulus_operator_backup_verified) == 0
+      for: 5m
+      labels:
+        severity: warning
+      annotations:
+        summary: {{ "The check of the backups of Annulus store {{ $labels.namespace }}/{{ $labels.cluster }} has failed" | quote }}
+        {{- include "annulus-operator.alertHelp" (list . "AnnulusBackupsUnverified" "Some backups are damaged or can't be read. Run `kubectl describe storagebackupschedule {{ $labels.schedule }} --namespace {{ $labels.namespace }}` to see the objects.") | nindent 8 }}
     # The rules below also work without an operator. They need kube-state-metrics.
     - alert: AnnulusOperatorMissing
       expr: absent(up{job={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} == 1) and on () absent(kube_deployment_status_replicas_available{deployment={{ include "annulus-operator.name" . | quote }}, namespace={{ .Release.Namespace | quote }}} > 0)

@@ -1,4 +1,6 @@
 {{- include "annulus-operator.prepare" . -}}
+{{- $isOpenShift := .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- $isUserAssigned := or (eq .Values.podUser "Assigned") (and (eq .Values.podUser "Auto") $isOpenShift) -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -43,8 +45,10 @@ spec:
       {{- end }}
       securityContext:
         runAsNonRoot: true
+        {{- if not $isUserAssigned }}
         runAsUser: 65532
         runAsGroup: 65532
+        {{- end }}
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -76,6 +80,10 @@ spec:
               fieldPath: metadata.name
         - name: ANNULUS_MEMBER_NETWORK_POLICY
           value: {{ .Values.memberNetworkPolicy.enabled | quote }}
+        {{- if $isUserAssigned }}
+        - name: ANNULUS_ASSIGNED_USERS
+          value: "true"
+        {{- end }}
         - name: ANNULUS_LOG_FORMAT
           value: {{ .Values.logFormat }}
         - name: ANNULUS_LOG_LEVEL

@@ -221,7 +221,7 @@ pub(crate) struct Restore {
     /// Name of the new StorageCluster
     pub(crate) name: String,
     /// Restore this StorageBackup
-    #[arg(long, value_name = "NAME", required_unless_present = "schedule", conflicts_with_all = ["schedule", "time"])]
+    #[arg(long, value_name = "NAME", required_unless_present = "schedule", conflicts_with_all = ["schedule", "time", "store"])]
     pub(crate) backup: Option<String>,
     /// Restore the newest state in the destination of this StorageBackupSchedule
     #[arg(long, value_name = "NAME")]
@@ -229,6 +229,9 @@ pub(crate) struct Restore {
     /// With --schedule: restore the state at this time, such as 2026-12-01T10:00:00Z
     #[arg(long, value_name = "TIME")]
     pub(crate) time: Option<Timestamp>,
+    /// With --schedule: use only the backups of the store whose id starts with this text
+    #[arg(long, value_name = "ID")]
+    pub(crate) store: Option<String>,
     /// Number of members. The replication factor is lowered if it does not fit
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) replicas: Option<u16>,

@@ -9,6 +9,7 @@ use annulus_command::exit::Failure;
 use annulus_command::output::{self, Format};
 use annulus_crds::backup::phases;
 use annulus_crds::{StorageBackup, StorageBackupSchedule};
+use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 use kube::api::{Api, ListParams, PostParams};
 use kube::core::{ApiResource, DynamicObject};
@@ -72,7 +73,7 @@ fn choose_schedule(mut schedules: Vec<Value>, name: Option<&str>, cluster: &str)
     Err(Failure::Usage(format!("StorageCluster {cluster} has {problem}. Nothing was changed.")))
 }
 
-/// Lists the backups, the oldest first, and then the schedules.
+/// Lists the backups, the oldest first, and then the schedules and their periods.
 pub(crate) async fn show(server: &Server, arguments: &Backups) -> Result<(), Failure> {
     let cluster = arguments.cluster.as_deref();
     let mut backups = list::<StorageBackup>(server, cluster).await?;
@@ -87,9 +88,31 @@ pub(crate) async fn show(server: &Server, arguments: &Backups) -> Result<(), Fai
     }
     let backups =
         table(&backups, "BACKUP", [("STATUS", "phase"), ("TIME", "time"), ("KEYS", "keys"), ("SIZE", "size")]);
-    let schedules = table(&schedules, "SCHEDULE", [("LAST SUCCESS", "lastSuccessAt"), ("NEXT", "nextBackupAt")]);
-    print!("{}", Vec::from_iter(backups.into_iter().chain(schedules)).join("\n"));
+    let periods = periods(&schedules);
+    let columns = [("LAST SUCCESS", "lastSuccessAt"), ("NEXT", "nextBackupAt"), ("SKIPPED", "skippedRuns")];
+    let schedules = table(&schedules, "SCHEDULE", columns);
+    print!("{}", Vec::from_iter(backups.into_iter().chain(schedules).chain(periods)).join("\n"));
     Ok(())
+}
+
+/// Formats the periods that can be restored to any time, each with the gap since the previous one of its store.
+fn periods(schedules: &[Value]) -> Option<String> {
+    let time = |period: &Value, pointer| text(period, pointer).parse::<Timestamp>().ok();
+    let mut rows = Vec::new();
+    for schedule in schedules {
+        let periods = schedule["status"]["periods"].as_array().map_or(&[][..], Vec::as_slice);
+        for (place, period) in periods.iter().enumerate() {
+            let earlier = periods[..place].iter().filter(|it| it["store"] == period["store"]);
+            let gap = earlier.filter_map(|it| time(it, "/to")).max().zip(time(period, "/from"));
+            let gap = gap.and_then(|(end, start)| Duration::try_from(start.duration_since(end)).ok());
+            let store = output::escape_line(format!("{:.8}", text(period, "/store")).as_bytes());
+            let (from, to, gap) =
+                (cell(&period["from"]), cell(&period["to"]), gap.map_or("-".to_owned(), output::span));
+            rows.push(vec![cell(&schedule["metadata"]["name"]), store, from, to, gap]);
+        }
+    }
+    let lines = output::table(&["ARCHIVE", "STORE", "RESTORABLE FROM", "TO", "GAP BEFORE"], &[], &rows);
+    (!rows.is_empty()).then(|| lines.join("\n") + "\n")
 }
 
 /// Formats the name, the store, these fields of the status, and the message of each resource.
@@ -122,7 +145,10 @@ fn api<K: Resource<DynamicType = ()>>(server: &Server) -> Api<DynamicObject> {
 }
 
 /// Lists the resources of one store, or of all.
-async fn list<K: Resource<DynamicType = ()>>(server: &Server, cluster: Option<&str>) -> Result<Vec<Value>, Failure> {
+pub(crate) async fn list<K: Resource<DynamicType = ()>>(
+    server: &Server,
+    cluster: Option<&str>,
+) -> Result<Vec<Value>, Failure> {
     let listed = connect::list(api::<K>(server), &ListParams::default()).await.map_err(|error| match error {
         ApiError::Failed(kube::Error::Api(status)) if status.code == 404 => Failure::Refused(format!(
             "the custom resource {} is not installed in this cluster: upgrade the chart annulus-crds.",
@@ -197,5 +223,19 @@ pub(crate) async fn wait<K: Resource<DynamicType = ()>>(
             shown = now;
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_has_the_gap_since_the_previous_one_of_its_store() {
+        let period = |store: &str, from: &str, to: &str| json!({"store": store, "from": format!("2026-01-01T{from}:00Z"), "to": format!("2026-01-01T{to}:00Z")});
+        let listed = [period("a", "01:00", "02:00"), period("a", "02:04", "03:00"), period("b", "04:00", "05:00")];
+        let table = periods(&[json!({"metadata": {"name": "nightly"}, "status": {"periods": listed}})]).unwrap();
+        let gaps = Vec::from_iter(table.lines().skip(1).filter_map(|line| line.rsplit("  ").next()));
+        assert_eq!(gaps, ["-", "4 min", "-"], "{table}");
     }
 }

@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::{Instant, sleep};
 
 use crate::access::{Accesses, Rejected};
+use crate::backup_overview::Overview;
 use crate::cluster::{Cluster, Disk};
 use crate::connect::{ApiError, Server, with_timeout};
 use crate::members::{ADMIN_PORT, CLIENT_PORT, Members, SHORT_TIMEOUT};
@@ -55,6 +56,8 @@ pub(crate) struct Checks {
     pub(crate) rejected_accesses: Vec<Rejected>,
     #[serde(serialize_with = "serialize_findings")]
     pub(crate) integrity: Findings,
+    /// `None` if the backup resources can't be listed.
+    pub(crate) backups: Option<Overview>,
     /// Checks that could not run, with the reason.
     pub(crate) unchecked: Vec<String>,
     /// Time of the checks by the clock of the API server.
@@ -100,14 +103,19 @@ impl Checks {
         let accesses = async {
             if cluster.security().is_some() { Accesses::of(server, cluster).await } else { Accesses::default() }
         };
-        let (operator, members, accesses) =
-            tokio::join!(operator::check(server, cluster, now), members(server, cluster, &store), accesses);
+        let (operator, members, accesses, backups) = tokio::join!(
+            operator::check(server, cluster, now),
+            members(server, cluster, &store),
+            accesses,
+            Overview::of(server, &cluster.name)
+        );
         let (operator, mut unchecked) = operator;
         let (members, findings, missing) = members;
         let integrity = findings.recent(now.as_second());
         let rejected_accesses = accesses.rejected();
         unchecked.extend(missing.into_iter().chain(accesses.unsearched));
-        let mut checks = Self { operator, members, rejected_accesses, integrity, unchecked, now, ..Self::default() };
+        let mut checks =
+            Self { operator, members, rejected_accesses, integrity, backups, unchecked, now, ..Self::default() };
         checks.status_is_old = cluster.status.is_some()
             && (matches!(checks.operator, Operator::Stopped { .. }) || cluster.is_unchecked_at(now));
         if checks.status_is_old || checks.contradicts(cluster) {

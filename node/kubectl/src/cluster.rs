@@ -65,6 +65,8 @@ impl Cluster {
         let missing_sidecars = object.data["status"]["sidecars"]["missing"].as_i64().unwrap_or_default();
         let status = match &object.data["status"] {
             Value::Null => None,
+            // The API server gives a new resource an empty status.
+            status if status["observedGeneration"] == 0 && status["phase"].as_str().is_none_or(str::is_empty) => None,
             status => Some(serde_json::from_value(status.clone()).map_err(|error| {
                 Failure::Refused(format!(
                     "the status of StorageCluster {namespace}/{name} can't be read: {error}.\n  It may come from a newer \

@@ -24,6 +24,7 @@ mod access;
 mod archive;
 mod args;
 mod backup;
+mod backup_overview;
 mod check;
 mod checks;
 mod cluster;

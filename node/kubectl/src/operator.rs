@@ -5,7 +5,7 @@ use std::time::Duration;
 use annulus_command::{eprintln, output};
 use annulus_crds::labels;
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
@@ -74,11 +74,31 @@ pub(crate) async fn warn(server: &Server, cluster: Option<&Cluster>) {
 pub(crate) async fn check(server: &Server, cluster: &Cluster, now: Timestamp) -> (Operator, Vec<String>) {
     let has_checked = cluster.last_checked.is_some() && !cluster.is_unchecked_at(now);
     match find(server, now).await {
+        // After an uninstallation, the status is recent too, but the Lease is no longer renewed.
+        Ok(stopped @ Operator::Stopped { since: None, .. })
+            if has_checked && has_only_expired_leases(server, now).await =>
+        {
+            (stopped, Vec::new())
+        }
         // It has no Deployment, or its Lease can't be read. But it has just checked the store.
         Ok(Operator::Stopped { since: None, .. }) | Err(_) if has_checked => (Operator::Working, Vec::new()),
         Ok(operator) => (operator, Vec::new()),
         Err(error) => (Operator::Unknown, vec![format!("whether an operator is working: {error}")]),
     }
+}
+
+/// Whether Leases with the operator's usual name exist, and none of them is renewed.
+async fn has_only_expired_leases(server: &Server, now: Timestamp) -> bool {
+    let parameters = ListParams::default().fields(&format!("metadata.name={}", labels::MANAGER));
+    let Ok(leases) = with_timeout(Api::<Lease>::all(server.client.clone()).list(&parameters)).await else {
+        return false;
+    };
+    !leases.items.is_empty() && !leases.iter().filter_map(|lease| lease.spec.as_ref()).any(|spec| is_renewed(spec, now))
+}
+
+fn is_renewed(spec: &LeaseSpec, now: Timestamp) -> bool {
+    let lasts = SignedDuration::from_secs(spec.lease_duration_seconds.unwrap_or(DEFAULT_DURATION_S).into());
+    spec.renew_time.as_ref().is_some_and(|renewed| now.duration_since(renewed.0) <= lasts)
 }
 
 /// Whether an operator is installed in the namespace itself. False, if Deployments can't be listed.
@@ -119,11 +139,10 @@ async fn lease(server: &Server, deployment: &Deployment, selector: &str, now: Ti
     let name = variable(deployment, "ANNULUS_LEASE_NAME").unwrap_or_else(|| deployment.name_any());
     let lease = with_timeout(Api::<Lease>::namespaced(server.client.clone(), &namespace).get_opt(&name)).await?;
     let spec = lease.and_then(|lease| lease.spec).unwrap_or_default();
-    let renewed = spec.renew_time.map(|time| time.0);
-    let lasts = SignedDuration::from_secs(spec.lease_duration_seconds.unwrap_or(DEFAULT_DURATION_S).into());
-    if renewed.is_some_and(|renewed| now.duration_since(renewed) <= lasts) {
+    if is_renewed(&spec, now) {
         return Ok(Operator::Working);
     }
+    let renewed = spec.renew_time.map(|time| time.0);
     let is_scaled_down = deployment.spec.as_ref().and_then(|spec| spec.replicas) == Some(0);
     let remedy = if is_scaled_down {
         format!("Start it: `kubectl --namespace {namespace} scale deployment/{} --replicas 2`", deployment.name_any())

@@ -26,6 +26,9 @@ pub(crate) async fn run(server: &Server, arguments: &Restore) -> Result<(), Fail
         if let Some(time) = arguments.time {
             restore["time"] = json!(time.to_string());
         }
+        if let Some(store) = &arguments.store {
+            restore["store"] = json!(store);
+        }
         (schedule, restore)
     };
     let original = get::<StorageCluster>(server, text(&source, "/spec/cluster")).await?;

@@ -51,7 +51,14 @@ struct Row {
     /// Whether the sidecar does not show its locks to this user.
     #[serde(skip)]
     hides_locks: bool,
+    /// Whether it runs and reaches the store. A sidecar has no readiness probe, so its container is ready in any case.
     ready: bool,
+    /// Whether the sidecar has responded to the question whether it reaches the store.
+    #[serde(skip)]
+    is_probed: bool,
+    /// Reason why it does not reach the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
     /// The pod's phase, such as `Running`.
     phase: String,
     /// Number of held locks, if known.
@@ -144,6 +151,8 @@ fn row(pod: &Pod) -> Row {
         needs_restart: false,
         hides_locks: false,
         ready,
+        is_probed: false,
+        problem: None,
         phase: phase.unwrap_or_default(),
         locks: None,
         silent: None,
@@ -151,14 +160,20 @@ fn row(pod: &Pod) -> Row {
     }
 }
 
-/// Fetches the locks of all running sidecars concurrently.
+/// Fetches the readiness and the locks of all running sidecars concurrently.
 async fn fetch_locks(server: &Server, rows: &mut [Row]) {
     let running = rows.iter_mut().filter(|row| matches!(row.phase.as_str(), "Running" | "Terminating"));
     let mut requests = stream::iter(running)
         .map(async |row| {
-            let request = Request::get(&row.pod, row.port, Route::Kept.path());
-            let response = timeout(REQUEST_TIMEOUT, request.send(server, None)).await;
-            let response = response.unwrap_or_else(|_| Err(Error::Failed(timeout_message())));
+            let get = async |route: Route| {
+                let request = Request::get(&row.pod, row.port, route.path());
+                let response = timeout(REQUEST_TIMEOUT, request.send(server, None)).await;
+                response.unwrap_or_else(|_| Err(Error::Failed(timeout_message())))
+            };
+            let (response, probe) = tokio::join!(get(Route::Kept), get(Route::Ready));
+            if let Ok(probe) = probe {
+                apply_probe(row, probe.status, &probe.body);
+            }
             row.hides_locks = match &response {
                 Ok(response) => response.status == StatusCode::FORBIDDEN,
                 Err(error) => matches!(error, Error::Forbidden { .. }),
@@ -204,6 +219,14 @@ fn timeout_message() -> String {
     format!("no response within {} s", REQUEST_TIMEOUT.as_secs())
 }
 
+/// Any other response comes from the proxy of the API server.
+fn apply_probe(row: &mut Row, status: StatusCode, body: &[u8]) {
+    let problem = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    row.problem = problem["detail"].as_str().filter(|_| status == StatusCode::SERVICE_UNAVAILABLE).map(str::to_owned);
+    row.is_probed = status.is_success() || row.problem.is_some();
+    row.ready &= row.problem.is_none();
+}
+
 fn apply_response(row: &mut Row, body: Result<String, String>) {
     match body.and_then(|text| serde_json::from_str::<LocksResponse>(&text).map_err(|error| error.to_string())) {
         Ok(parsed) => {
@@ -233,7 +256,8 @@ fn screen(rows: &[Row], namespace: &str, cluster: Option<&str>) -> Vec<String> {
             or_dash(&row.version),
             or_dash(&row.cluster),
             match (row.phase.as_str(), row.ready) {
-                ("Running", true) => "yes".to_owned(),
+                ("Running", true) if row.is_probed => "yes".to_owned(),
+                ("Running", true) => "unknown".to_owned(),
                 ("Running", false) => "NO".to_owned(),
                 (phase, _) => or_dash(phase),
             },
@@ -242,6 +266,9 @@ fn screen(rows: &[Row], namespace: &str, cluster: Option<&str>) -> Vec<String> {
     };
     let head = ["pod", "node", "version", "cluster", "ready", "locks"];
     let mut lines = output::table(&head, &[5], &rows.iter().map(cells).collect::<Vec<_>>());
+    if let Some((pod, why)) = rows.iter().find_map(|row| Some((&row.pod, row.problem.as_ref()?))) {
+        lines.extend([String::new(), format!("{pod} can't reach the store: {}", output::escape_line(why.as_bytes()))]);
+    }
     let mut silent = rows.iter().filter_map(|row| Some((&row.pod, row.silent.as_ref()?)));
     if let Some((pod, why)) = silent.next() {
         let more = match silent.count() {
@@ -295,6 +322,7 @@ mod tests {
             &mut rows[0],
             Ok(json!({"version": "0.5.0", "owner": "web-1", "locks": [{"name": "a"}, {"name": "b"}]}).to_string()),
         );
+        apply_probe(&mut rows[0], StatusCode::OK, b"ready");
         apply_response(&mut rows[1], Err(timeout_message()));
         apply_response(&mut rows[3], Ok("junk".to_owned()));
         let screen = screen(&rows, "shop", None);
@@ -308,6 +336,16 @@ mod tests {
 
             web-2 does not report its locks: no response within 3 s (and 1 more pod)";
         assert_eq!(screen, golden.lines().skip(1).map(str::trim).collect::<Vec<_>>(), "\n{}", screen.join("\n"));
+    }
+
+    #[test]
+    fn a_sidecar_is_ready_only_if_it_reaches_the_store() {
+        let mut rows = [pod("cut-off", |_| {}), pod("silent", |_| {})];
+        apply_probe(&mut rows[0], StatusCode::SERVICE_UNAVAILABLE, br#"{"detail": "no leader responded in time"}"#);
+        apply_probe(&mut rows[1], StatusCode::SERVICE_UNAVAILABLE, br#"{"kind": "Status"}"#);
+        let lines = screen(&rows, "shop", None);
+        assert!(lines[1].contains(" NO ") && lines[2].contains(" unknown "), "{lines:?}");
+        assert_eq!(lines[4], "cut-off can't reach the store: no leader responded in time");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::pin;
 
 use annulus_api::route::Route;
-use annulus_crds::labels;
+use annulus_crds::{StorageBackup, StorageBackupSchedule, labels};
 use futures_util::io::AsyncReadExt;
 use futures_util::stream::{self, StreamExt};
 use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod, Service};
@@ -20,10 +20,10 @@ use serde_json::{Value, json};
 use crate::access::Accesses;
 use crate::archive::{Archive, Entry};
 use crate::cluster::Cluster;
-use crate::connect::{ApiError, Server, list, with_timeout};
+use crate::connect::{Server, list, with_timeout};
 use crate::members::{ADMIN_PORT, LONG_TIMEOUT, Members};
 use crate::ports::Request;
-use crate::redact;
+use crate::{backup, redact};
 
 /// The container that a member runs in.
 const CONTAINER: &str = "node";
@@ -51,7 +51,7 @@ pub(crate) async fn collect(
     archive.add(versions(server).await)?;
     archive.add(Entry::object("storagecluster.yaml", object))?;
     let accesses = Accesses::of(server, cluster).await;
-    archive.add(listed("storageaccesses.yaml", &Ok(accesses.objects)))?;
+    archive.add(listed("storageaccesses.yaml", &Ok::<_, String>(accesses.objects)))?;
     if let Some(why) = accesses.unsearched {
         archive.add(Entry::Missing { name: "a part of storageaccesses.yaml".to_owned(), why })?;
     }
@@ -65,7 +65,9 @@ pub(crate) async fn collect(
     let namespace = &server.namespace;
     let pods = list(Api::<Pod>::namespaced(client.clone(), namespace), &ours).await;
     archive.add(listed("pods.yaml", &pods))?;
-    let pods = pods.unwrap_or_default();
+    let is_member = |pod: &Pod| pod.labels().get(labels::NAME).is_none_or(|name| name == labels::APP);
+    let (pods, job_pods): (Vec<Pod>, Vec<Pod>) = pods.unwrap_or_default().into_iter().partition(is_member);
+    backups(server, cluster, &job_pods, archive).await?;
     let volumes = list(Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace), &ours).await;
     archive.add(listed("persistentvolumeclaims.yaml", &volumes))?;
     let services = list(Api::<Service>::namespaced(client.clone(), namespace), &ours).await;
@@ -85,6 +87,24 @@ pub(crate) async fn collect(
     members(server, cluster, &pods, archive).await
 }
 
+/// Collects the backup resources of a store, and the logs of their Jobs.
+async fn backups(server: &Server, cluster: &Cluster, pods: &[Pod], archive: &mut Archive) -> io::Result<()> {
+    let (backups, schedules) = (
+        backup::list::<StorageBackup>(server, Some(&cluster.name)).await,
+        backup::list::<StorageBackupSchedule>(server, Some(&cluster.name)).await,
+    );
+    archive.add(listed("storagebackups.yaml", &backups))?;
+    archive.add(listed("storagebackupschedules.yaml", &schedules))?;
+    for pod in pods {
+        for container in containers(pod) {
+            for entry in logs(server, &server.namespace, pod, &container, &format!("jobs/{}", pod.name_any())).await {
+                archive.add(entry)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 async fn versions(server: &Server) -> Entry {
     let version = with_timeout(server.client.apiserver_version()).await;
     let version = version.map(|version| {
@@ -99,7 +119,7 @@ fn is_about(name: Option<&str>, cluster: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
-fn listed(name: &str, objects: &Result<Vec<impl Serialize>, ApiError>) -> Entry {
+fn listed(name: &str, objects: &Result<Vec<impl Serialize>, impl ToString>) -> Entry {
     match objects {
         Ok(objects) => Entry::object(name, &json!({"items": objects})),
         Err(error) => Entry::Missing { name: name.to_owned(), why: error.to_string() },

@@ -13,6 +13,7 @@ use annulus_crds::StorageClusterStatus;
 use annulus_crds::storage_cluster::{MemberStatus, PlanStatus};
 use indicatif::BinaryBytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -181,7 +182,11 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     }
     lines.extend(integrity::last_check(cluster, &checks.integrity));
     lines.extend(status.security.iter().flat_map(security::settings));
-    lines.extend(next(status.plan.as_ref()));
+    lines.extend(checks.backups.iter().flat_map(|backups| backups.lines(checks.now)));
+    match checks.operator {
+        Operator::Stopped { .. } => lines.push("next: unknown, because no operator is working".to_owned()),
+        _ => lines.extend(next(status.plan.as_ref())),
+    }
     if !cluster.drain.is_empty() {
         lines.push(format!("draining or drained: {}", cluster.drain.iter().cloned().collect::<Vec<_>>().join(", ")));
     }
@@ -194,7 +199,7 @@ fn screen(View { cluster, checks }: &View) -> Vec<String> {
     }
     if !status.members.is_empty() {
         lines.push(String::new());
-        lines.extend(members(cluster, &checks.members));
+        lines.extend(members(cluster, &checks.members, checks.now));
     }
     lines.extend(unchecked(checks));
     lines
@@ -342,8 +347,17 @@ fn describe_problem(condition: &Condition) -> Option<String> {
     Some(format!("{words}: {}", condition.message))
 }
 
+/// Returns the time until an unreachable member is replaced, in whole minutes.
+fn replacement(member: &MemberStatus, now: Timestamp) -> Option<String> {
+    let left_s = member.replace_at.as_ref()?.parse::<Timestamp>().ok()?.duration_since(now).as_secs();
+    Some(match u64::try_from(left_s) {
+        Ok(left_s @ 1..) => format!("it is replaced within {} min, unless it returns", left_s.div_ceil(60)),
+        _ => "its replacement is due".to_owned(),
+    })
+}
+
 /// Formats the member table. Readiness and disk usage come from the member itself if it is reachable.
-fn members(cluster: &Cluster, checks: &BTreeMap<String, MemberCheck>) -> Vec<String> {
+fn members(cluster: &Cluster, checks: &BTreeMap<String, MemberCheck>, now: Timestamp) -> Vec<String> {
     let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
     let disk = |member: &MemberStatus| {
         let measured = checks.get(&member.name).and_then(|check| check.disk);
@@ -355,7 +369,7 @@ fn members(cluster: &Cluster, checks: &BTreeMap<String, MemberCheck>) -> Vec<Str
         let unheard = member.unheard_since.as_ref().map(|since| format!("no contact since {since}"));
         let checked = checks.get(&member.name).map(|check| &check.reason);
         let reason = [Some(&member.message), checked].into_iter().flatten().find(|reason| !reason.is_empty());
-        let message = [reason.cloned(), unheard];
+        let message = [reason.cloned(), unheard, replacement(member, now)];
         let mut cells = vec![
             member.name.clone(),
             or_dash(&member.zone),
@@ -507,6 +521,21 @@ mod tests {
         );
         let failure = availability(&unchecked_view(&cluster)).unwrap_err();
         assert!(matches!(&failure, Failure::Unavailable(text) if text.contains("no quorum")), "{failure}");
+    }
+
+    #[test]
+    fn an_unreachable_member_has_the_time_until_its_replacement() {
+        let member = MemberStatus { replace_at: Some("2026-01-01T00:05:00Z".to_owned()), ..MemberStatus::default() };
+        let text = |now: &str| replacement(&member, now.parse().unwrap()).unwrap();
+        assert_eq!(text("2026-01-01T00:01:30Z"), "it is replaced within 4 min, unless it returns");
+        assert_eq!(text("2026-01-01T00:05:01Z"), "its replacement is due");
+    }
+
+    #[test]
+    fn without_an_operator_the_next_step_is_unknown() {
+        let mut view = unchecked_view(&cluster("demo", |object| object["status"] = healthy()));
+        view.checks.operator = Operator::Stopped { since: None, reason: String::new(), remedy: String::new() };
+        assert!(!screen(&view).join("\n").contains("nothing to do"));
     }
 
     #[test]

@@ -62,6 +62,12 @@ impl Error {
         matches!(self, Self::Store { source: stores::Error::Refused { reason, .. }, .. } if reason == "map-changed")
     }
 
+    /// Whether the plan was made for an older map, or for an older version of an object. A new plan may succeed at once.
+    pub fn is_outdated(&self) -> bool {
+        let is_conflict = |source: &kube::Error| matches!(source, kube::Error::Api(status) if status.is_conflict());
+        self.is_map_changed() || matches!(self, Self::Kubernetes { source, .. } if is_conflict(source))
+    }
+
     /// Returns whether the store has seen a newer operator. This operator must then stop.
     pub fn is_fenced(&self) -> bool {
         matches!(self, Self::Store { source, .. } if source.is_fenced())

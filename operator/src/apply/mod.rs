@@ -302,7 +302,14 @@ impl Cluster<'_> {
         api.patch(name, &parameters, &patch).await.map(drop).map_err(failed("updated", what, name))
     }
 
-    async fn patch_volume(&self, member: &str, patch: serde_json::Value) -> Result<(), Error> {
+    /// Also protects a claim of an older release from Argo CD.
+    async fn patch_volume(&self, member: &str, mut patch: serde_json::Value) -> Result<(), Error> {
+        let volume = self.observed.members.get(member).and_then(|member| member.volume.as_ref());
+        for (key, value) in
+            annotations::KEPT_BY_ARGO.into_iter().filter(|_| volume.is_none_or(|it| !it.is_kept_by_argo))
+        {
+            patch["metadata"]["annotations"][key] = json!(value);
+        }
         let patched = self.volumes().patch(member, &PatchParams::default(), &Patch::Merge(patch)).await;
         patched.map(drop).map_err(failed("changed", "claim", member))
     }

@@ -14,7 +14,7 @@ use kube::ResourceExt;
 
 use super::job::{self, Task};
 use super::outcome::{Run, State, Step, Summary, starting};
-use super::report::{self, Cause, RETRY_AFTER_S};
+use super::report::{self, Cause, RECONCILING, RETRY_AFTER_S, STALLED};
 use super::store::Store;
 
 pub(super) const DATA_REMOVED: &str = "DataRemoved";
@@ -23,6 +23,8 @@ pub(super) const REMOVAL_FAILED: &str = "RemovalFailed";
 pub(super) const NAMESPACE_DELETED: &str = "NamespaceDeleted";
 /// Time after which a Job that can't start counts as failed.
 const MAX_PENDING_S: i64 = 600;
+/// Longest pause between two attempts to delete the data.
+const MAX_RETRY_AFTER_S: i64 = 6 * 3600;
 
 pub(super) struct Observed {
     pub(super) store: Option<Store>,
@@ -81,8 +83,9 @@ pub(super) fn is_settled(backup: &StorageBackup) -> bool {
     if is_deleting(backup) {
         return !has_finalizer;
     }
+    let generation = backup.metadata.generation.unwrap_or_default();
     next_task(backup).is_none()
-        && backup.status.as_ref().is_some_and(|status| status.job.is_none())
+        && backup.status.as_ref().is_some_and(|status| status.job.is_none() && status.observed_generation == generation)
         && has_finalizer == (backup.spec.deletion_policy == DeletionPolicy::Delete)
 }
 
@@ -109,6 +112,13 @@ pub(super) fn plan(backup: &StorageBackup, observed: &Observed) -> Plan {
     if is_deleting(backup) {
         phases::DELETING.clone_into(&mut plan.status.phase);
     }
+    let status = &mut plan.status;
+    status.observed_generation = backup.metadata.generation.unwrap_or_default();
+    let unfinished = status.finished_at.is_none().then(|| Cause::new("Unfinished", "the backup has not ended"));
+    let failed =
+        status.has_failed().then(|| Cause::new("BackupFailed", "the backup has failed; see the condition Complete"));
+    report::set_if(&mut status.conditions, RECONCILING, unfinished.as_ref(), observed.now_s);
+    report::set_if(&mut status.conditions, STALLED, failed.as_ref(), observed.now_s);
     plan
 }
 
@@ -171,14 +181,20 @@ fn remove(backup: &StorageBackup, observed: &Observed, plan: &mut Plan) {
             return;
         }
         (Some(run @ Run { state: State::Failed(error), .. }), _) => {
-            plan.step = run.stop().filter(|_| run.is_outdated || now_s - run.since_s >= RETRY_AFTER_S);
+            // Credentials without the right to delete fail each attempt, so the pause grows.
+            let failing_s = backup.metadata.deletion_timestamp.as_ref().map_or(0, |at| run.since_s - at.0.as_second());
+            let pause_s = failing_s.clamp(RETRY_AFTER_S, MAX_RETRY_AFTER_S);
+            plan.step = run.stop().filter(|_| run.is_outdated || now_s - run.since_s >= pause_s);
             Err(error.clone())
         }
         (Some(run @ Run { state: State::Waiting(cause), .. }), _) => {
             plan.step = run.stop().filter(|_| run.is_outdated);
             if now_s - run.since_s >= MAX_PENDING_S { Err(cause.message.clone()) } else { Ok(cause.message.clone()) }
         }
-        (Some(run), _) => Ok(run.activity().message),
+        (Some(run), _) => {
+            plan.step = run.stop().filter(|_| run.state == State::Stopping);
+            Ok(run.activity().message)
+        }
         (None, Some(blocker)) => {
             plan.has_finalizer &= !(blocker.reason == NAMESPACE_DELETED && is_deleting(backup));
             Err(blocker.message.clone())

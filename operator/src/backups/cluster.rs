@@ -33,7 +33,9 @@ pub(super) fn restore_target(resource: &StorageCluster) -> Result<Store, Cause> 
 pub(super) fn source(restore: &Restore, backup: Option<&StorageBackup>) -> Result<(Location, Vec<String>), Cause> {
     if let Some(source) = &restore.source {
         let name = restore.name.iter().map(|name| format!("--name={name}"));
-        return Ok((source.clone(), name.chain(restore.time.iter().map(|time| format!("--time={time}"))).collect()));
+        let time = restore.time.iter().map(|time| format!("--time={time}"));
+        let store = restore.store.iter().map(|store| format!("--store={store}"));
+        return Ok((source.clone(), name.chain(time).chain(store).collect()));
     }
     let name = restore.backup.as_deref().unwrap_or_default();
     let unusable = |problem| Cause::new("BackupUnusable", format!("StorageBackup {name} {problem}; see spec.restore"));
@@ -65,10 +67,13 @@ pub(super) fn plan_restore(
         State::Succeeded(summary) => {
             let keys = summary.keys.map(|keys| format!(": {keys} keys")).unwrap_or_default();
             let state = summary.time.as_ref().map(|time| format!("{keys} as of {time}"));
-            let cause = Cause::new("Completed", format!("the store is restored{}", state.unwrap_or_default()));
+            let (warnings, message) =
+                (summary.warnings.clone(), format!("the store is restored{}", state.unwrap_or_default()));
+            let cause =
+                Cause::new("Completed", warnings.iter().fold(message, |text, it| format!("{text}. Warning: {it}")));
             let (backup_name, time) = (summary.name.clone(), summary.time.clone());
             let (keys, bytes) = (summary.keys, summary.bytes);
-            (Progress { backup_name, time, keys, bytes, ..progress(phases::COMPLETED, cause) }, None)
+            (Progress { backup_name, time, keys, bytes, warnings, ..progress(phases::COMPLETED, cause) }, None)
         }
         State::Failed(error) => {
             let cause = Cause::new("JobFailed", format!("the restore failed, and the operator retries it: {error}"));

@@ -24,7 +24,11 @@ pub(super) const CONTAINER: &str = "backup";
 const VOLUME_PATH: &str = "/backups";
 const KEY_PATH: &str = "/etc/annulus/encryption";
 const CREDENTIALS_PATH: &str = "/etc/annulus/credentials";
-const PROBE_PORT: u16 = 8080;
+const CA_PATH: &str = "/etc/annulus/storage-ca";
+pub(super) const PROBE_PORT: u16 = 8080;
+/// Variables that `annulus backup` prefers to the region that EKS adds to a pod, and their keys in the Secret.
+const REGIONS: [(&str, &str); 2] =
+    [("ANNULUS_BACKUP_REGION", "AWS_REGION"), ("ANNULUS_BACKUP_DEFAULT_REGION", "AWS_DEFAULT_REGION")];
 /// Number of pods after the first. Kubernetes waits 10, 20 and 40 seconds before them.
 const RETRIES: i32 = 3;
 /// A Job that hangs must not block the later backups of its schedule permanently.
@@ -37,6 +41,7 @@ pub(super) enum Task {
     Delete,
     Restore,
     Archive,
+    Verify,
 }
 
 /// Returns a text that distinguishes a resource from earlier ones with its name.
@@ -56,6 +61,7 @@ impl Task {
             Self::Delete => "delete",
             Self::Restore => "restore",
             Self::Archive => "archive",
+            Self::Verify => "verify",
         };
         let prefix: String = owner.name_any().replace('.', "-").chars().take(40).collect();
         format!("{prefix}-{word}-{}", suffix(owner))
@@ -67,11 +73,19 @@ impl Task {
             Self::Delete => &["delete"],
             Self::Restore => &["restore"],
             Self::Archive => &["create", "--continuous"],
+            Self::Verify => &["verify"],
         }
     }
 
-    /// Builds the Job. `options` select the backup.
-    pub(super) fn job<K>(self, owner: &K, store: &Store, location: &Location, options: &[String]) -> Job
+    /// Builds the Job. `options` select the backup. With `omits_user`, the platform assigns the user.
+    pub(super) fn job<K>(
+        self,
+        owner: &K,
+        store: &Store,
+        location: &Location,
+        options: &[String],
+        omits_user: bool,
+    ) -> Job
     where
         K: Resource<DynamicType = ()>,
     {
@@ -87,12 +101,14 @@ impl Task {
             },
             "spec": self.pod(&namespace, store, location, options),
         }});
+        spec["template"]["spec"]["securityContext"] = security_context(location, omits_user);
         if self == Self::Archive {
             spec["backoffLimit"] = json!(i32::MAX);
             // An evicted pod must be gone before the next one writes to the archive.
             spec["podReplacementPolicy"] = json!("Failed");
         } else {
-            spec["backoffLimit"] = json!(RETRIES);
+            // Damage fails each attempt, and each one reads all data.
+            spec["backoffLimit"] = json!(if self == Self::Verify { 1 } else { RETRIES });
             spec["activeDeadlineSeconds"] = json!(DEADLINE_S);
             spec["podFailurePolicy"] = json!({"rules": [
                 {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]},
@@ -119,6 +135,7 @@ impl Task {
             "command": ["/annulus", "backup"],
             "args": self.arguments(namespace, store, location, options),
             "envFrom": Vec::from_iter(location.credentials_secret.iter().map(|name| json!({"secretRef": {"name": name}}))),
+            "env": environment(location),
             "resources": location.resources.as_ref().map_or_else(default_resources, |given| json!(given)),
             "volumeMounts": mounts.collect::<Vec<_>>(),
             "securityContext": container_security(),
@@ -136,7 +153,6 @@ impl Task {
             "serviceAccountName": location.service_account_name.clone().or(admin),
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
-            "securityContext": pod_security(),
             "containers": [container],
             "volumes": Vec::from_iter(volumes.iter().map(|(_, volume)| volume)),
             "imagePullSecrets": Vec::from_iter(template.image_pull_secrets.iter().map(|name| json!({"name": name}))),
@@ -146,7 +162,11 @@ impl Task {
     }
 
     pub(super) fn has_token(self, store: &Store) -> bool {
-        self != Self::Delete && store.needs_token
+        self.uses_store() && store.needs_token
+    }
+
+    fn uses_store(self) -> bool {
+        !matches!(self, Self::Delete | Self::Verify)
     }
 
     fn arguments(self, namespace: &str, store: &Store, location: &Location, options: &[String]) -> Vec<String> {
@@ -161,7 +181,11 @@ impl Task {
         if location.encryption_secret.is_some() {
             arguments.push(format!("--key-file={KEY_PATH}/{ENCRYPTION_KEY}"));
         }
-        if self != Self::Delete {
+        if location.ca_bundle.is_some() && matches!(self, Self::Create | Self::Archive) {
+            // The members do not trust these CAs.
+            arguments.push("--upload-here".to_owned());
+        }
+        if self.uses_store() {
             let scheme = if store.needs_token { "https://" } else { "" };
             arguments.push(format!("--admin={scheme}{}:{ADMIN_PORT}", security::member_name(&store.name, namespace)));
             arguments.push("--timeout=2m".to_owned());
@@ -181,6 +205,29 @@ impl Task {
     }
 }
 
+fn security_context(location: &Location, omits_user: bool) -> Value {
+    let mut context = json!(pod_security(omits_user));
+    for (field, value) in json!(location.security_context).as_object().into_iter().flatten() {
+        context[field] = value.clone();
+    }
+    context
+}
+
+/// Returns the variables that replace those of the Secret.
+fn environment(location: &Location) -> Vec<Value> {
+    let is_given = |name: &str| location.env.iter().any(|variable| variable.name == name);
+    let mut variables = Vec::new();
+    if let Some(secret) = location.credentials_secret.as_ref().filter(|_| !REGIONS.iter().any(|(_, key)| is_given(key)))
+    {
+        let reference = |key| json!({"secretKeyRef": {"name": secret, "key": key, "optional": true}});
+        variables.extend(REGIONS.map(|(name, key)| json!({"name": name, "valueFrom": reference(key)})));
+    }
+    if location.ca_bundle.is_some() && !is_given("SSL_CERT_FILE") {
+        variables.push(json!({"name": "SSL_CERT_FILE", "value": format!("{CA_PATH}/{}", security::CA_KEY)}));
+    }
+    variables.into_iter().chain(location.env.iter().map(|variable| json!(variable))).collect()
+}
+
 /// Returns the volumes of a pod, each with its path.
 fn volumes(namespace: &str, store: &Store, location: &Location, has_token: bool) -> Vec<(&'static str, Value)> {
     let mut volumes = Vec::new();
@@ -192,6 +239,14 @@ fn volumes(namespace: &str, store: &Store, location: &Location, has_token: bool)
         let items = json!([{"key": ENCRYPTION_KEY, "path": ENCRYPTION_KEY}]);
         let secret = json!({"secretName": name, "items": items, "defaultMode": 0o440});
         volumes.push((KEY_PATH, json!({"name": "encryption", "secret": secret})));
+    }
+    if let Some(bundle) = &location.ca_bundle {
+        let items = json!([{"key": bundle.key(), "path": security::CA_KEY}]);
+        let source = match &bundle.secret {
+            Some(name) => json!({"secret": {"name": name, "items": items}}),
+            None => json!({"configMap": {"name": bundle.config_map, "items": items}}),
+        };
+        volumes.push((CA_PATH, json!({"name": "storage-ca", "projected": {"sources": [source]}})));
     }
     if has_token {
         let audience = security::audience(&store.name, namespace);
@@ -215,7 +270,8 @@ mod tests {
         let mut owner = StorageBackup::new(&"a.b".repeat(80), Default::default());
         (owner.metadata.namespace, owner.metadata.uid) = (Some("shop".to_owned()), Some("1".to_owned()));
         let store = Store { name: "demo".to_owned(), needs_token, ..Store::default() };
-        let job = task.job(&owner, &store, &serde_json::from_value(location).unwrap(), &["--name=x".to_owned()]);
+        let location = serde_json::from_value(location).unwrap();
+        let job = task.job(&owner, &store, &location, &["--name=x".to_owned()], false);
         assert!(job.name_any().len() <= 63 && !job.name_any().contains('.'));
         json!(job)["spec"]["template"].take()
     }
@@ -244,6 +300,29 @@ mod tests {
     fn a_deletion_from_a_volume_needs_no_store() {
         let pod = pod(Task::Delete, true, json!({"volume": {"claimName": "disk"}}));
         assert_eq!(line(&pod), "delete /backups/annulus --name=x --result-file=/dev/termination-log");
+    }
+
+    #[test]
+    fn the_region_of_the_secret_has_a_name_that_no_platform_sets() {
+        let names = |location| {
+            let variables = pod(Task::Create, false, location)["spec"]["containers"][0]["env"].take();
+            Vec::from_iter(variables.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()))
+        };
+        assert_eq!(names(json!({"credentialsSecret": "s"})), REGIONS.map(|(name, _)| name));
+        let given = json!([{"name": "AWS_REGION", "value": "eu-west-1"}]);
+        assert_eq!(names(json!({"credentialsSecret": "s", "env": given})), ["AWS_REGION"]);
+    }
+
+    #[test]
+    fn a_job_trusts_the_bundle_and_runs_as_the_owner_of_a_shared_volume() {
+        let (bundle, user) = (json!({"configMap": "company", "key": "all.pem"}), json!({"runAsUser": 1000}));
+        let pod = pod(Task::Create, false, json!({"caBundle": bundle, "securityContext": user}));
+        let (spec, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
+        assert_eq!(container["env"][0], json!({"name": "SSL_CERT_FILE", "value": "/etc/annulus/storage-ca/ca.crt"}));
+        assert_eq!(spec["volumes"][0]["projected"]["sources"][0]["configMap"]["items"][0]["key"], "all.pem");
+        assert_eq!([&spec["securityContext"]["runAsUser"], &spec["securityContext"]["fsGroup"]], [1000, 65532]);
+        assert!(line(&pod).contains("--upload-here"));
+        assert!(!security_context(&Location::default(), true).to_string().contains("65532"));
     }
 
     #[test]

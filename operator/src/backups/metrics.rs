@@ -23,6 +23,7 @@ pub(super) struct Sample {
     pub(super) success_s: Option<i64>,
     pub(super) due_s: Option<i64>,
     pub(super) is_archiving: Option<bool>,
+    pub(super) is_verified: Option<bool>,
 }
 
 /// The series of all schedules.
@@ -31,6 +32,7 @@ pub struct BackupMetrics {
     success: Family<Labels, Gauge>,
     due: Family<Labels, Gauge>,
     archiving: Family<Labels, Gauge>,
+    verified: Family<Labels, Gauge>,
     /// Current labels of each store, kept to remove old series.
     known: Mutex<BTreeMap<Key, Vec<Labels>>>,
 }
@@ -42,12 +44,13 @@ impl BackupMetrics {
         let due = "First scheduled time after the newest complete backup";
         registry.register("backup_due_timestamp_seconds", due, self.due.clone());
         registry.register("backup_archiving", "Whether a continuous schedule archives changes", self.archiving.clone());
+        registry.register("backup_verified", "Whether the last check of the backups succeeded", self.verified.clone());
     }
 
     /// Replaces the series of a store's schedules.
     pub(super) fn record(&self, key: &Key, samples: &[Sample]) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let families = [&self.success, &self.due, &self.archiving];
+        let families = [&self.success, &self.due, &self.archiving, &self.verified];
         for labels in known.remove(key).unwrap_or_default() {
             for family in families {
                 family.remove(&labels);
@@ -55,7 +58,8 @@ impl BackupMetrics {
         }
         for sample in samples {
             let labels = Labels { namespace: key.0.clone(), cluster: key.1.clone(), schedule: sample.schedule.clone() };
-            let values = [sample.success_s, sample.due_s, sample.is_archiving.map(i64::from)];
+            let values =
+                [sample.success_s, sample.due_s, sample.is_archiving.map(i64::from), sample.is_verified.map(i64::from)];
             for (family, value) in families.into_iter().zip(values) {
                 if let Some(value) = value {
                     family.get_or_create(&labels).set(value);

@@ -5,7 +5,8 @@
 //!     │             │              │
 //!     │           backup           │            planners: pure
 //!     ▼             ▼              ▼
-//!  archive    create, delete    restore         Jobs that run `annulus backup`
+//!  archive,   create, delete    restore         Jobs that run `annulus backup`
+//!  verify
 //! ```
 //!
 //! These rounds have their own queue. One round handles all resources that name one store, which does not have to exist.
@@ -15,6 +16,7 @@
 //! - The operator never accesses the storage of backups. Only the Jobs do.
 //! - The result of a Job is in a status before the Job is deleted.
 //! - The data of a complete backup is deleted only if its `deletionPolicy` is `Delete`.
+//! - A Job whose node is down is replaced. Its pod may still run, so every task tolerates a second pod.
 //! - A store without backups causes no requests, and neither does a finished backup.
 //!
 //! # Why Jobs have a token and no certificate
@@ -34,5 +36,6 @@ mod retention;
 mod round;
 mod schedule;
 mod store;
+mod verification;
 
 pub use round::reconcile;

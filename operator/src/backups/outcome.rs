@@ -10,16 +10,31 @@ use super::report::Cause;
 use crate::text::{last_message, shortened};
 
 const MAX_TEXT_BYTES: usize = 700;
+/// A younger Job is not replaced for its pod, because the next pod may have the same problem.
+const MIN_AGE_S: i64 = 30;
 
 /// An existing Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) name: String,
-    /// Whether the operator would build another Job now.
+    /// Whether the Job must be replaced: the operator would build another one now, or its pod does not continue.
     pub(super) is_outdated: bool,
     /// Unix time of its end, or else of its creation.
     pub(super) since_s: i64,
     pub(super) state: State,
+    /// IP address of the newest pod.
+    pub(super) ip: Option<String>,
+    stranded: Vec<Stranded>,
+}
+
+/// A pod on a node that is down. Kubernetes keeps it until the node returns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Stranded {
+    pub(super) pod: String,
+    pub(super) uid: Option<String>,
+    node: String,
+    /// Whether it was already deleted without a grace period.
+    is_let_go: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +61,8 @@ pub(super) struct Summary {
     pub(super) bytes: Option<i64>,
     pub(super) stored_bytes: Option<i64>,
     pub(super) uploaded_bytes: Option<i64>,
+    #[serde(default)]
+    pub(super) warnings: Vec<String>,
     error: Option<String>,
 }
 
@@ -53,12 +70,18 @@ pub(super) struct Summary {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     Start,
-    /// Delete the Job with this name.
-    Stop(String),
+    /// Delete the Job with this name, and remove these pods without waiting for their nodes.
+    Stop(String, Vec<Stranded>),
 }
 
 impl Run {
-    pub(super) fn of(job: &Job, pods: &[Pod], wanted: Option<&Job>) -> Self {
+    pub(super) fn of(
+        job: &Job,
+        pods: &[Pod],
+        wanted: Option<&Job>,
+        is_down: impl Fn(&str) -> bool,
+        now_s: i64,
+    ) -> Self {
         let conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let end = conditions.filter(|it| it.status == "True").find(|it| matches!(&*it.type_, "Complete" | "Failed"));
         let mut pods: Vec<&Pod> = pods
@@ -68,27 +91,45 @@ impl Run {
         pods.sort_by_key(|pod| std::cmp::Reverse(pod.creation_timestamp()));
         let mut exits = pods.iter().filter_map(|pod| last_exit(container(pod)?));
         let last_error = exits.clone().find(|exit| exit.exit_code != 0).map(error);
-        let state = match end {
+        let stranded: Vec<Stranded> = pods.iter().filter_map(|pod| Stranded::of(pod, &is_down)).collect();
+        let mut is_interrupted = false;
+        // The Job does not end while the proxy of a service mesh runs in its pod, so the container decides.
+        let state = match (end, exits.find(|exit| exit.exit_code == 0)) {
             _ if job.metadata.deletion_timestamp.is_some() => State::Stopping,
-            Some(end) if end.type_ == "Complete" => {
-                State::Succeeded(exits.find(|exit| exit.exit_code == 0).and_then(summary).unwrap_or_default())
-            }
-            Some(end) => State::Failed(last_error.or_else(|| end.message.clone()).unwrap_or_default()),
-            None => active(&job.name_any(), pods.first().copied(), last_error),
+            (_, Some(exit)) => State::Succeeded(summary(exit).unwrap_or_default()),
+            (Some(end), _) if end.type_ == "Complete" => State::Succeeded(Summary::default()),
+            (Some(end), _) => State::Failed(last_error.or_else(|| end.message.clone()).unwrap_or_default()),
+            (None, _) => match (interruption(job, &pods, &stranded), pods.first().and_then(|pod| held_exit(pod))) {
+                (_, Some(exit)) => State::Failed(error(exit)),
+                (Some(cause), _) => {
+                    is_interrupted = true;
+                    State::Waiting(cause)
+                }
+                (None, None) => active(&job.name_any(), pods.first().copied(), last_error),
+            },
         };
-        let since = end.and_then(|end| end.last_transition_time.clone()).or_else(|| job.creation_timestamp());
+        let exited = || pods.iter().find_map(|pod| last_exit(container(pod)?)?.finished_at.clone());
+        let exited = matches!(state, State::Succeeded(_) | State::Failed(_)).then(exited).flatten();
+        let since =
+            end.and_then(|end| end.last_transition_time.clone()).or(exited).or_else(|| job.creation_timestamp());
+        let since_s = since.map_or(0, |time| time.0.as_second());
         let digest = |job: &Job| job.annotations().get(annotations::TEMPLATE).cloned();
         Self {
             name: job.name_any(),
-            is_outdated: wanted.is_some_and(|wanted| digest(wanted) != digest(job)),
-            since_s: since.map_or(0, |time| time.0.as_second()),
+            is_outdated: wanted.is_some_and(|wanted| digest(wanted) != digest(job))
+                || state == State::Stopping
+                || (is_interrupted && now_s - since_s >= MIN_AGE_S),
+            since_s,
             state,
+            ip: pods.first().and_then(|pod| pod.status.as_ref()?.pod_ip.clone()),
+            stranded,
         }
     }
 
     /// Returns the step that deletes the Job, unless that has been done.
     pub(super) fn stop(&self) -> Option<Step> {
-        (self.state != State::Stopping).then(|| Step::Stop(self.name.clone()))
+        let pods = Vec::from_iter(self.stranded.iter().filter(|pod| !pod.is_let_go).cloned());
+        (self.state != State::Stopping || !pods.is_empty()).then(|| Step::Stop(self.name.clone(), pods))
     }
 
     /// Describes a Job that has not ended.
@@ -103,6 +144,45 @@ impl Run {
             _ => Cause::new("Running", format!("see `kubectl logs job/{name}`")),
         }
     }
+}
+
+impl Stranded {
+    fn of(pod: &Pod, is_down: impl Fn(&str) -> bool) -> Option<Self> {
+        let node = pod.spec.as_ref()?.node_name.clone().filter(|node| !has_ended(pod) && is_down(node))?;
+        let is_let_go = pod.metadata.deletion_grace_period_seconds == Some(0);
+        Some(Self { pod: pod.name_any(), uid: pod.uid(), node, is_let_go })
+    }
+}
+
+/// Returns the reason why Kubernetes would not give the Job a working pod soon.
+fn interruption(job: &Job, pods: &[&Pod], stranded: &[Stranded]) -> Option<Cause> {
+    if let Some(Stranded { pod, node, .. }) = stranded.first() {
+        return Some(Cause::new(
+            "NodeDown",
+            format!("pod {pod} is on node {node}, which is down; the operator replaces it"),
+        ));
+    }
+    // Each lost pod doubles the pause before the next one. A new Job starts without that history.
+    let is_endless = job.spec.as_ref()?.active_deadline_seconds.is_none();
+    let is_paused = job.status.as_ref()?.failed > Some(0) && pods.iter().all(|pod| has_ended(pod));
+    (is_endless && is_paused)
+        .then(|| Cause::new("PodStarting", "the pod was evicted or deleted; the operator replaces it"))
+}
+
+/// Returns the final exit of a container whose pod other containers keep running.
+fn held_exit(pod: &Pod) -> Option<&ContainerStateTerminated> {
+    let spec = pod.spec.as_ref()?;
+    let is_final = spec.restart_policy.as_deref() == Some("Never") && pod.metadata.deletion_timestamp.is_none();
+    container(pod)?
+        .state
+        .as_ref()?
+        .terminated
+        .as_ref()
+        .filter(|_| is_final && spec.containers.len() > 1 && !has_ended(pod))
+}
+
+fn has_ended(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
 }
 
 /// The cause while the operator creates a Job.
@@ -181,7 +261,54 @@ mod tests {
         let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "1"});
         let status = json!({"containerStatuses": [{"name": "backup", "state": container}]});
         let pod = json!({"metadata": {"name": "p", "ownerReferences": [owner]}, "status": status});
-        Run::of(&serde_json::from_value(job).unwrap(), &[serde_json::from_value(pod).unwrap()], None).state
+        run(job, pod).state
+    }
+
+    fn run(job: Value, pod: Value) -> Run {
+        let (job, pod) = (serde_json::from_value(job).unwrap(), serde_json::from_value(pod).unwrap());
+        Run::of(&job, &[pod], None, |node| node == "dead", MIN_AGE_S)
+    }
+
+    fn pod(spec: &Value, phase: &str, container: &Value) -> Value {
+        let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "1"});
+        let status = json!({"phase": phase, "containerStatuses": [{"name": "backup", "state": container}]});
+        json!({"metadata": {"name": "p", "ownerReferences": [owner]}, "spec": spec, "status": status})
+    }
+
+    fn job(spec: &Value, failed: u32) -> Value {
+        json!({"metadata": {"name": "j", "uid": "1"}, "spec": spec, "status": {"failed": failed}})
+    }
+
+    #[test]
+    fn the_proxy_of_a_mesh_does_not_hide_the_result() {
+        let spec = json!({"restartPolicy": "Never", "containers": [{"name": "backup"}, {"name": "proxy"}]});
+        let state = |code: i32| {
+            let exit = json!({"terminated": {"exitCode": code, "message": r#"{"error": "denied"}"#}});
+            run(job(&json!({"template": {}}), 0), pod(&spec, "Running", &exit)).state
+        };
+        assert!(matches!(state(0), State::Succeeded(_)));
+        assert_eq!(state(1), State::Failed("denied".to_owned()));
+    }
+
+    #[test]
+    fn only_a_job_without_an_end_is_replaced_after_an_eviction() {
+        let (endless, limited) = (json!({"template": {}}), json!({"template": {}, "activeDeadlineSeconds": 9}));
+        for (spec, phase, expected) in
+            [(&endless, "Failed", true), (&endless, "Running", false), (&limited, "Failed", false)]
+        {
+            let pod = pod(&json!({"containers": []}), phase, &json!({}));
+            assert_eq!(run(job(spec, 5), pod).is_outdated, expected, "{spec} {phase}");
+        }
+    }
+
+    #[test]
+    fn a_stopping_job_does_not_wait_for_a_dead_node() {
+        let mut job = job(&json!({"template": {}}), 0);
+        job["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        for (node, expected) in [("dead", true), ("alive", false)] {
+            let pod = pod(&json!({"containers": [], "nodeName": node}), "Running", &json!({"running": {}}));
+            assert_eq!(run(job.clone(), pod).stop().is_some(), expected, "{node}");
+        }
     }
 
     #[test]

@@ -6,6 +6,10 @@ use k8s_openapi::jiff::Timestamp;
 /// Time until a failed restore, final backup or deletion of data starts again.
 pub(super) const RETRY_AFTER_S: i64 = 60;
 
+/// Conditions for kstatus. They exist only while they are True, and repeat the cause of another condition.
+pub(super) const RECONCILING: &str = "Reconciling";
+pub(super) const STALLED: &str = "Stalled";
+
 /// The reason of a condition, and its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Cause {
@@ -38,6 +42,14 @@ pub(super) fn set(conditions: &mut Vec<Condition>, kind: &str, holds: bool, caus
     match conditions.iter_mut().find(|known| known.type_ == kind) {
         Some(known) => *known = condition,
         None => conditions.push(condition),
+    }
+}
+
+/// Adds a condition that is True, or removes it if it has no cause.
+pub(super) fn set_if(conditions: &mut Vec<Condition>, kind: &str, cause: Option<&Cause>, now_s: i64) {
+    match cause {
+        Some(cause) => set(conditions, kind, true, cause, now_s),
+        None => conditions.retain(|condition| condition.type_ != kind),
     }
 }
 

@@ -2,14 +2,17 @@
 
 use std::fmt::Debug;
 
-use annulus_crds::backup::{ENCRYPTION_KEY, FINALIZER, Location};
+use annulus_crds::backup::{CaBundle, ENCRYPTION_KEY, FINALIZER, Location};
 use annulus_crds::storage_access::Can;
 use annulus_crds::storage_backup::DeletionPolicy;
 use annulus_crds::{StorageAccess, StorageBackup, security};
+use annulus_tls::Certificate;
+use jiff::fmt::rfc2822;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, ServiceAccount};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::client::Body;
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,10 +20,11 @@ use serde_json::json;
 
 use super::backup::NAMESPACE_DELETED;
 use super::job::JOB_LABEL;
-use super::outcome::{Run, Step};
+use super::outcome::{Run, Step, Stranded};
 use super::report::Cause;
 use super::store::Store;
 use crate::context::Context;
+use crate::observe::is_node_down;
 use crate::resources::field_managers;
 use crate::text::chain;
 
@@ -105,17 +109,31 @@ impl Requests<'_> {
     pub(super) async fn run(&self, name: &str, wanted: Option<&Job>) -> kube::Result<Option<Run>> {
         let Some(job) = self.get::<Job>(name).await? else { return Ok(None) };
         let pods = self.api::<Pod>().list(&ListParams::default().labels(&format!("{JOB_LABEL}={name}"))).await?;
-        Ok(Some(Run::of(&job, &pods.items, wanted)))
+        let (is_down, now) = (|node: &str| is_node_down(&self.context.caches, node), (self.context.defaults.clock)());
+        Ok(Some(Run::of(&job, &pods.items, wanted, is_down, now.as_second())))
+    }
+
+    /// Returns the Unix time on the clock of the API server, if it reports one.
+    pub(super) async fn server_time_s(&self) -> kube::Result<Option<i64>> {
+        let request = http::Request::get("/version").body(Body::empty()).map_err(kube::Error::HttpError)?;
+        let response = self.context.client.send(request).await?;
+        let date = response.headers().get(http::header::DATE).and_then(|date| rfc2822::parse(date.to_str().ok()?).ok());
+        Ok(date.map(|date| date.timestamp().as_second()))
     }
 
     pub(super) async fn take(&self, step: Option<&Step>, wanted: Option<&Job>) -> kube::Result<()> {
         match (step, wanted) {
             (Some(Step::Start), Some(job)) => self.create(job).await,
             // The Job remains until its pods are gone, so the next one can't overlap with it.
-            (Some(Step::Stop(name)), _) => match self.api::<Job>().delete(name, &DeleteParams::foreground()).await {
-                Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-                deleted => deleted.map(drop),
-            },
+            (Some(Step::Stop(name, stranded)), _) => {
+                unless_gone(self.api::<Job>().delete(name, &DeleteParams::foreground()).await)?;
+                for Stranded { pod, uid, .. } in stranded {
+                    let preconditions = Preconditions { uid: uid.clone(), resource_version: None };
+                    let parameters = DeleteParams::default().grace_period(0).preconditions(preconditions);
+                    unless_gone(self.api::<Pod>().delete(pod, &parameters).await)?;
+                }
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -144,6 +162,9 @@ impl Requests<'_> {
                 return Err(Cause::new("KeyInvalid", message));
             }
         }
+        if let Some(bundle) = &location.ca_bundle {
+            self.check_bundle(bundle).await?;
+        }
         if let Some(folder) = &location.volume {
             self.require::<PersistentVolumeClaim>(&folder.claim_name, "ClaimMissing").await?;
         }
@@ -158,6 +179,25 @@ impl Requests<'_> {
                 "ServiceAccount {account} may not use the admin port: create a StorageAccess that allows it {{can: [admin]}}"
             );
             return Err(Cause::new("AccessMissing", message));
+        }
+        Ok(())
+    }
+
+    async fn check_bundle(&self, bundle: &CaBundle) -> Result<(), Cause> {
+        let (reason, key) = ("CaBundleInvalid", bundle.key());
+        let (name, pem) = if let Some(name) = &bundle.secret {
+            (name, self.require::<Secret>(name, reason).await?.data.and_then(|mut data| Some(data.remove(key)?.0)))
+        } else if let Some(name) = &bundle.config_map {
+            let data = self.require::<ConfigMap>(name, reason).await?.data;
+            (name, data.and_then(|mut data| Some(data.remove(key)?.into_bytes())))
+        } else {
+            return Err(Cause::new(reason, "caBundle needs configMap or secret"));
+        };
+        if Certificate::all_in(&pem.unwrap_or_default()).is_empty() {
+            return Err(Cause::new(
+                reason,
+                format!("{name} has no certificate in PEM under the key `{key}`; see caBundle"),
+            ));
         }
         Ok(())
     }
@@ -178,6 +218,13 @@ impl Requests<'_> {
                 subject.service_account.as_deref() == Some(account)
                     && subject.namespace.as_deref().unwrap_or(here) == here
             })
+    }
+}
+
+fn unless_gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
+    match deleted {
+        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
+        deleted => deleted.map(drop),
     }
 }
 

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use annulus_crds::StorageBackup;
 use annulus_crds::storage_backup_schedule::Retention;
-use annulus_crds::{StorageBackup, StorageBackupStatus};
 
 use super::backup::is_deleting;
 use super::report::seconds;
@@ -23,15 +23,24 @@ fn max_age_s(retention: &Retention) -> Option<i64> {
 }
 
 /// Returns the time of a complete backup's content, or the time of a failure.
-pub(super) fn time_s(status: &StorageBackupStatus) -> Option<i64> {
-    seconds(status.time.as_deref()).or_else(|| seconds(status.finished_at.as_deref()))
+///
+/// The API server dates the creation, the Job the content, and the operator the end. The one in the middle is right even if
+/// one of these clocks was wrong.
+pub(super) fn time_s(backup: &StorageBackup) -> Option<i64> {
+    let status = backup.status.as_ref()?;
+    let (content_s, finished_s) = (seconds(status.time.as_deref()), seconds(status.finished_at.as_deref()));
+    let created_s = backup.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
+    let (Some(content_s), Some(finished_s), Some(created_s)) = (content_s, finished_s, created_s) else {
+        return content_s.or(finished_s);
+    };
+    Some(content_s.clamp(created_s.min(finished_s), created_s.max(finished_s)))
 }
 
 /// Returns the expired backups, the oldest first.
 pub(super) fn expired<'a>(retention: &Retention, backups: &[&'a StorageBackup], now_s: i64) -> Vec<&'a StorageBackup> {
     let remaining = backups.iter().filter(|backup| !is_deleting(backup));
     let mut finished: Vec<_> = remaining
-        .filter_map(|backup| backup.status.as_ref().and_then(|status| Some((time_s(status)?, status, *backup))))
+        .filter_map(|backup| backup.status.as_ref().and_then(|status| Some((time_s(backup)?, status, *backup))))
         .collect();
     finished.sort_by_key(|(time_s, _, backup)| std::cmp::Reverse((*time_s, &backup.metadata.name)));
     let max_count = retention.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
@@ -76,6 +85,18 @@ mod tests {
         let now_s = i64::try_from(backups.len()).unwrap() * 86_400;
         let expired = expired(&serde_json::from_value(retention).unwrap(), &Vec::from_iter(&backups), now_s);
         expired.iter().map(|backup| backup.name_any()).collect()
+    }
+
+    #[test]
+    fn one_wrong_clock_does_not_change_the_age_of_a_backup() {
+        let (now, year) = (1_900_000_000, 365 * 86_400);
+        for [created, content, finished] in [[0, year, 0], [0, -year, 0], [year, 0, 0], [0, 0, -year], [0, 0, year]] {
+            let backup = json!({
+                "metadata": {"creationTimestamp": time(now + created)}, "spec": {"cluster": "a", "destination": {}},
+                "status": {"time": time(now + content), "finishedAt": time(now + finished)},
+            });
+            assert_eq!(time_s(&serde_json::from_value(backup).unwrap()), Some(now));
+        }
     }
 
     #[test]

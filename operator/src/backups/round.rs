@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus_crds::backup::{Progress, SCHEDULE_LABEL, phases};
+use annulus_crds::backup::{Location, Progress, SCHEDULE_LABEL, phases};
 use annulus_crds::storage_cluster::PodTemplate;
-use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageCluster};
+use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus, StorageCluster};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
@@ -15,23 +15,26 @@ use kube::runtime::reflector::ObjectRef;
 use serde_json::json;
 
 use super::awaited::awaits_restore;
-use super::job::Task;
+use super::job::{PROBE_PORT, Task};
 use super::metrics::Sample;
-use super::outcome::{Run, Step};
-use super::report::{self, Cause};
+use super::outcome::{Run, State, Step};
+use super::report::{self, Cause, RECONCILING, STALLED};
 use super::requests::{Object, Requests, rejected};
 use super::store::Store;
 use super::{backup, cluster, schedule};
 use crate::context::Context;
 use crate::events;
+use crate::observe::address;
 use crate::queue::{Key, Outcome};
 use crate::text::chain;
 
 /// Time until the next round while a Job exists or is needed. Jobs and Secrets are polled.
 const BUSY: Duration = Duration::from_secs(2);
-/// Replaces [`BUSY`] while the user has to act.
+/// Replaces [`BUSY`] while the user has to act, and for the Jobs of a schedule.
 const WAITING: Duration = Duration::from_secs(10);
 const QUIET: Duration = Duration::from_secs(60);
+/// The operator uses the time of the API server if its own clock is ahead by more than this.
+const MAX_CLOCK_LEAD_S: i64 = 60;
 /// Reasons that need no event.
 const USUAL: [&str; 7] =
     ["PodStarting", "Running", "Removing", "ClusterNotReady", "ArchiveBehind", "Scheduled", "Suspended"];
@@ -63,8 +66,16 @@ pub async fn reconcile(context: &Context, key: &Key) -> Outcome {
     }
     for schedule in schedules.iter().filter(|schedule| schedule.metadata.deletion_timestamp.is_none()) {
         // Without the complete list, backups could overlap.
-        let is_known = caches.backups.is_complete();
-        results.push(if is_known { round.schedule(schedule, &backups, &mut samples).await } else { Ok(Some(BUSY)) });
+        let done = if caches.backups.is_complete() { Some(round.schedule(schedule, &backups).await) } else { None };
+        samples.push(match &done {
+            Some(Ok((_, status))) => schedule::sample(schedule, status),
+            // The alerts need their series most when the rounds fail. The state of the archive is then unknown.
+            _ => {
+                let sample = schedule::sample(schedule, &schedule.status.clone().unwrap_or_default());
+                Sample { is_archiving: sample.is_archiving.map(|_| false), ..sample }
+            }
+        });
+        results.push(done.map_or(Ok(BUSY), |done| done.map(|(delay, _)| delay)).map(Some));
     }
     context.metrics.backups().record(key, &samples);
     let (mut delays, mut has_failed) = (Vec::new(), false);
@@ -105,7 +116,7 @@ impl Round<'_> {
         };
         let (location, options) = (&resource.spec.destination, backup::job_options(&resource, task));
         let work = task.zip(store.as_ref().ok());
-        let wanted = work.map(|(task, store)| task.job(&resource, store, location, &options));
+        let wanted = work.map(|(task, store)| self.job(task, &resource, store, location, &options));
         let writer = requests.run(&Task::Create.job_name(&resource), wanted.as_ref()).await?;
         let remover = requests.run(&Task::Delete.job_name(&resource), wanted.as_ref()).await?;
         let blocker = match work.zip(wanted.as_ref()) {
@@ -114,7 +125,14 @@ impl Round<'_> {
             }
             _ => store.clone().err(),
         };
-        let again = if blocker.is_some() && writer.is_none() { WAITING } else { BUSY };
+        let has_failed = remover.as_ref().is_some_and(|run| matches!(run.state, State::Failed(_)));
+        let again = if has_failed && backup::is_deleting(&resource) {
+            QUIET
+        } else if blocker.is_some() && writer.is_none() {
+            WAITING
+        } else {
+            BUSY
+        };
         let observed = backup::Observed { store: store.ok(), writer, remover, blocker, now_s: self.now_s };
         let plan = backup::plan(&resource, &observed);
         if plan.has_finalizer && !backup::is_deleting(&resource) {
@@ -131,42 +149,26 @@ impl Round<'_> {
         Ok(Some(again))
     }
 
+    /// Returns the time until the next round, and the new status.
     async fn schedule(
         &self,
         resource: &StorageBackupSchedule,
         backups: &[Arc<StorageBackup>],
-        samples: &mut Vec<Sample>,
-    ) -> Again {
-        let (requests, name, location) = (self.requests, resource.name_any(), &resource.spec.destination);
-        let before = resource.status.clone().unwrap_or_default();
-        let options = schedule::archive_options(resource);
-        let wanted = self.store.as_ref().ok().map(|store| Task::Archive.job(resource, store, location, &options));
-        let archiver = requests.run(&Task::Archive.job_name(resource), wanted.as_ref()).await?;
-        let with_token = self.store.as_ref().ok().filter(|store| store.needs_token);
-        let blocker = match &wanted {
-            None => self.store.clone().err(),
-            Some(job) if resource.spec.continuous && archiver.is_none() => {
-                requests.blocker(job, location, with_token).await
-            }
-            Some(_) => requests.check(location, with_token).await.err(),
+    ) -> kube::Result<(Duration, StorageBackupScheduleStatus)> {
+        let (requests, before) = (self.requests, resource.status.clone().unwrap_or_default());
+        let job = |task, options: &[String]| {
+            Some(self.job(task, resource, self.store.as_ref().ok()?, &resource.spec.destination, options))
         };
-        let clusters = requests.context.caches.clusters.state();
-        let observed = schedule::Observed {
-            backups: backups
-                .iter()
-                .map(|it| &**it)
-                .filter(|it| it.labels().get(SCHEDULE_LABEL) == Some(&name))
-                .collect(),
-            in_use: cluster::backups_in_use(resource, &clusters, backups),
-            has_store: self.store.is_ok(),
-            blocker,
-            archiver,
-            now_s: self.now_s,
-        };
-        let plan = schedule::plan(resource, &observed);
-        let is_archiving = report::find(&plan.status.conditions, schedule::ARCHIVING).map(|it| it.status == "True");
-        let success_s = report::seconds(plan.status.last_success_at.as_deref());
-        samples.push(Sample { schedule: name, success_s, due_s: plan.due_s, is_archiving });
+        let (archiver, verifier) = (job(Task::Archive, &schedule::archive_options(resource)), job(Task::Verify, &[]));
+        let mut observed = self.observe_schedule(resource, backups, archiver.as_ref(), verifier.as_ref()).await?;
+        let mut plan = schedule::plan(resource, &observed);
+        // A clock that is ahead would delete backups, and use up the times of the schedule.
+        if (plan.create.is_some() || plan.expire.is_some())
+            && let Some(server_s) = requests.server_time_s().await?.filter(|it| it + MAX_CLOCK_LEAD_S < self.now_s)
+        {
+            observed.now_s = server_s;
+            plan = schedule::plan(resource, &observed);
+        }
         if let Some(backup) = &plan.create {
             requests.create(backup).await?;
             self.publish(resource, true, "BackupCreated", &format!("created StorageBackup {}", backup.name_any()))
@@ -176,22 +178,69 @@ impl Round<'_> {
             requests.write_status(resource, &plan.status).await?;
             self.publish_conditions(resource, &before.conditions, &plan.status.conditions).await;
         }
-        requests.take(plan.archiver.as_ref(), wanted.as_ref()).await?;
+        if let skipped @ 1.. = plan.status.skipped_runs - before.skipped_runs {
+            let note = format!("scheduled times that have passed without a backup: {skipped}");
+            self.publish(resource, false, "BackupsSkipped", &note).await;
+        }
+        requests.take(plan.archiver.as_ref(), archiver.as_ref()).await?;
+        requests.take(plan.verifier.as_ref(), verifier.as_ref()).await?;
         if let Some(backup) = plan.expire {
             requests.expire(backup).await?;
             let note = format!("deleting StorageBackup {} and its data", backup.name_any());
             self.publish(resource, true, "BackupExpired", &note).await;
         }
-        let is_waiting = !resource.spec.suspend && (observed.blocker.is_some() || is_archiving == Some(false));
-        let delay = if plan.archiver.is_some() {
+        let is_polled = observed.blocker.is_some() || resource.spec.continuous || observed.verifier.is_some();
+        let delay = if plan.archiver.is_some() || plan.verifier.is_some() {
             BUSY
-        } else if is_waiting {
+        } else if is_polled && !resource.spec.suspend {
             WAITING
         } else {
             QUIET
         };
         let next_s = report::seconds(plan.status.next_backup_at.as_deref());
-        Ok(Some(next_s.map_or(delay, |next_s| delay.min(Duration::from_secs(next_s.abs_diff(self.now_s).max(1))))))
+        let until_next = next_s.map(|next_s| Duration::from_secs(next_s.abs_diff(self.now_s).max(1)));
+        Ok((until_next.map_or(delay, |until_next| delay.min(until_next)), plan.status))
+    }
+
+    async fn observe_schedule<'b>(
+        &self,
+        resource: &StorageBackupSchedule,
+        backups: &'b [Arc<StorageBackup>],
+        wanted_archiver: Option<&Job>,
+        wanted_verifier: Option<&Job>,
+    ) -> kube::Result<schedule::Observed<'b>> {
+        let (requests, name, location) = (self.requests, resource.name_any(), &resource.spec.destination);
+        let archiver = requests.run(&Task::Archive.job_name(resource), wanted_archiver).await?;
+        let verifier = requests.run(&Task::Verify.job_name(resource), wanted_verifier).await?;
+        let with_token = self.store.as_ref().ok().filter(|store| store.needs_token);
+        let blocker = match wanted_archiver {
+            None => self.store.clone().err(),
+            Some(job) if resource.spec.continuous && archiver.is_none() => {
+                requests.blocker(job, location, with_token).await
+            }
+            Some(_) => requests.check(location, with_token).await.err(),
+        };
+        let periods = match &archiver {
+            Some(Run { state: State::Running { .. }, ip: Some(ip), .. }) => {
+                requests.context.stores.archived_periods(address(ip, PROBE_PORT.into())).await
+            }
+            _ => None,
+        };
+        let own = backups.iter().map(|it| &**it).filter(|it| it.labels().get(SCHEDULE_LABEL) == Some(&name));
+        Ok(schedule::Observed {
+            backups: own.collect(),
+            in_use: cluster::backups_in_use(resource, &requests.context.caches.clusters.state(), backups),
+            has_store: self.store.is_ok(),
+            blocker,
+            archiver,
+            periods,
+            verifier,
+            now_s: self.now_s,
+        })
+    }
+
+    fn job(&self, task: Task, owner: &impl Object, store: &Store, location: &Location, options: &[String]) -> Job {
+        task.job(owner, store, location, options, self.requests.context.defaults.omits_user)
     }
 
     /// Advances the restore and the final backup.
@@ -232,7 +281,7 @@ impl Round<'_> {
         let wanted = inputs
             .as_ref()
             .ok()
-            .map(|((location, options), store)| Task::Restore.job(resource, store, location, options));
+            .map(|((location, options), store)| self.job(Task::Restore, resource, store, location, options));
         let run = self.requests.run(&Task::Restore.job_name(resource), wanted.as_ref()).await?;
         let blocker = match (&inputs, &wanted) {
             (Ok(((location, _), store)), Some(job)) if run.is_none() => {
@@ -278,14 +327,16 @@ impl Round<'_> {
         if before.is_none_or(|before| before.reason != now.reason) && !USUAL.contains(&&*now.reason) {
             let subject = if field == "restore" { "Restore" } else { "FinalBackup" };
             let reason = format!("{subject}{}", now.phase);
-            self.publish(resource, now.phase == phases::COMPLETED, &reason, &now.message).await;
+            self.publish(resource, now.phase == phases::COMPLETED && now.warnings.is_empty(), &reason, &now.message)
+                .await;
         }
         Ok(())
     }
 
     /// Publishes an event for each condition that has a new reason.
     async fn publish_conditions(&self, resource: &impl Object, before: &[Condition], now: &[Condition]) {
-        for condition in now.iter().filter(|condition| !USUAL.contains(&&*condition.reason)) {
+        let own = now.iter().filter(|condition| ![RECONCILING, STALLED].contains(&&*condition.type_));
+        for condition in own.filter(|condition| !USUAL.contains(&&*condition.reason)) {
             if report::find(before, &condition.type_).is_none_or(|known| known.reason != condition.reason) {
                 self.publish(resource, condition.status == "True", &condition.reason, &condition.message).await;
             }

@@ -6,17 +6,23 @@
 use std::collections::BTreeSet;
 
 use annulus_crds::backup::SCHEDULE_LABEL;
+use annulus_crds::storage_backup_schedule::Period;
 use annulus_crds::{StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus, StorageBackupSpec};
 use kube::ResourceExt;
 
 use super::backup::{DATA_REMOVED, REMOVAL_FAILED, is_deleting};
 use super::cron::Times;
+use super::metrics::Sample;
 use super::outcome::{Run, State, Step, starting};
-use super::report::{self, Cause, seconds};
-use super::retention;
+use super::report::{self, Cause, STALLED, seconds};
+use super::{retention, verification};
 
 pub(super) const READY: &str = "Ready";
 pub(super) const ARCHIVING: &str = "Archiving";
+/// A time in the status that is this far in the future comes from a wrong clock.
+const MAX_AHEAD_S: i64 = 3600;
+/// The end of the last period alone changes the status only after this time.
+const PERIOD_STEP_S: i64 = 60;
 
 pub(super) struct Observed<'a> {
     /// The backups with the label of the schedule.
@@ -28,6 +34,9 @@ pub(super) struct Observed<'a> {
     /// Reason why no Job can be created.
     pub(super) blocker: Option<Cause>,
     pub(super) archiver: Option<Run>,
+    /// The periods that the archiver has reported in this round.
+    pub(super) periods: Option<Vec<Period>>,
+    pub(super) verifier: Option<Run>,
     pub(super) now_s: i64,
 }
 
@@ -38,8 +47,7 @@ pub(super) struct Plan<'a> {
     /// The backup to delete with its data.
     pub(super) expire: Option<&'a StorageBackup>,
     pub(super) archiver: Option<Step>,
-    /// The first scheduled time after the last success. `None` if the schedule is suspended.
-    pub(super) due_s: Option<i64>,
+    pub(super) verifier: Option<Step>,
 }
 
 /// Returns the options of the Job that archives changes.
@@ -53,39 +61,84 @@ pub(super) fn plan<'a>(schedule: &StorageBackupSchedule, observed: &Observed<'a>
     let mut status = schedule.status.clone().unwrap_or_default();
     status.observed_generation = schedule.metadata.generation.unwrap_or_default();
     record_results(&mut status, &observed.backups);
+    record_periods(&mut status, observed.periods.as_deref());
 
     let times = Times::of(spec);
     let suspended = spec.suspend.then(|| Cause::new("Suspended", "spec.suspend is true"));
     let blocker = suspended.or_else(|| times.as_ref().err().cloned()).or_else(|| observed.blocker.clone());
+    let invalid = times.as_ref().err().cloned().or_else(|| Times::of_verification(spec)?.err());
     let times = times.ok().filter(|_| !spec.suspend);
     let created_s = schedule.creation_timestamp().map_or(now_s, |time| time.0.as_second());
-    let is_unfinished = |backup: &StorageBackup| backup.status.as_ref().is_none_or(|it| it.finished_at.is_none());
-    let is_idle = blocker.is_none() && !observed.backups.iter().any(|backup| is_unfinished(backup));
+    let unfinished = observed.backups.iter().find(|it| it.status.as_ref().is_none_or(|it| it.finished_at.is_none()));
+    let is_idle = blocker.is_none() && unfinished.is_none();
 
-    let last_s = seconds(status.last_scheduled_at.as_deref());
+    let last_s = seconds(status.last_scheduled_at.as_deref()).filter(|last_s| *last_s <= now_s + MAX_AHEAD_S);
     let missed_s = times.as_ref().and_then(|times| times.last_between(last_s.unwrap_or(created_s), now_s));
     let start_s = missed_s.or((spec.immediate && last_s.is_none()).then_some(created_s)).filter(|_| is_idle);
     status.last_scheduled_at = start_s.or(last_s).map(report::time);
     status.next_backup_at = times.as_ref().and_then(|times| times.after(now_s)).map(report::time);
+    if let (Some(times), Some(last_s), Some(start_s)) = (&times, last_s, start_s)
+        && let skipped @ 1.. = times.count_between(last_s, start_s)
+    {
+        status.skipped_runs += skipped as i64;
+        status.last_skipped_at = Some(report::time(start_s));
+    }
 
-    let problem = blocker.or_else(|| last_failure(&status));
+    let (verifier, damage) =
+        verification::plan(schedule, observed.verifier.as_ref(), blocker.is_some(), &mut status, now_s);
+    let delay = missed_s.zip(unfinished).map(|(missed_s, backup)| delayed(missed_s, backup));
+    let problem = blocker.or(invalid.clone()).or(delay).or_else(|| last_failure(&status));
     let cause = problem.clone().unwrap_or_else(|| Cause::new("Scheduled", "the next backup can start"));
-    report::set(&mut status.conditions, READY, problem.is_none(), &cause, now_s);
+    // Flux would wait for a suspended schedule that is not ready.
+    report::set(&mut status.conditions, READY, problem.is_none() || spec.suspend, &cause, now_s);
+    report::set_if(&mut status.conditions, STALLED, invalid.as_ref().filter(|_| !spec.suspend), now_s);
     let (archiver, archive_problem) = archive(schedule, observed, &mut status);
-    status.message = problem.or(archive_problem).map(|cause| cause.message).unwrap_or_default();
-
-    let success_s = seconds(status.last_success_at.as_deref());
-    let due_s = match (success_s, &times) {
-        (None, _) if spec.immediate => Some(created_s),
-        (_, Some(times)) => times.after(success_s.unwrap_or(created_s)),
-        (_, None) => success_s.or(Some(created_s)),
-    };
+    status.message = problem.or(archive_problem).or(damage).map(|cause| cause.message).unwrap_or_default();
     Plan {
         status,
         create: start_s.map(|start_s| backup(schedule, start_s)),
         expire: next_expired(schedule, observed).filter(|_| is_idle),
         archiver,
+        verifier,
+    }
+}
+
+/// Returns the values of the metrics for a status.
+pub(super) fn sample(schedule: &StorageBackupSchedule, status: &StorageBackupScheduleStatus) -> Sample {
+    let (spec, success_s) = (&schedule.spec, seconds(status.last_success_at.as_deref()));
+    let created_s = schedule.creation_timestamp().map_or(0, |time| time.0.as_second());
+    let due_s = match (success_s, Times::of(spec)) {
+        (None, _) if spec.immediate => Some(created_s),
+        (_, Ok(times)) => times.after(success_s.unwrap_or(created_s)),
+        (_, Err(_)) => success_s.or(Some(created_s)),
+    };
+    let holds = |kind| report::find(&status.conditions, kind).map(|condition| condition.status == "True");
+    Sample {
+        schedule: schedule.name_any(),
+        success_s,
         due_s: due_s.filter(|_| !spec.suspend),
+        is_archiving: (spec.continuous && !spec.suspend).then(|| holds(ARCHIVING) == Some(true)),
+        is_verified: holds(verification::VERIFIED),
+    }
+}
+
+fn delayed(missed_s: i64, unfinished: &StorageBackup) -> Cause {
+    let (time, name) = (report::time(missed_s), unfinished.name_any());
+    let detail = unfinished.status.as_ref().map(|status| status.message.as_str()).unwrap_or_default();
+    Cause::new(
+        "BackupDelayed",
+        format!("the backup of {time} waits, because StorageBackup {name} has not ended: {detail}"),
+    )
+}
+
+fn record_periods(status: &mut StorageBackupScheduleStatus, reported: Option<&[Period]>) {
+    let Some(reported) = reported else { return };
+    let is_close = |(known, new): (&Period, &Period)| {
+        let ends = seconds(Some(&known.to)).zip(seconds(Some(&new.to)));
+        known.from == new.from && ends.is_some_and(|(known_s, new_s)| (0..PERIOD_STEP_S).contains(&(new_s - known_s)))
+    };
+    if status.periods.len() != reported.len() || !status.periods.iter().zip(reported).all(is_close) {
+        status.periods = reported.to_vec();
     }
 }
 
@@ -102,7 +155,7 @@ fn record_results(status: &mut StorageBackupScheduleStatus, backups: &[&StorageB
     let newest = |is_complete: bool| {
         let results = backups.iter().filter(|backup| !is_deleting(backup)).filter_map(|backup| {
             let result = backup.status.as_ref().filter(|result| result.is_complete() == is_complete)?;
-            Some((retention::time_s(result)?, backup.name_any(), &result.message))
+            Some((retention::time_s(backup)?, backup.name_any(), &result.message))
         });
         results.max()
     };
@@ -149,6 +202,8 @@ fn archive(
         (None, None) => (Some(Step::Start), Some(starting())),
         (None, Some(blocker)) => (None, Some(blocker.clone())),
         (Some(_), Some(blocker)) if !observed.has_store => (stop, Some(blocker.clone())),
+        (Some(run @ Run { state: State::Waiting(cause), .. }), None) if run.is_outdated => (stop, Some(cause.clone())),
+        (Some(run @ Run { state: State::Stopping, .. }), _) => (stop, Some(run.activity())),
         (Some(run), None) if run.is_outdated => (stop, Some(starting())),
         (Some(run), _) => match &run.state {
             State::Running { is_ready: true, .. } => (None, None),

@@ -352,13 +352,16 @@ fn sidecar(rules: &Rules, endpoint: &str, options: &Options) -> Value {
             "periodSeconds": 20, "timeoutSeconds": 15, "failureThreshold": 3,
         },
         "securityContext": {
-            "runAsNonRoot": true, "runAsUser": USER, "runAsGroup": USER,
+            "runAsNonRoot": true,
             "allowPrivilegeEscalation": false, "privileged": false, "readOnlyRootFilesystem": true,
             "capabilities": {"drop": ["ALL"]},
             "seccompProfile": {"type": "RuntimeDefault"},
         },
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
+    for field in ["runAsUser", "runAsGroup"].into_iter().filter(|_| !rules.omits_user) {
+        container["securityContext"][field] = json!(USER);
+    }
     if let Some(policy) = &rules.pull_policy {
         container["imagePullPolicy"] = json!(policy);
     }

@@ -25,6 +25,8 @@ pub struct Rules {
     pub version: String,
     /// Whether a pod may name the image of its sidecar.
     pub allows_image: bool,
+    /// Whether sidecars name no user, because the platform assigns one.
+    pub omits_user: bool,
     /// The default CPU limit of sidecars, if any.
     pub cpu_limit: Option<String>,
     pub missing: Missing,

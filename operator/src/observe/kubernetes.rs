@@ -182,6 +182,7 @@ fn volume(cluster: &Cluster, caches: &Caches, claim: &PersistentVolumeClaim, now
         mark: claim.annotations().get(annotations::MEMBER_ID).cloned(),
         store: identity::store_of(claim),
         is_retained: claim.labels().contains_key(labels::RETAINED),
+        is_kept_by_argo: claim.annotations().contains_key(annotations::KEPT_BY_ARGO[0].0),
         may_grow,
         trouble,
         lacks_marks: false,
@@ -205,8 +206,7 @@ fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
         let text = format!("pod {name} cannot be scheduled: {}", condition.message.as_ref()?);
         Some(Trouble { kind: TroubleKind::Unschedulable, text })
     });
-    // If nodes are watched, a node that is missing from the cache was deleted.
-    let node_is_down = node_name.is_some() && !caches.nodes.is_empty() && node.as_ref().is_none_or(|node| !is_up(node));
+    let node_is_down = node_name.as_ref().is_some_and(|name| is_node_down(caches, name));
     let down = node_is_down.then(|| Trouble {
         kind: TroubleKind::NodeDown,
         text: format!("pod {name} is on node {}, which is down", node_name.clone().unwrap_or_default()),
@@ -227,6 +227,11 @@ fn pod(cluster: &Cluster, caches: &Caches, pod: &KubePod) -> Pod {
         starting: trouble::starting(pod),
         lacks_marks: false,
     }
+}
+
+/// Whether a node is down. If nodes are watched, one that is missing from the cache was deleted.
+pub(crate) fn is_node_down(caches: &Caches, name: &str) -> bool {
+    !caches.nodes.is_empty() && caches.nodes.get(&ObjectRef::<Node>::new(name)).is_none_or(|node| !is_up(&node))
 }
 
 /// Whether Kubernetes has contact to a node.

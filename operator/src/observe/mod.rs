@@ -35,6 +35,8 @@ use crate::security::settings;
 use crate::stores::{NodeAddress, Stores};
 use crate::validate::{self, Problem};
 
+pub(crate) use kubernetes::is_node_down;
+
 /// Timeout of a status request to a member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent requests per cluster.
@@ -142,6 +144,8 @@ pub struct Defaults {
     pub operator_namespace: String,
     /// Whether every store gets a NetworkPolicy for its peer and admin ports.
     pub isolates_members: bool,
+    /// Whether pods name no user, because the platform assigns one.
+    pub omits_user: bool,
     /// Tests replace the clock.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
 }
@@ -164,6 +168,7 @@ pub fn facts(cluster: &Cluster, resource: &StorageCluster) -> Facts {
         restarted_at: resource.annotations().get(annotations::RESTARTED_AT).cloned(),
         security: cluster.security,
         network: cluster.network.clone(),
+        omits_user: cluster.omits_user,
     }
 }
 
@@ -185,6 +190,7 @@ fn cluster(resource: &StorageCluster, defaults: &Defaults) -> Result<Cluster, Er
         template: String::new(),
         security: None,
         network: Network { operator_namespace: defaults.operator_namespace.clone(), isolation: Isolation::None },
+        omits_user: defaults.omits_user,
         drain: named(annotations::DRAIN).into_iter().collect(),
         remove: named(annotations::REMOVE),
         deleting: resource.metadata.deletion_timestamp.is_some(),

@@ -38,7 +38,7 @@ pub enum Gate {
     MovesUnderWay,
     /// Another member is not ready.
     MemberNotReady,
-    /// A member is unreachable for its peers or has an older map.
+    /// A member is unreachable for its peers, has an older map, or is catching up.
     MemberBehind,
     /// A damaged replica must be repaired first.
     ReplicaDamaged,

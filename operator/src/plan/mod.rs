@@ -51,6 +51,7 @@ pub use gate::{Gate, Passes};
 pub use objects::last_ordinal;
 pub use quorum::{HEARD_MS, at_risk, is_heard, lasts};
 pub use rebalance::uneven;
+pub use replace::due_s as replacement_due_s;
 
 /// Computes the next changes for a cluster.
 pub fn plan(observed: &Observed) -> Plan {

@@ -1,9 +1,11 @@
 //! Explains why the planner waits for a member or its pod.
 
+use annulus_client::admin::PlannedMember;
+
 use super::changes::Wait;
 use super::gate::Gate;
 use super::stranded;
-use crate::model::{Member, Observed, Pod, TroubleKind};
+use crate::model::{Member, Observed, Pod, START_SECONDS, TroubleKind};
 
 /// Explains why a member does not respond.
 pub(super) fn why_silent(name: &str, member: Option<&Member>) -> Wait {
@@ -44,4 +46,17 @@ pub(super) fn pod_problem(pod: &Pod) -> Option<&str> {
 /// Like [`why_silent`], for a member that never joined.
 pub(super) fn why_new_is_silent(observed: &Observed, name: &str) -> Wait {
     stranded::why(observed, name).unwrap_or_else(|| why_silent(name, observed.members.get(name)))
+}
+
+/// Explains why the map leader has no recent report of a ready member. A report takes a moment after a start or an election.
+pub(super) fn why_unheard(observed: &Observed, member: &PlannedMember) -> String {
+    let (name, actual) = (&member.name, observed.members.get(&member.name).filter(|actual| actual.answer.is_some()));
+    let started_s = actual.and_then(|actual| actual.pod.as_ref()?.started_s);
+    if started_s.is_some_and(|started_s| observed.now_s.saturating_sub(started_s) < START_SECONDS) {
+        format!("{name} has just started, and its first report is not there yet")
+    } else if actual.is_some_and(Member::is_settled) && member.heard_ms.is_none() {
+        format!("the map has a new leader, which is waiting for the first report of {name}")
+    } else {
+        format!("{name} has no contact with the other members")
+    }
 }

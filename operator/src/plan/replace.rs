@@ -85,11 +85,25 @@ fn has_lost_volume(observed: &Observed, member: &PlannedMember) -> bool {
     !observed.members.get(&member.name).is_some_and(|actual| actual.has_volume())
 }
 
+fn would_fail_again(observed: &Observed, member: &PlannedMember) -> bool {
+    let pod = observed.members.get(&member.name).and_then(|actual| actual.pod.as_ref());
+    pod.is_some_and(|pod| !pod.node_is_down && (pod.is_made_wrong() || is_first_of_a_roll(observed, &pod.template)))
+}
+
+/// Returns the Unix time from which an unreachable member is replaced, unless something prevents that.
+pub fn due_s(observed: &Observed, view: &StoreView, member: &PlannedMember) -> Option<i64> {
+    let (replacement, staying) = (&observed.cluster.spec.replacement, staying(view));
+    let since_s = observed.cluster.known.get(&member.name)?.unheard_since_s?;
+    let is_possible = replacement.max_concurrent > 0
+        && staying.iter().filter(|member| !is_heard(member)).count() * 2 < staying.len()
+        && !would_fail_again(observed, member);
+    let is_lost = !is_heard(member) && member.state != MemberState::Leaving;
+    (is_possible && is_lost).then(|| since_s.saturating_add(replacement.after_seconds.into()))
+}
+
 /// Returns whether a member has been unreachable for long enough, and a replacement would not fail in the same way.
 fn is_silent(observed: &Observed, member: &PlannedMember) -> bool {
-    let pod = observed.members.get(&member.name).and_then(|actual| actual.pod.as_ref());
-    if pod.is_some_and(|pod| !pod.node_is_down && (pod.is_made_wrong() || is_first_of_a_roll(observed, &pod.template)))
-    {
+    if would_fail_again(observed, member) {
         return false;
     }
     let after_s = i64::from(observed.cluster.spec.replacement.after_seconds);

@@ -8,7 +8,7 @@ use super::gate::Gate;
 use super::membership::staying;
 use super::objects::is_outdated;
 use super::quorum::{is_heard, lost_without};
-use super::reasons::pod_problem;
+use super::reasons::{pod_problem, why_unheard};
 use crate::model::{Member, Observed, StoreView};
 
 /// Returns the next outdated member: unhealthy ones first, then those that lead nothing, then by ordinal.
@@ -29,7 +29,7 @@ pub(super) fn step(observed: &Observed, view: &StoreView, is_replacing: bool) ->
         return Ok(None);
     }
     let is_healthy =
-        |member: &PlannedMember| is_heard(member) && observed.members.get(&member.name).is_some_and(Member::is_ready);
+        |member: &PlannedMember| is_heard(member) && observed.members.get(&member.name).is_some_and(Member::is_settled);
     // A member that is not ready skips these checks. Otherwise a pod that cannot start would block the change that
     // fixes it. It may still vote, so the quorum check below applies.
     if actual.is_ready() {
@@ -73,7 +73,7 @@ fn check_template_works(observed: &Observed, view: &StoreView) -> Result<(), Wai
     }
 }
 
-/// Checks that all other members are ready and reachable, and have the current map.
+/// Checks that all other members are ready, reachable and settled, and have the current map.
 fn check_others_healthy(observed: &Observed, view: &StoreView, victim: &PlannedMember) -> Result<(), Wait> {
     for other in staying(view).into_iter().filter(|other| other.id != victim.id) {
         let actual = observed.members.get(&other.name);
@@ -88,13 +88,15 @@ fn check_others_healthy(observed: &Observed, view: &StoreView, victim: &PlannedM
             };
             return Err(Wait::new(Gate::MemberNotReady, Some(&other.name), format!("{why}; {what}")));
         }
-        if !is_heard(other) || other.epoch != Some(view.plan.epoch) {
-            let message = format!(
-                "the rolling update waits for {}, which has no contact with the other members or a map older \
-                 than epoch {}",
-                other.name, view.plan.epoch
-            );
-            return Err(Wait::new(Gate::MemberBehind, Some(&other.name), message));
+        let why = if !is_heard(other) {
+            Some(why_unheard(observed, other))
+        } else if other.epoch != Some(view.plan.epoch) {
+            Some(format!("{} has not reported epoch {} of the map yet", other.name, view.plan.epoch))
+        } else {
+            actual.and_then(Member::why_unsettled).map(|why| format!("{} is catching up: {why}", other.name))
+        };
+        if let Some(why) = why {
+            return Err(Wait::new(Gate::MemberBehind, Some(&other.name), format!("the rolling update waits: {why}")));
         }
     }
     Ok(())

@@ -7,6 +7,7 @@ use annulus_client::MemberState;
 use annulus_client::admin::PlannedMember;
 use annulus_crds::annotations;
 use annulus_crds::storage_cluster::WhenScaled;
+use k8s_openapi::jiff::Timestamp;
 
 use super::changes::{Action, Plan, Step, Wait};
 use super::create::{discard, foreign, is_empty};
@@ -15,7 +16,7 @@ use super::gate::Gate;
 use super::membership::{self, Membership};
 use super::objects::{create_members, ensure_objects};
 use super::quorum::is_heard;
-use super::reasons::{pod_problem, why_new_is_silent, why_terminating};
+use super::reasons::{pod_problem, why_new_is_silent, why_terminating, why_unheard};
 use super::{rebalance, replace, replicas, roll, stranded};
 use crate::model::{Member, Observed, Pod, StoreView, Volume};
 
@@ -56,7 +57,7 @@ pub(super) fn plan(observed: &Observed, view: &StoreView) -> Plan {
     waits.extend(membership.silent.iter().map(|name| why_new_is_silent(observed, name)));
     waits.extend(resize_wait);
     waits.extend(moves(view));
-    waits.extend(membership::staying(view).into_iter().find_map(|member| why_unhealthy(observed, member)));
+    waits.extend(membership::staying(view).into_iter().find_map(|member| why_unhealthy(observed, view, member)));
     waits.extend(Damaged::of(observed, view).check_all("a restart of another member").err());
     plan.evictable = evictable(observed, view, &plan);
     plan.wait = if plan.step.is_some() { None } else { waits.into_iter().next() };
@@ -70,7 +71,8 @@ fn mark(observed: &Observed, view: &StoreView, actions: &mut Vec<Action>) {
         let has_successor = view.plan.members.iter().any(|other| other.name == member.name && stays(other));
         let Some(actual) = observed.members.get(&member.name).filter(|actual| actual.has_volume()) else { continue };
         let is_marked = |volume: &Volume| {
-            let is_of_store = volume.store == Some(observed.cluster.id) && !volume.is_retained;
+            let is_of_store =
+                volume.store == Some(observed.cluster.id) && !volume.is_retained && volume.is_kept_by_argo;
             is_of_store && volume.mark.as_deref() == Some(&*member.id.to_string())
         };
         // A member that lost its data shares a claim with its old id. Record the new id.
@@ -164,7 +166,7 @@ fn stopping(observed: &Observed, membership: &Membership, name: &str) -> Option<
 }
 
 /// Reports a member that is not ready or not reachable.
-fn why_unhealthy(observed: &Observed, member: &PlannedMember) -> Option<Wait> {
+fn why_unhealthy(observed: &Observed, view: &StoreView, member: &PlannedMember) -> Option<Wait> {
     let actual = observed.members.get(&member.name);
     let pod = actual.and_then(|actual| actual.pod.as_ref());
     let is_ready = actual.is_some_and(Member::is_ready);
@@ -178,10 +180,13 @@ fn why_unhealthy(observed: &Observed, member: &PlannedMember) -> Option<Wait> {
             ));
         }
         Some(_) if is_ready && is_heard(member) => return None,
-        Some(_) if is_ready => (Gate::MemberBehind, format!("{} has no contact with the other members", member.name)),
+        Some(_) if is_ready => (Gate::MemberBehind, why_unheard(observed, member)),
         Some(pod) => {
             let why = pod_problem(pod).map_or_else(|| format!("pod {} is not ready", member.name), str::to_owned);
-            (Gate::MemberNotReady, why)
+            let due = replace::due_s(observed, view, member).filter(|_| pod.trouble.is_some());
+            let due = due.and_then(|due_s| Timestamp::from_second(due_s).ok());
+            let then = due.map(|due| format!("; the operator replaces the member at {due}")).unwrap_or_default();
+            (Gate::MemberNotReady, why + &then)
         }
         None => (Gate::PodNotReady, format!("{} has no pod", member.name)),
     };
@@ -219,7 +224,7 @@ fn evictable(observed: &Observed, view: &StoreView, plan: &Plan) -> u32 {
     }
     let is_quiet = view.plan.settled && plan.step.is_none() && roll::next(observed, view).is_none();
     let staying = membership::staying(view);
-    let is_healthy = |actual: &Member| actual.is_ready() && actual.has_volume();
+    let is_healthy = |actual: &Member| actual.is_settled() && actual.has_volume();
     let all_healthy =
         staying.iter().all(|member| is_heard(member) && observed.members.get(&member.name).is_some_and(is_healthy));
     u32::from(is_quiet && all_healthy && Damaged::of(observed, view).is_empty())

@@ -83,6 +83,8 @@ pub struct Facts {
     pub security: Option<Settings>,
     /// Inputs of the NetworkPolicy.
     pub network: Network,
+    /// Whether pods name no user, because the platform assigns one.
+    pub omits_user: bool,
 }
 
 /// The inputs of the NetworkPolicy that are not in the spec.
@@ -204,7 +206,7 @@ impl Facts {
     }
 }
 
-fn owned<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
+pub(crate) fn owned<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
     pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 

@@ -66,7 +66,7 @@ pub fn pod(facts: &Facts, member: &MemberName) -> Pod {
             termination_grace_period_seconds: Some(GRACE_SECONDS),
             automount_service_account_token: Some(false),
             enable_service_links: Some(false),
-            security_context: Some(pod_security()),
+            security_context: Some(pod_security(facts.omits_user)),
             containers: vec![container(facts, member)],
             volumes: Some([volume(member)].into_iter().chain(tls_volume(facts)).collect()),
             affinity: Some(merged_affinity(facts, member.zone.as_deref())),
@@ -234,12 +234,13 @@ fn probe(path: &str, period_seconds: i32, timeout_seconds: i32, failure_threshol
     }
 }
 
-pub(crate) fn pod_security() -> PodSecurityContext {
+pub(crate) fn pod_security(omits_user: bool) -> PodSecurityContext {
+    let user = (!omits_user).then_some(USER);
     PodSecurityContext {
         run_as_non_root: Some(true),
-        run_as_user: Some(USER),
-        run_as_group: Some(USER),
-        fs_group: Some(USER),
+        run_as_user: user,
+        run_as_group: user,
+        fs_group: user,
         // Changing the owner of all files at every start would take minutes on a large volume.
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),

@@ -22,6 +22,7 @@ pub(crate) fn default() -> Facts {
         spec: serde_json::from_value(json!({})).unwrap(),
         image: "registry.example/annulus:1.0.0".to_owned(),
         restarted_at: None,
+        omits_user: false,
         security: Some(Settings::wanted(&serde_json::from_value(json!({})).unwrap())),
         network: Network { operator_namespace: "annulus-system".to_owned(), isolation: Isolation::WithAllClients },
     }

@@ -11,7 +11,7 @@ use annulus_crds::annotations;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::{Facts, MemberName};
+use super::{Facts, MemberName, owned};
 
 /// Builds the PersistentVolumeClaim of a member.
 pub fn volume(facts: &Facts, member: &MemberName) -> PersistentVolumeClaim {
@@ -20,6 +20,7 @@ pub fn volume(facts: &Facts, member: &MemberName) -> PersistentVolumeClaim {
     metadata.owner_references = None;
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.insert(annotations::STORE.to_owned(), facts.store.to_string());
+    annotations.extend(owned(annotations::KEPT_BY_ARGO));
     annotations.extend(member.zone.iter().map(|zone| (annotations::ZONE.to_owned(), zone.clone())));
     let requests = BTreeMap::from([("storage".to_owned(), Quantity(storage.size.clone()))]);
     PersistentVolumeClaim {

@@ -43,6 +43,9 @@ pub(super) async fn load(
             (false, true) => Ca::Current,
         };
         if !state.must_be_replaced(is_rotating) {
+            // The Secret of an older release lacks some annotations. The CA works without them.
+            let wanted = Secret { metadata: objects.metadata(objects.operator_namespace, &name), ..Secret::default() };
+            let _ = objects.write(Some(secret), &wanted).await;
             return Ok(Authority(pair));
         }
     }

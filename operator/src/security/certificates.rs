@@ -202,6 +202,12 @@ impl Installed {
         Certificate::all_in(self.bundle.as_bytes())
     }
 
+    /// Returns the first expiry of the CAs that the certificate depends on.
+    pub(super) fn issuer_expires_s(&self) -> Option<i64> {
+        Certificate::first_expiring_ca(self.pair.certificate.as_bytes(), self.bundle.as_bytes())
+            .map(|it| it.not_after_s)
+    }
+
     /// Whether a member has loaded this certificate and this bundle.
     pub(super) fn is_used_by(&self, member: &MemberSecurity) -> bool {
         let authorities: BTreeSet<String> = self.authorities().into_iter().map(|ca| ca.fingerprint).collect();

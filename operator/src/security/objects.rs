@@ -22,7 +22,7 @@ use sha2::{Digest, Sha256};
 use super::blocker::{Blocker, Reason};
 use crate::backups::awaited::awaits_final_backup;
 use crate::caches::Cache;
-use crate::resources::{cluster_labels, field_managers};
+use crate::resources::{cluster_labels, field_managers, owned};
 use crate::subset::is_within;
 use crate::text::chain;
 
@@ -70,11 +70,15 @@ impl<'a> Objects<'a> {
 
     /// Kubernetes allows an owner only in the same namespace.
     pub(super) fn metadata(&self, namespace: &str, name: &str) -> ObjectMeta {
+        let mut annotations = BTreeMap::from([(annotations::CLUSTER.to_owned(), self.reference())]);
+        if namespace != self.namespace {
+            annotations.extend(owned(annotations::KEPT_BY_ARGO));
+        }
         ObjectMeta {
             name: Some(name.to_owned()),
             namespace: Some(namespace.to_owned()),
             labels: Some(cluster_labels(self.name)),
-            annotations: Some(BTreeMap::from([(annotations::CLUSTER.to_owned(), self.reference())])),
+            annotations: Some(annotations),
             owner_references: self
                 .resource
                 .owner_ref(&())

@@ -15,6 +15,9 @@ use crate::stores::{self, NodeAddress, Stores};
 
 /// The name has no slash, so it cannot collide with the rule of a StorageAccess.
 const ADMIN_RULE: &str = "kubectl-annulus";
+/// Earlier issuers stay valid, because running pods renew their tokens only after 48 minutes. Their tokens still need the
+/// signature of a current key.
+const MAX_ISSUERS: usize = 3;
 
 /// The parts of a policy. For a part that is `None`, the store keeps what it has.
 pub(super) struct Parts<'a> {
@@ -75,7 +78,11 @@ impl Parts<'_> {
         service_accounts.audiences =
             vec![audience(self.objects.name, self.objects.namespace), audience_of_id(self.store_id)];
         if let Some(Signer { issuer, keys }) = self.signer {
-            (service_accounts.issuers, service_accounts.keys) = (vec![issuer.clone()], keys.clone());
+            service_accounts.keys.clone_from(keys);
+            if !service_accounts.issuers.contains(issuer) {
+                service_accounts.issuers.insert(0, issuer.clone());
+                service_accounts.issuers.truncate(MAX_ISSUERS);
+            }
         }
         Policy {
             service_accounts,

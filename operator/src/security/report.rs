@@ -49,6 +49,10 @@ pub(super) fn status(
         messages.push(format!("the CA rotation is waiting for {}", listed(&unconfirmed)));
     }
     let in_use = memory.members.reports(None).filter_map(|report| report.expires_at);
+    let issuer_s = installed.and_then(|installed| installed.issuer_expires_s());
+    // The operator adds a new CA at the end. The bundle of another issuer can have any order.
+    let newest_ca_s = installed.and_then(|it| Some(it.authorities().last()?.not_after_s));
+    let ca_s = issuer_s.filter(|_| objects.resource.spec.tls.issuer_ref.is_some()).or(newest_ca_s);
     let time = |time_s| Timestamp::from_second(time_s).ok().map(|time| time.to_string());
     let status = SecurityStatus {
         observed_generation: objects.resource.metadata.generation.unwrap_or_default(),
@@ -58,8 +62,12 @@ pub(super) fn status(
         audience: audience(objects.name, objects.namespace),
         policy_version: i64::try_from(version).unwrap_or(i64::MAX),
         members_behind,
-        certificate_expires: in_use.chain(installed.map(|it| it.certificate.not_after_s)).min().and_then(time),
-        ca_expires: installed.and_then(|it| time(it.authorities().last()?.not_after_s)),
+        certificate_expires: in_use
+            .chain(installed.map(|it| it.certificate.not_after_s))
+            .chain(issuer_s)
+            .min()
+            .and_then(time),
+        ca_expires: ca_s.and_then(time),
         ca_rotation: rotation.map(str::to_owned),
         waits_for: reason.map(Reason::name).unwrap_or_default(),
         message: shortened(&messages.join("; "), MAX_MESSAGE_BYTES),

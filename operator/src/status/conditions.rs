@@ -14,7 +14,7 @@ use super::description::describe;
 use super::integrity::{describe_damage, describe_disputes, describe_last_check, describe_volumes, is_recent};
 use super::members::{loses_volume, member_problem, resize_trouble, restarting};
 use crate::model::{Leftovers, Member, Observed, StoreView};
-use crate::plan::{Damaged, Passes, Plan, at_risk, uneven};
+use crate::plan::{Damaged, Gate, Passes, Plan, at_risk, uneven};
 use crate::security::blocker::Reason;
 use crate::validate::Problem;
 
@@ -61,8 +61,36 @@ pub(super) fn conditions(
         security_ready(observed, before),
     ];
     let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
-    let findings = findings.into_iter().chain(restored(before));
+    let (ready, stalled) = (ready(&findings[0], status), stalled(&findings[0], plan, problems));
+    let findings = findings.into_iter().chain(restored(before)).chain([ready]).chain(stalled);
     findings.map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
+}
+
+/// The summary for kstatus, the library with which Flux and other tools judge a resource.
+fn ready(available: &Finding, status: &StorageClusterStatus) -> Finding {
+    let kind = "Ready";
+    match &*status.phase {
+        _ if available.holds != Some(true) => Finding::new(kind, false, "NotAvailable", &available.message),
+        "Running" | "Paused" => {
+            Finding::new(kind, true, "Settled", "the store serves, and the operator changes nothing")
+        }
+        phase => Finding::new(kind, false, "Changing", format!("the store serves, and its phase is {phase}")),
+    }
+}
+
+/// Makes kstatus report a failure instead of waiting.
+fn stalled(available: &Finding, plan: &Plan, problems: &[Problem]) -> Option<Finding> {
+    // The other gates can open without help, and a rollout must not fail for them.
+    let needs_help =
+        [Gate::StoreLost, Gate::SeveralStores, Gate::ForeignVolume, Gate::DrainRefused, Gate::SecurityUnsupported];
+    let (reason, message) = if available.reason == "RestoreFailed" {
+        ("RestoreFailed", available.message.clone())
+    } else if let Some(problem) = problems.first() {
+        ("InvalidSpec", format!("{}: {}", problem.field, problem.message))
+    } else {
+        ("NeedsHelp", plan.wait.as_ref().filter(|wait| needs_help.contains(&wait.gate))?.message.clone())
+    };
+    Some(Finding::new("Stalled", true, reason, message))
 }
 
 fn restored(before: &StorageClusterStatus) -> Option<Finding> {
@@ -73,7 +101,7 @@ fn restored(before: &StorageClusterStatus) -> Option<Finding> {
 /// Explains why a store that waits for its restore rejects clients. Only a restore that needs help raises an alert.
 fn unrestored(before: &StorageClusterStatus) -> (bool, &'static str, String) {
     let restore = before.restore.as_ref();
-    match restore.filter(|it| !matches!(&*it.reason, "ClusterNotReady" | "PodStarting" | "Running")) {
+    match restore.filter(|it| !matches!(&*it.reason, "ClusterNotReady" | "PodStarting" | "Running" | "NodeDown")) {
         Some(restore) => (false, "RestoreFailed", restore.message.clone()),
         None => (false, "Restoring", "the store rejects clients until it is restored; see status.restore".to_owned()),
     }

@@ -9,7 +9,7 @@ use annulus_crds::storage_cluster::{DiskStatus, MemberStatus};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::model::{Member, Observed, START_SECONDS, StoreView, TroubleKind};
-use crate::plan::{is_heard, lasts};
+use crate::plan::{is_heard, lasts, replacement_due_s};
 
 pub(super) fn members(
     observed: &Observed,
@@ -89,6 +89,11 @@ fn member(
             Some(false) => None,
             None => silent_since(),
         },
+        replace_at: in_map
+            .zip(view)
+            .filter(|_| unheard == Some(true))
+            .and_then(|(member, view)| Timestamp::from_second(replacement_due_s(observed, view, member)?).ok())
+            .map(|due| due.to_string()),
         disk: known.and_then(|known| known.disk),
     }
 }

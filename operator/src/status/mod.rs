@@ -15,7 +15,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::inject::sidecars;
 use crate::model::{Leftovers, Observed, StoreView};
-use crate::plan::{Action, Plan, Step, last_ordinal};
+use crate::plan::{Action, Gate, Plan, Step, last_ordinal};
 use crate::validate::Problem;
 
 pub use description::describe;
@@ -143,10 +143,27 @@ fn phase(
         "Invalid"
     } else if !plan.is_empty() {
         "Mending"
-    } else if plan.wait.is_some() || observed.is_service_silent || conditions::lacks_rules(observed, before) {
+    } else if let Some(wait) = &plan.wait {
+        waiting_phase(observed, view, wait.gate)
+    } else if observed.is_service_silent || conditions::lacks_rules(observed, before) {
         "Waiting"
     } else {
         "Running"
+    }
+}
+
+/// Distinguishes a routine restart from a failure.
+fn waiting_phase(observed: &Observed, view: &StoreView, gate: Gate) -> &'static str {
+    let is_member_missing =
+        matches!(gate, Gate::MemberNotReady | Gate::MemberBehind | Gate::PodNotReady | Gate::PodsStopping);
+    let (names, only_restart) = restarting(observed, view);
+    // The map leader may only lack the report of a member.
+    let is_well = |name: &&str| observed.members.get(*name).is_some_and(|it| it.is_settled() && it.answer.is_some());
+    match gate {
+        Gate::NodeDown => "NodeDown",
+        _ if is_member_missing && only_restart => "Restarting",
+        _ if is_member_missing && !names.iter().all(is_well) => "Degraded",
+        _ => "Waiting",
     }
 }
 

@@ -51,12 +51,16 @@ impl Scene {
 
     /// Gives a Job a pod with this status.
     pub fn add_pod(&self, job: &Job, status: &Value) {
+        self.add_pod_on("node-1", job, status);
+    }
+
+    pub fn add_pod_on(&self, node: &str, job: &Job, status: &Value) {
         let mut pod = json!(job.spec.as_ref().unwrap().template);
         let name = format!("{}-{}", job.name_any(), self.cluster.version());
         pod["metadata"]["name"] = json!(name);
         pod["metadata"]["ownerReferences"] = json!([job.controller_owner_ref(&())]);
         // The simulated kubelet can't mount the volumes of a Job, and leaves a pod alone that has ended.
-        pod["spec"]["nodeName"] = json!("node-1");
+        pod["spec"]["nodeName"] = json!(node);
         pod["spec"]["volumes"] = json!([]);
         self.cluster.create::<Pod>(&from_value(pod).unwrap()).unwrap();
         self.cluster.patch_status::<Pod>(NAMESPACE, &name, &json!({"status": status})).unwrap();

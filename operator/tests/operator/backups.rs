@@ -3,7 +3,7 @@
 use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageBackupScheduleStatus};
 use annulus_fake_kubernetes::{Fault, Rule};
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::ResourceExt;
 use serde_json::{Value, from_value, json};
 
@@ -56,6 +56,10 @@ async fn a_backup_names_what_it_is_waiting_for() {
     put_secret(&scene.cluster, &json!({"name": "key"}), &[("key", "short")]);
     until_reason(&mut scene, "KeyInvalid").await;
     put_secret(&scene.cluster, &json!({"name": "key"}), &[("key", &"k".repeat(32))]);
+    let bundle = |bundle: Value| json!({"spec": {"destination": {"caBundle": bundle}}});
+    scene.cluster.patch::<StorageBackup>(NAMESPACE, "one", &bundle(json!({"secret": "key", "key": "key"}))).unwrap();
+    until_reason(&mut scene, "CaBundleInvalid").await;
+    scene.cluster.patch::<StorageBackup>(NAMESPACE, "one", &bundle(Value::Null)).unwrap();
     until_reason(&mut scene, "ServiceAccountMissing").await;
     scene.cluster.create::<ServiceAccount>(&from_value(json!({"metadata": {"name": "cloud"}})).unwrap()).unwrap();
     until_reason(&mut scene, "AccessMissing").await;
@@ -128,7 +132,7 @@ async fn a_backup_survives_a_crash_after_every_write() {
     assert_eq!(writes.iter().filter(|write| write.to_string().starts_with("Create jobs")).count(), 2);
 }
 
-async fn with_schedule(changes: Value) -> Scene {
+pub async fn with_schedule(changes: Value) -> Scene {
     let mut scene = Scene::secured(json!({})).await;
     // Start a few minutes after a full hour.
     scene.skip(HOUR_S + 300 - scene.cluster.now_seconds() % HOUR_S).await;
@@ -138,7 +142,7 @@ async fn with_schedule(changes: Value) -> Scene {
     scene
 }
 
-fn change_schedule(scene: &Scene, spec: &Value) {
+pub fn change_schedule(scene: &Scene, spec: &Value) {
     scene.cluster.patch::<StorageBackupSchedule>(NAMESPACE, "hourly", &json!({"spec": spec})).unwrap();
 }
 
@@ -147,7 +151,12 @@ fn schedule(scene: &Scene) -> StorageBackupScheduleStatus {
 }
 
 fn reasons(scene: &Scene) -> Vec<String> {
-    schedule(scene).conditions.into_iter().map(|condition| condition.reason).collect()
+    schedule(scene)
+        .conditions
+        .into_iter()
+        .filter(|it| it.type_ != "Stalled")
+        .map(|condition| condition.reason)
+        .collect()
 }
 
 #[tokio::test]
@@ -175,8 +184,9 @@ async fn backups_of_a_schedule_do_not_overlap() {
     let mut scene = with_schedule(json!({"schedule": "* * * * *"})).await;
     scene.job("backup").await;
     scene.skip(300).await;
-    assert_eq!(scene.backups().len(), 1);
+    assert_eq!((scene.backups().len(), reasons(&scene)), (1, vec!["BackupDelayed".to_owned()]));
     scene.end_job("backup", Some("access denied")).await;
+    assert_eq!(schedule(&scene).skipped_runs, 4);
     assert_eq!((scene.backups().len(), reasons(&scene)), (2, vec!["LastBackupFailed".to_owned()]));
     let metrics = scene.metrics.encode();
     assert!(metrics.contains("backup_due_timestamp_seconds{") && !metrics.contains("last_success_timestamp_seconds{"));
@@ -209,4 +219,70 @@ async fn one_job_archives_while_the_store_exists() {
     assert!(replacement.uid() != job.uid() && arguments.contains("--keep-for=2d"));
     scene.delete();
     scene.until("it stops", |scene| scene.jobs("archive").is_empty() && reasons(scene) == ["ClusterMissing"; 2]).await;
+}
+
+/// Gives the Job of a task a pod on a node without members, and kills that node. Waits for another Job.
+async fn survive_dead_node(scene: &mut Scene, task: &str) {
+    let (job, _) = scene.job(task).await;
+    scene.cluster.add_node("dead", "zone-a");
+    scene.cluster.kill_node("dead");
+    let running = json!({"phase": "Running", "containerStatuses": [{"name": "backup", "state": {"running": {}}}]});
+    scene.add_pod_on("dead", &job, &running);
+    let since_s = scene.cluster.now_seconds();
+    scene.until("the Job is replaced", |scene| scene.jobs(task).iter().any(|new| new.uid() != job.uid())).await;
+    assert!(scene.cluster.now_seconds() - since_s < 60);
+    assert!(!json!(scene.cluster.list::<Pod>(Some(NAMESPACE))).to_string().contains(&job.uid().unwrap()), "{task}");
+    let events = format!("{:?}", scene.cluster.list_json("events", Some(NAMESPACE)));
+    assert!(events.contains("on node dead, which is down"), "{task}: {events}");
+}
+
+#[tokio::test]
+async fn each_kind_of_job_leaves_a_dead_node() {
+    survive_dead_node(&mut with_schedule(json!({"continuous": true, "immediate": false})).await, "archive").await;
+    survive_dead_node(&mut with_schedule(json!({})).await, "backup").await;
+    survive_dead_node(&mut Scene::with_security(json!({"restore": {"source": destination()}})), "restore").await;
+    let mut scene = Scene::secured(json!({"finalBackup": {"destination": destination()}})).await;
+    scene.delete();
+    survive_dead_node(&mut scene, "backup").await;
+}
+
+#[tokio::test]
+async fn a_clock_that_is_ahead_deletes_no_backup_and_delays_none() {
+    let mut scene = with_schedule(json!({"retention": {"count": 5, "maxAge": "7d"}})).await;
+    scene.end_job("backup", None).await;
+    scene.skip(HOUR_S).await;
+    scene.end_job("backup", None).await;
+    let before = scene.backups();
+    scene.clock_lead_s = 365 * 24 * HOUR_S;
+    scene.skip(8).await;
+    assert!(scene.backups() == before && scene.jobs("delete").is_empty());
+    scene.clock_lead_s = 0;
+    scene.skip(HOUR_S).await;
+    assert_eq!(scene.backups().len(), 3);
+}
+
+#[tokio::test]
+async fn a_schedule_verifies_its_backups_and_reports_damage() {
+    let mut scene = with_schedule(json!({"schedule": "@yearly", "verifySchedule": "30 * * * *"})).await;
+    scene.end_job("backup", None).await;
+    for (error, reason, value) in [(Some("a.pack is damaged"), "VerifyFailed", 0), (None, "NoDamage", 1)] {
+        assert!(scene.jobs("verify").is_empty());
+        scene.skip(HOUR_S).await;
+        assert!(scene.end_job("verify", error).await.starts_with("verify s3://bucket/demo --result-file"));
+        scene.skip(60).await;
+        assert!(
+            reasons(&scene).contains(&reason.to_owned()) && schedule(&scene).message.ends_with(error.unwrap_or(""))
+        );
+        let metrics = scene.metrics.encode();
+        assert!(metrics.lines().any(|line| line.contains("backup_verified{") && line.ends_with(&format!(" {value}"))));
+    }
+}
+
+#[tokio::test]
+async fn the_series_of_a_schedule_exist_while_its_rounds_fail() {
+    let mut scene = with_schedule(json!({"continuous": true})).await;
+    scene.cluster.inject(Rule::new(Fault::LoseRequest).of::<Job>());
+    scene.skip(60).await;
+    let metrics = scene.metrics.encode();
+    assert!(metrics.contains("backup_due_timestamp_seconds{") && metrics.contains("backup_archiving{"), "{metrics}");
 }

@@ -34,6 +34,7 @@ fn settings(keeps_certificates: bool) -> Settings {
         lease_name: "annulus-operator".to_owned(),
         identity: "operator-1".to_owned(),
         isolates_members: true,
+        omits_user: false,
         injection: Some(Injection {
             listen: local(),
             places: WebhookObjects {
@@ -48,6 +49,7 @@ fn settings(keeps_certificates: bool) -> Settings {
                 pull_policy: None,
                 version: "0.1.0".to_owned(),
                 allows_image: false,
+                omits_user: false,
                 cpu_limit: None,
                 missing: Missing::Refuse,
                 namespaces: BTreeSet::new(),

@@ -9,6 +9,7 @@
 //!  injecting ──▶ nodes                  the same with its webhook: its certificates
 //!  access, certificates, released_secrets, tls_steps ─▶ scene ─▶ nodes ─▶ member_security   the security rounds
 //!  backups, restoring ─▶ backup_jobs ─▶ scene   the backup rounds
+//!  platforms, kstatus ─▶ scene          OpenShift, Argo CD and Flux, and the phases that a person on call reads
 //!  transport                            requests to members over sockets
 //!  settings                             the command line and its variables
 //! ```
@@ -23,11 +24,13 @@ mod backups;
 mod certificates;
 mod damage;
 mod injecting;
+mod kstatus;
 mod member_security;
 mod nodes;
 mod objects;
 mod plan_safety;
 mod planner;
+mod platforms;
 mod reconciler;
 mod released_secrets;
 mod restoring;

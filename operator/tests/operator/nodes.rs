@@ -42,6 +42,8 @@ struct Inner {
     usage: Usage,
     /// The field `integrity` of the status by member name. A text makes the request fail.
     integrity: BTreeMap<String, Value>,
+    /// The member whose replicas are catching up, although its pod is ready.
+    unsettled: Option<String>,
     /// Number of status and map requests.
     request_count: u64,
     /// Number of member lists that will arrive after a change of the map.
@@ -83,6 +85,11 @@ impl Nodes {
     /// Sets the checks and the damage that a member reports. With a text, its status requests fail.
     pub fn set_integrity(&self, member: &str, integrity: Value) {
         self.lock().integrity.insert(member.to_owned(), integrity);
+    }
+
+    /// Makes one member report that a replica is catching up.
+    pub fn set_unsettled(&self, member: Option<&str>) {
+        self.lock().unsettled = member.map(str::to_owned);
     }
 
     /// Reads or changes the store. Returns `None` before its bootstrap.
@@ -187,11 +194,14 @@ impl Stores for Nodes {
             }
             let security = self.security().report(&name);
             let cluster = self.lock().store.as_ref().map(|store| store.map.cluster.to_string()).filter(|_| is_member);
+            let not_ready =
+                Vec::from_iter((self.lock().unsettled.as_ref() == Some(&name)).then_some("1 replica is behind"));
             let Usage { disks, data_bytes } = &self.lock().usage;
             let (total, free) = disks.get(&name).or(disks.get("")).copied().unzip();
             let status = json!({
                 "id": id.to_string(), "name": name, "cluster": cluster, "version": "1", "security": security,
                 "disk_bytes_total": total, "disk_bytes_free": free, "data_bytes": data_bytes, "integrity": integrity,
+                "not_ready": not_ready,
             });
             Ok(serde_json::from_value(status).unwrap())
         })

@@ -38,6 +38,9 @@ pub struct Scene {
     pub security: Option<Arc<security::State>>,
     /// Whether each round has a new operator that crashes after its first write.
     pub crashes: bool,
+    /// Time by which the operator's clock is ahead of the API server's.
+    pub clock_lead_s: i64,
+    pub omits_user: bool,
     pub metrics: Arc<Metrics>,
     snapshots: Snapshots,
     past: Vec<Caches>,
@@ -64,6 +67,8 @@ impl Scene {
             lag: 0,
             security: None,
             crashes: false,
+            clock_lead_s: 0,
+            omits_user: false,
             metrics: Arc::default(),
             snapshots: Snapshots::default(),
             past: Vec::new(),
@@ -205,7 +210,7 @@ impl Scene {
             self.session.cut_after(1);
         }
         let client = self.session.client();
-        let clock = self.cluster.clone();
+        let (clock, lead_s) = (self.cluster.clone(), self.clock_lead_s);
         let context = Context {
             recorder: Recorder::new(client.clone(), Reporter { controller: "annulus-operator".into(), instance: None }),
             client,
@@ -215,7 +220,8 @@ impl Scene {
                 node_image: "annulus/node:1".to_owned(),
                 operator_namespace: OPERATOR_NAMESPACE.to_owned(),
                 isolates_members: self.security.is_some(),
-                clock: Arc::new(move || Timestamp::from_second(clock.now_seconds()).unwrap()),
+                omits_user: self.omits_user,
+                clock: Arc::new(move || Timestamp::from_second(clock.now_seconds() + lead_s).unwrap()),
             },
             fence: self.fence,
             security: self.security.clone().unwrap_or_default(),

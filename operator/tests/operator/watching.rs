@@ -79,6 +79,7 @@ impl Scene {
             lease_name: "annulus-operator".to_owned(),
             identity: "operator-1".to_owned(),
             isolates_members: true,
+            omits_user: false,
             injection: None,
         };
         let stores = Arc::clone(&self.nodes) as Arc<dyn Stores>;

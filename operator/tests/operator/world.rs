@@ -128,6 +128,7 @@ impl World {
             node_image: "annulus/node:1".to_owned(),
             operator_namespace: OPERATOR_NAMESPACE.to_owned(),
             isolates_members: false,
+            omits_user: false,
             clock: Arc::new(move || now),
         };
         let observing = observe(&self.client, &caches, &*self.nodes, &defaults, &resource, Freshness::Cached);

@@ -86,6 +86,7 @@ const CLIENT: Step = Step {
 const PYTHON: &str = "node/clients/python";
 const JAVASCRIPT: &str = "node/clients/javascript";
 const GO: &str = "node/clients/go";
+const KSTATUS: &str = "tests/kstatus";
 
 /// Builds the last release as `released/annulus` in the target folder.
 pub(crate) const BUILD_RELEASED: &str = "tests/compatibility/released binary";
@@ -201,9 +202,11 @@ pub(crate) const STEPS: &[Step] = &[
     },
     // ESLint, and the type checker of TypeScript.
     Step { name: "eslint", command: "npm run lint", folder: JAVASCRIPT, needs: &[Tool::Eslint], ..CHECK },
-    Step { name: "gofmt", command: "gofmt -d node/clients/go", needs: &[Tool::Gofmt], ..CHECK },
+    Step { name: "gofmt", command: "gofmt -d node/clients/go tests/kstatus", needs: &[Tool::Gofmt], ..CHECK },
     Step { name: "go-vet", command: "go vet ./...", folder: GO, needs: &[Tool::Go], ..CHECK },
     Step { name: "staticcheck", command: "staticcheck ./...", folder: GO, needs: &[Tool::Staticcheck], ..CHECK },
+    Step { name: "kstatus", command: "go test -count=1 -vet=all ./...", folder: KSTATUS, needs: &[Tool::Go], ..CHECK },
+    Step { name: "kstatus-lint", command: "staticcheck ./...", folder: KSTATUS, needs: &[Tool::Staticcheck], ..CHECK },
     // Builds the binary that the README's first command runs.
     Step { name: "build", command: "cargo build --release --package annulus --no-default-features", ..CHECK },
     Step {
@@ -274,7 +277,7 @@ mod tests {
     #[test]
     fn lists_the_steps_that_need_no_build() {
         let quick: Vec<&str> = STEPS.iter().filter(|step| !step.compiles()).map(|step| step.name).collect();
-        let clients = ["mypy-client", "eslint", "gofmt", "go-vet", "staticcheck"];
+        let clients = ["mypy-client", "eslint", "gofmt", "go-vet", "staticcheck", "kstatus", "kstatus-lint"];
         assert_eq!(
             quick,
             [

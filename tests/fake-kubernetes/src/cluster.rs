@@ -43,6 +43,11 @@ impl Cluster {
         self.lock().signing_keys = ids.iter().map(|id| (*id).to_owned()).collect();
     }
 
+    /// Changes the issuer of ServiceAccount tokens.
+    pub fn set_issuer(&self, issuer: &str) {
+        self.lock().issuer = Some(issuer.to_owned());
+    }
+
     /// Activates a fault rule.
     pub fn inject(&self, rule: Rule) -> RuleId {
         self.lock().faults.inject(rule)

@@ -67,6 +67,8 @@ pub(crate) struct Server {
     pub(crate) machines: Machines,
     /// Ids of the keys that sign ServiceAccount tokens.
     pub(crate) signing_keys: Vec<String>,
+    /// Issuer of ServiceAccount tokens, if it is not the default.
+    pub(crate) issuer: Option<String>,
 }
 
 /// Ignores poisoning. No change panics halfway, and the test that panicked fails anyway.
@@ -88,6 +90,7 @@ impl Server {
             bookmarks: 0,
             machines: Machines::default(),
             signing_keys: vec!["first".to_owned()],
+            issuer: None,
         }
     }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Either, Full};
+use k8s_openapi::jiff::Timestamp;
 use kube::client::Body;
 use serde_json::{Value, json};
 
@@ -72,16 +73,21 @@ impl ApiService {
             return Err(closed());
         }
         if parts.uri.path() == "/version" {
-            return Ok(full(
-                200,
-                &json!({"major": "1", "minor": "33", "gitVersion": "v1.33.0", "platform": "simulated"}),
-            ));
+            let version = json!({"major": "1", "minor": "33", "gitVersion": "v1.33.0", "platform": "simulated"});
+            let (mut response, now) =
+                (full(200, &version), Timestamp::from_second(server.store.now_seconds()).expect("a time"));
+            let date = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+            response.headers_mut().insert(http::header::DATE, date.parse().expect("a date is ASCII"));
+            return Ok(response);
         }
         if matches!(parts.uri.path(), "/.well-known/openid-configuration" | "/openid/v1/jwks") {
             *server.requests.entry("Get openid".to_owned()).or_default() += 1;
             let keys: Vec<Value> =
                 server.signing_keys.iter().map(|id| json!({"kid": id, "kty": "RSA", "use": "sig"})).collect();
-            return Ok(full(200, &json!({"issuer": "https://kubernetes.default.svc", "keys": keys})));
+            return Ok(full(
+                200,
+                &json!({"issuer": server.issuer.as_deref().unwrap_or("https://kubernetes.default.svc"), "keys": keys}),
+            ));
         }
         let call = match Call::parse(parts) {
             Ok(call) => call,

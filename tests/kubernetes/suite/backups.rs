@@ -1,6 +1,6 @@
-//! The steps of `docs/backups-kubernetes.md`, a backup to a volume, and the deletion of backups.
+//! The steps of `docs/backups-kubernetes.md`, a backup to a volume, the deletion of backups, and the loss of the archiver's node.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use annulus_test_s3::{ACCESS_KEY, BUCKET, SECRET_KEY};
 use serde_json::{Value, json};
@@ -10,11 +10,15 @@ use crate::caller::Caller;
 use crate::cluster::{Cluster, IMAGE, WAIT_LIMIT, condition, list, merge, number, small, text};
 use crate::identities::example;
 use crate::injection::pod;
+use crate::kubernetes::skip;
+use crate::nodes::{Fault, Nodes, PROGRAM};
 use crate::reports::plugin;
 use crate::scenario::Scenario;
 use crate::wait::{ensure, until};
 
 const S3_PORT: u16 = 7080;
+/// Time limit for a step that waits until Kubernetes has noticed a change of a node.
+const ARCHIVER_LIMIT: Duration = Duration::from_secs(240);
 
 #[tokio::test]
 async fn a_deleted_store_is_restored_with_five_members() {
@@ -54,9 +58,53 @@ async fn a_deleted_store_is_restored_with_five_members() {
     scenario.end().await;
 }
 
+#[tokio::test]
+async fn archiving_continues_when_its_node_stays_dead() {
+    let Some(scenario) = Scenario::begin("archiver").await else { return };
+    let Some(mut nodes) = Nodes::of(&scenario.kubernetes.get("/api/v1/nodes").await.expect("nodes are listed")) else {
+        skip(&format!("can't inject faults: the nodes are not kind nodes, and {PROGRAM} is not set"));
+        return scenario.end().await;
+    };
+    let (store, safe) = (scenario.cluster("demo"), scenario.kubernetes.safe_node());
+    start_s3(&scenario).await;
+    store.create(3, &json!({})).await;
+    store.until_settled(3, WAIT_LIMIT).await;
+    apply_example(&scenario, "backup-schedule.yaml").await;
+    let node = until("the archiver has a node", WAIT_LIMIT, async || {
+        let pods = scenario.get("pods").await?;
+        let archiver = list(&pods, "/items").iter().find(|pod| text(pod, "/metadata/name").contains("-archive-"));
+        archiver.and_then(|pod| pod["spec"]["nodeName"].as_str()).map(str::to_owned).ok_or("it has none".to_owned())
+    })
+    .await;
+    if node == safe {
+        skip("the archiver runs on the node that must stay up");
+        return scenario.end().await;
+    }
+    until_archiving(&scenario).await;
+
+    let began = Instant::now();
+    nodes.act(Fault::Kill, &node).await;
+    until("a second period is archived", ARCHIVER_LIMIT, async || {
+        let schedule = resource(&scenario, "storagebackupschedules/nightly").await?;
+        let continues = list(&schedule, "/status/periods").len() == 2 && condition(&schedule, "Archiving").0 == "True";
+        ensure(continues, || schedule["status"].to_string())
+    })
+    .await;
+    scenario.log_elapsed("archiving continued", began);
+    let listed = plugin(&store, &["backups"]).await;
+    eprintln!("{listed}");
+    assert!(listed.contains("GAP BEFORE") && (listed.ends_with(" s\n") || listed.ends_with(" min\n")), "{listed}");
+    let events = scenario.get("events").await.expect("events are listed").to_string();
+    assert!(events.contains(&format!("is on node {node}, which is down; the operator replaces it")), "{events}");
+    nodes.act(Fault::Start, &node).await;
+    store.until_settled(3, ARCHIVER_LIMIT).await;
+    scenario.end().await;
+}
+
 /// Starts an S3 server, and creates the Secrets of the examples.
 async fn start_s3(scenario: &Scenario) {
     let mut server = pod("s3", &[], &json!({}));
+    merge(&mut server["spec"], &scenario.kubernetes.on_safe_node());
     server["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
     let container = json!({
         "args": ["--s3", "/data"], "volumeMounts": [{"name": "data", "mountPath": "/data"}],

@@ -107,6 +107,7 @@ impl Process {
                 node_image: "annulus/node:1".to_owned(),
                 operator_namespace: "annulus-system".to_owned(),
                 isolates_members: true,
+                omits_user: false,
                 clock: Arc::new(now),
             },
             fence,

@@ -23,6 +23,7 @@ pub(super) fn rules() -> Rules {
         pull_policy: Some("IfNotPresent".to_owned()),
         version: "0.4.0".to_owned(),
         allows_image: false,
+        omits_user: false,
         cpu_limit: None,
         missing: Missing::Refuse,
         namespaces: BTreeSet::new(),

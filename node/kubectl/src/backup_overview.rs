@@ -1,0 +1,90 @@
+//! The last backup of a store and the problems of its schedules, for `kube status`.
+
+use annulus_crds::backup::phases;
+use annulus_crds::{StorageBackup, StorageBackupSchedule};
+use k8s_openapi::jiff::Timestamp;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::backup::{list, text};
+use crate::connect::Server;
+use crate::operator::ago;
+
+/// The backup resources that name one store.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Overview {
+    last_backup: Option<LastBackup>,
+    /// One sentence for each schedule that archives, or has a problem.
+    schedules: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct LastBackup {
+    name: String,
+    time: String,
+}
+
+impl Overview {
+    /// Returns `None` if the resources can't be listed.
+    pub(crate) async fn of(server: &Server, cluster: &str) -> Option<Self> {
+        let (backups, schedules) = tokio::join!(
+            list::<StorageBackup>(server, Some(cluster)),
+            list::<StorageBackupSchedule>(server, Some(cluster))
+        );
+        Some(Self::new(&backups.ok()?, &schedules.ok()?))
+    }
+
+    fn new(backups: &[Value], schedules: &[Value]) -> Self {
+        let complete = backups.iter().filter(|backup| text(backup, "/status/phase") == phases::COMPLETED);
+        let last_backup =
+            complete.max_by_key(|backup| text(backup, "/metadata/creationTimestamp")).map(|backup| LastBackup {
+                name: text(backup, "/metadata/name").to_owned(),
+                time: text(backup, "/status/time").to_owned(),
+            });
+        let describe = |schedule: &Value| {
+            let (name, message) = (text(schedule, "/metadata/name"), text(schedule, "/status/message"));
+            let mut conditions = schedule["status"]["conditions"].as_array().into_iter().flatten();
+            let is_archiving = conditions.any(|it| it["type"] == "Archiving" && it["status"] == "True");
+            match message {
+                "" => is_archiving.then(|| format!("schedule {name} archives all changes")),
+                _ => Some(format!("schedule {name}: {}", message.replace('\n', " "))),
+            }
+        };
+        Self { last_backup, schedules: schedules.iter().filter_map(describe).collect() }
+    }
+
+    pub(crate) fn lines(&self, now: Timestamp) -> Vec<String> {
+        let last = self.last_backup.as_ref().map_or_else(
+            || "none".to_owned(),
+            |LastBackup { name, time }| {
+                format!("{name}, as of {time}{}", time.parse().map(|time| ago(time, now)).unwrap_or_default())
+            },
+        );
+        [format!("last backup: {last}")].into_iter().chain(self.schedules.iter().cloned()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_last_complete_backup_and_the_problem_of_a_schedule_are_shown() {
+        let backup = |name: &str, phase: &str, time: &str| json!({"metadata": {"name": name, "creationTimestamp": time}, "status": {"phase": phase, "time": time}});
+        let backups = [
+            backup("new", "Completed", "2026-01-02T00:00:00Z"),
+            backup("failed", "Failed", "2026-01-03T00:00:00Z"),
+            backup("old", "Completed", "2026-01-01T00:00:00Z"),
+        ];
+        let schedule = json!({"metadata": {"name": "nightly"}, "status": {"message": "the last backup failed"}});
+        let now = "2026-01-03T06:00:00Z".parse().unwrap();
+        assert_eq!(
+            Overview::new(&backups, &[schedule]).lines(now),
+            ["last backup: new, as of 2026-01-02T00:00:00Z (30 h ago)", "schedule nightly: the last backup failed"]
+        );
+        assert_eq!(Overview::new(&[], &[]).lines(now), ["last backup: none"]);
+    }
+}
