@@ -104,7 +104,7 @@ impl Repository {
         }
         let codec = self.codec(names::started(name));
         self.storage.put(&codec.name, codec.encode_json(&started).into()).await?;
-        Ok(started)
+        if self.is_current(&started).await? { Ok(started) } else { Err(Error::Exists { name: started.name }) }
     }
 
     async fn new_start(&self, name: &str, moment: Moment, chain: Option<ChainPosition>) -> Result<Started, Error> {

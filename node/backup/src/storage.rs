@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -136,19 +137,12 @@ impl Storage {
 
     /// Writes an object unless it exists. The caller must read it to find out which writer was first.
     pub(crate) async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
-        let Err(error) = self.put_with_mode(name, bytes.clone(), PutMode::Create).await else { return Ok(()) };
-        // Some buckets have no conditional writes. A file system without hard links may report a missing permission.
-        let is_unsupported =
-            matches!((&self.backend, &error), (_, Error::Storage { .. }) | (Backend::Folder(_), Error::Setting { .. }));
-        // A bucket that forbids overwriting rejects the second attempt, if the response to the first one was lost.
-        let may_exist = is_unsupported || matches!(error, Error::Denied { .. } | Error::Setting { .. });
-        if !may_exist {
-            return Err(error);
-        }
-        match self.size(name).await {
-            Ok(Some(_)) => Ok(()),
-            Ok(None) if is_unsupported => self.put(name, bytes).await,
-            _ => Err(error),
+        match (&self.backend, self.put_with_mode(name, bytes.clone(), PutMode::Create).await) {
+            // Some buckets have no conditional writes. A file system without hard links may report a missing permission.
+            (_, Err(Error::Storage { .. })) | (Backend::Folder(_), Err(Error::Setting { .. })) => {
+                if self.size(name).await?.is_some() { Ok(()) } else { self.put(name, bytes).await }
+            }
+            (_, result) => result,
         }
     }
 
@@ -208,7 +202,9 @@ impl Storage {
 
     async fn put_with_mode(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), Error> {
         let path = self.path(name);
+        let attempts = AtomicU32::new(0);
         let put = || async {
+            attempts.fetch_add(1, Ordering::Relaxed);
             match self.store.put_opts(&path, bytes.clone().into(), mode.clone().into()).await {
                 // `object_store` also reports a 409 that asks for a retry in this way.
                 Err(error @ object_store::Error::AlreadyExists { .. })
@@ -219,7 +215,13 @@ impl Storage {
                 result => result.map(drop),
             }
         };
-        self.retry(name, &|| put().boxed()).await
+        let result = self.retry(name, &|| put().boxed()).await;
+        // A bucket that forbids overwriting rejects the second attempt, if only the response to the first one was lost.
+        let is_rejected = matches!(result, Err(Error::Denied { .. } | Error::Setting { .. }));
+        if is_rejected && attempts.into_inner() > 1 && self.size(name).await == Ok(Some(bytes.len() as u64)) {
+            return Ok(());
+        }
+        result
     }
 
     fn asks_for_retry(&self, name: &str, error: &object_store::Error) -> bool {

@@ -55,15 +55,7 @@ impl Upload {
 
     pub(crate) async fn finish(&mut self) -> Result<(), Error> {
         if self.id.is_none() && self.file.is_none() {
-            return match self.storage.put(&self.name, std::mem::take(&mut self.buffer).into()).await {
-                // A bucket that forbids overwriting rejects the second attempt, if the response to the first one was lost.
-                Err(Error::Denied { .. } | Error::Setting { .. })
-                    if self.storage.size(&self.name).await == Ok(Some(self.bytes)) =>
-                {
-                    Ok(())
-                }
-                result => result,
-            };
+            return self.storage.put(&self.name, std::mem::take(&mut self.buffer).into()).await;
         }
         self.send_part().await?;
         let (storage, name) = (&self.storage, &self.name);

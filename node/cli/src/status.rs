@@ -53,15 +53,12 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     let mut ring = Ring::clone(&*client.ring().await?);
     let nodes = client.nodes();
-    let (health, security, findings, restore) = tokio::join!(
-        check_health(&nodes, &ring),
-        Reports::collect(&nodes, &ring),
-        Findings::collect(&nodes, &ring),
-        unfinished_restore(&client, &ring)
-    );
+    let (health, security, findings) =
+        tokio::join!(check_health(&nodes, &ring), Reports::collect(&nodes, &ring), Findings::collect(&nodes, &ring));
     let findings = findings.recent(unix_time());
     replace_lost_leaders(&client, &mut ring, &health, arguments.connect.timeout.min(ELECTION_WAIT)).await;
     learn_leaders(&nodes, &mut ring, &health).await;
+    let restore = unfinished_restore(&client, &ring, &findings).await;
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments.output {
         Format::Json => write_json(&mut out, &ring, &health, &security, &findings, restore.as_ref())?,
@@ -78,8 +75,10 @@ pub(crate) async fn run(arguments: args::Status) -> Result<(), Failure> {
 }
 
 /// Returns a restore that keeps the store closed. Without the right `admin`, or without all leaders, it is unknown.
-async fn unfinished_restore(client: &Client, ring: &Ring) -> Option<Restore> {
-    let admin = client.admin().await.ok().filter(|_| ring.leaderless() == 0)?;
+async fn unfinished_restore(client: &Client, ring: &Ring, findings: &Findings) -> Option<Restore> {
+    let has_admin_port =
+        findings.0.iter().any(|report| matches!(report.presence, Presence::Ready | Presence::NotReady));
+    let admin = client.admin().await.ok().filter(|_| has_admin_port && ring.leaderless() == 0)?;
     let restore = admin.with_deadline(RESTORE_TIMEOUT).restore().await.ok()?;
     matches!(restore.stage, Stage::Loading | Stage::Cancelling).then_some(restore)
 }

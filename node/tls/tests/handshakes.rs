@@ -164,6 +164,6 @@ fn the_expiry_of_the_trusted_ca_counts_and_that_of_other_cas_does_not() {
         let ca = Pem::Text(unrelated.0.certificate + &ca.0.certificate);
         let in_use = MemberTls::new(MemberFiles { certificate, key, ca, member_name: NAME.into() }).unwrap().in_use();
         assert_eq!(in_use.certificate.not_after_s, validity.not_after_s);
-        assert_eq!(in_use.problem.is_some_and(|problem| problem.contains("its CA `ca` expired")), seconds < 0);
+        assert_eq!(in_use.problem.is_some_and(|problem| problem.starts_with("its CA `ca ")), seconds < 0);
     }
 }

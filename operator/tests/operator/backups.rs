@@ -4,6 +4,7 @@ use annulus_crds::{StorageAccess, StorageBackup, StorageBackupSchedule, StorageB
 use annulus_fake_kubernetes::{Fault, Rule};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
+use k8s_openapi::api::events::v1::Event;
 use kube::ResourceExt;
 use serde_json::{Value, from_value, json};
 
@@ -232,7 +233,7 @@ async fn survive_dead_node(scene: &mut Scene, task: &str) {
     scene.until("the Job is replaced", |scene| scene.jobs(task).iter().any(|new| new.uid() != job.uid())).await;
     assert!(scene.cluster.now_seconds() - since_s < 60);
     assert!(!json!(scene.cluster.list::<Pod>(Some(NAMESPACE))).to_string().contains(&job.uid().unwrap()), "{task}");
-    let events = format!("{:?}", scene.cluster.list_json("events", Some(NAMESPACE)));
+    let events = json!(scene.cluster.list::<Event>(Some(NAMESPACE))).to_string();
     assert!(events.contains("on node dead, which is down"), "{task}: {events}");
 }
 

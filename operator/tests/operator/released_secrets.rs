@@ -57,7 +57,9 @@ fn install(scene: &Scene, secret: &Secret) {
 }
 
 fn is_stored(scene: &Scene, wanted: &Secret) -> bool {
-    let found: Secret = scene.cluster.get(&wanted.namespace().unwrap(), &wanted.name_any()).unwrap();
+    let mut found: Secret = scene.cluster.get(&wanted.namespace().unwrap(), &wanted.name_any()).unwrap();
+    // The released operator ignores these.
+    found.annotations_mut().retain(|key, _| !key.starts_with("argocd.argoproj.io/"));
     (&found.data, found.annotations(), found.labels()) == (&wanted.data, wanted.annotations(), wanted.labels())
 }
 

@@ -126,7 +126,7 @@ async fn expiry_keeps_what_the_period_needs() {
     assert_eq!(restore(&repository, &Target::Latest).await.unwrap(), states[9]);
 
     let mut store = Store::new(1);
-    store.time_ms = 20_000;
+    (store.time_ms, store.version) = (20_000, 1000);
     store.back_up_in_chain(&repository, "auto-new", "second", 0).await;
     repository.expire_chains(None, "auto-", 10_001).await.unwrap();
     assert_eq!(place.objects().len(), 4, "{:?}", place.objects());

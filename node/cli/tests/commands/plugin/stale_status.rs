@@ -13,6 +13,7 @@ use super::fixture::{Fake, TIMEOUT, ago, change_demo, rejection, remove_pods, wi
 /// A store of four members in which `demo-b` has no pod. Its status still reports it as healthy.
 fn broken(renewed: String, last_checked: Option<String>) -> Cluster {
     let cluster = with_stores(&["demo"]);
+    cluster.advance(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() - cluster.now_seconds());
     let lease = json!({"spec": {"leaseDurationSeconds": 15, "renewTime": renewed}});
     cluster.patch_json("leases", "ops", "annulus", &lease).unwrap();
     change_demo(&cluster, &json!({"status": {"lastChecked": last_checked}}));
