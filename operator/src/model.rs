@@ -349,7 +349,7 @@ impl Member {
     /// Returns whether the member is ready, and all its replicas have a leader and have caught up. A pod stays ready during
     /// elections and moves, so a step that takes another member away needs this.
     pub fn is_settled(&self) -> bool {
-        self.is_ready() && self.why_unsettled().is_none()
+        self.is_ready() && self.answer.is_some() && self.why_unsettled().is_none()
     }
 
     /// Returns the reasons why the member is not settled, if it has reported any.

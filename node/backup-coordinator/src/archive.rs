@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use annulus_backup::{ChainPosition, Found};
+use annulus_backup::{ChainPosition, Deleted, Found};
 use annulus_client::backup::Moment;
 use futures_util::stream::iter;
 use futures_util::{StreamExt, TryStreamExt};
@@ -231,8 +231,10 @@ impl Chain<'_> {
         self.backup.replace(Some(name.clone()));
         self.report_progress();
         self.writer.observer.notify(Event::Archived(&backup));
-        if let Err(error) = repository.expire_chains(Some(&backup.moment.store), &prefix, keep_from_ms).await {
-            self.writer.observer.notify(Event::ExpiryFailed(error));
+        match repository.expire_chains(Some(&backup.moment.store), &prefix, keep_from_ms).await {
+            Ok(Deleted { blocked_by: Some(reason), .. }) => self.writer.observer.notify(Event::DataKept(&reason)),
+            Ok(_) => {}
+            Err(error) => self.writer.observer.notify(Event::ExpiryFailed(error)),
         }
         self.periods.refresh(self.writer).await;
         Ok(())

@@ -50,10 +50,10 @@ pub enum Event<'a> {
     FullBackupFailed(Error),
     /// Old points were not deleted. The next full backup is followed by another attempt.
     ExpiryFailed(annulus_backup::Error),
+    /// The data of expired backups remains, because another backup is unreadable for this reason.
+    DataKept(&'a str),
     /// The chosen point may not be the one that the user expects.
     Surprise(&'a Surprise),
-    /// The restore could not read or write the record of its versions. It continues.
-    RestoreNotRecorded(annulus_backup::Error),
     /// A restore has begun, or is resumed.
     Restoring { point: &'a Point, is_resumed: bool },
     /// A restore has failed. The store rejects clients until the restore is repeated or cancelled.

@@ -104,7 +104,7 @@ pub async fn run(
     let before = admin.restore().await?;
     let is_started = before.stage == Stage::Loading || before.stage == Stage::Finished && skip_if_restored;
     let started = if is_started { started_point(repository, request, &before).await } else { None };
-    let (point, surprises) = match started {
+    let (point, mut surprises) = match started {
         Some(point) => {
             // Newer points are no surprise when a restore continues.
             let target =
@@ -124,22 +124,21 @@ pub async fn run(
     observer.notify(Event::Restoring { point: &point, is_resumed: continues });
     load(repository, &point, admin, &restore, observer).await?;
     let bytes = admin.restore().await?.bytes;
-    admin.finish_restore(id, reserve_versions(repository, &point, observer).await?).await?;
+    let (floor, unrecorded) = reserve_versions(repository, &point).await?;
+    surprises.extend(unrecorded.inspect(|surprise| observer.notify(Event::Surprise(surprise))));
+    admin.finish_restore(id, floor).await?;
     Ok(Restored { point, surprises, bytes, was_finished: false })
 }
 
 /// Returns a version that no earlier store has reached, and records it for later restores if the credentials allow that.
-async fn reserve_versions(repository: &Repository, point: &Point, observer: &dyn Observer) -> Result<u64, Error> {
+async fn reserve_versions(repository: &Repository, point: &Point) -> Result<(u64, Option<Surprise>), Error> {
     let now_ms = now_ms();
     let (floor, recorded) = match repository.version_floor(point, now_ms).await {
         Ok(floor) => (floor, repository.record_restore(point, floor, now_ms).await),
         Err(error) if error.is_temporary() => return Err(error.into()),
         Err(error) => (point.version_floor(now_ms), Err(error)),
     };
-    if let Err(error) = recorded {
-        observer.notify(Event::RestoreNotRecorded(error));
-    }
-    Ok(floor)
+    Ok((floor, recorded.err().map(Surprise::NotRecorded)))
 }
 
 /// Returns the point of the store's latest restore, if it fits the target. Newer points may have been archived since then.

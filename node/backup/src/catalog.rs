@@ -17,6 +17,17 @@ pub(crate) struct Catalog {
     pub complete: Vec<Backup>,
     pub incomplete: Vec<Started>,
     pub unreadable: Vec<Unreadable>,
+    /// Time at which the bucket received the start of each backup.
+    started_s: BTreeMap<String, i64>,
+}
+
+impl Catalog {
+    /// Returns whether a backup is offline, and was not started after another one. Its own time is unreadable.
+    pub(crate) fn is_offline_before(&self, unreadable: &Unreadable, backup: &Backup) -> bool {
+        let times = self.started_s.get(&unreadable.name).zip(self.started_s.get(&backup.name));
+        matches!(unreadable.error, Error::Offline { .. })
+            && times.is_some_and(|(offline_s, other_s)| offline_s <= other_s)
+    }
 }
 
 /// A backup whose start or manifest is damaged or offline.
@@ -47,15 +58,16 @@ impl Repository {
 
     pub(crate) async fn catalog(&self) -> Result<Catalog, Error> {
         let objects = self.storage.list(BACKUPS).await?;
-        let mut backups = BTreeMap::new();
+        let (mut backups, mut catalog) = (BTreeMap::new(), Catalog::default());
         for object in &objects {
             if let Some(name) = names::parse_backup(&object.name) {
                 backups.entry(name).or_insert(object.name.as_str());
+                let started_s = object.written_s.filter(|_| object.name == names::started(name));
+                catalog.started_s.extend(started_s.map(|started_s| (name.to_owned(), started_s)));
             }
         }
         let entries = stream::iter(backups).map(|(name, object)| self.entry(name, object));
         let mut entries = entries.buffered(PARALLEL_REQUESTS);
-        let mut catalog = Catalog::default();
         while let Some(entry) = entries.next().await {
             match entry? {
                 Entry::Complete(backup) => catalog.complete.push(backup),

@@ -60,9 +60,10 @@ pub(crate) fn of_bucket(object: String, error: &object_store::Error) -> Error {
             (0, code.map_or("", |(_, code)| code.trim_end_matches(')')), innermost(error).to_string())
         }
     };
-    // The reason of a kept object starts with its name, which can contain any word.
+    // The names of objects, buckets and roles can contain any word.
     let words = reason.split_once(KEPT_OBJECT).and_then(|(_, rest)| rest.split_once(": ")).map_or(&*reason, |it| it.1);
-    let words = words.to_ascii_lowercase();
+    let words = words.split(' ').filter(|word| !word.contains(['/', '@']) && !word.contains("arn:"));
+    let words = Vec::from_iter(words).join(" ").to_ascii_lowercase();
     if METADATA_PATHS.iter().any(|path| text.contains(path)) {
         Error::NoIdentity { object, reason }
     } else if code == "RequestTimeTooSkewed" {

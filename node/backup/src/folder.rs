@@ -26,7 +26,9 @@ pub(crate) fn list(root: &Path, folder: &str, objects: &mut Vec<Object>) -> io::
         let Some(entry) = if_exists(entry)? else { continue };
         let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
         match if_exists(fs::metadata(entry.path()))? {
-            Some(metadata) if metadata.is_file() => objects.push(Object { name, bytes: metadata.len() }),
+            Some(metadata) if metadata.is_file() => {
+                objects.push(Object { name, bytes: metadata.len(), written_s: None })
+            }
             Some(metadata) if metadata.is_dir() && !folder.contains('/') => list(root, &name, objects)?,
             _ => {}
         }

@@ -5,4 +5,6 @@
 pub(crate) struct Object {
     pub name: String,
     pub bytes: u64,
+    /// Unix time of its upload on the clock of the bucket. `None` in a folder.
+    pub written_s: Option<i64>,
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use crate::catalog::Unreadable;
 use crate::chain::{self, Candidate, Marks, Timeline};
 use crate::error::Error;
 use crate::header::sha256;
@@ -68,12 +69,14 @@ impl Repository {
         choices.sort_by_key(|(_, candidate)| candidate.time_ms);
         let newest = if limit_ms == u64::MAX { self.newest_state(&choices, &marks).await? } else { choices.pop() };
         let newest_ms = newest.map_or(0, |(_, candidate)| candidate.time_ms);
-        let may_be_newer =
-            |time_ms: Option<u64>| time_ms.is_none_or(|time_ms| (newest_ms..=limit_ms).contains(&time_ms));
+        let may_be_newer = |unreadable: &Unreadable| match unreadable.time_ms {
+            Some(time_ms) => (newest_ms..=limit_ms).contains(&time_ms),
+            None => newest.is_none_or(|(_, candidate)| !catalog.is_offline_before(unreadable, candidate.backup)),
+        };
         // An unreadable backup may also be the start of a chain whose marks are newer.
         let has_newer_marks =
             marks.values().flat_map(|it| it.values()).any(|it| (newest_ms + 1..=limit_ms).contains(&it.time_ms));
-        if let Some(unreadable) = catalog.unreadable.iter().find(|it| has_newer_marks || may_be_newer(it.time_ms)) {
+        if let Some(unreadable) = catalog.unreadable.iter().find(|it| has_newer_marks || may_be_newer(it)) {
             return Err(unreadable.error.clone());
         }
         let Some((timeline, candidate)) = newest else {

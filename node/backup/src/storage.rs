@@ -191,7 +191,8 @@ impl Storage {
             let page = self.retry(prefix, &|| bucket.list_paginated(Some(&start), options.clone())).await?;
             for entry in page.result.objects {
                 let name = entry.location.as_ref().strip_prefix(&start);
-                objects.extend(name.map(|name| Object { name: format!("{prefix}/{name}"), bytes: entry.size }));
+                let (bytes, written_s) = (entry.size, Some(entry.last_modified.timestamp()));
+                objects.extend(name.map(|name| Object { name: format!("{prefix}/{name}"), bytes, written_s }));
             }
             options.page_token = page.page_token.filter(|token| !token.is_empty());
             if options.page_token.is_none() {

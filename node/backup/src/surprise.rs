@@ -1,15 +1,16 @@
-//! Finds the ways in which a point may differ from the state that the user expects. This module does no I/O.
+//! Finds the ways in which a restore may differ from the result that the user expects. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::error::Error;
 use crate::model::{Listing, Point, Target};
 use crate::time::format_time;
 
 /// A point may be this much older than the requested time, and a requested time this much ahead of the clock.
 const TOLERANCE_MS: u64 = 30_000;
 
-/// A fact that the user must know before a restore. Times are Unix times.
+/// A fact that the user must know about a restore. Times are Unix times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Surprise {
     /// No point is close to the requested time.
@@ -18,8 +19,10 @@ pub enum Surprise {
     Future { requested_ms: u64, point_ms: u64 },
     /// The user has not chosen one of several stores. `others` has the last time of each other store.
     SeveralStores { chosen: String, others: BTreeMap<String, u64> },
-    /// The store's newest state is not the one with the latest time.
+    /// An earlier state of the store has a later time than the point.
     LaterTime { latest_ms: u64 },
+    /// The restore could not read or write the record of its versions.
+    NotRecorded(Error),
 }
 
 impl Listing {
@@ -33,9 +36,11 @@ impl Listing {
             *latest_ms = time_ms.max(*latest_ms);
         }
         let latest_ms = others.remove(store).unwrap_or_default();
+        let latest_ms = if *target == Target::Latest { latest_ms } else { self.latest_time_before(point) };
+        let of_order = (latest_ms > point_ms + TOLERANCE_MS).then_some(Surprise::LaterTime { latest_ms });
         let of_time = match *target {
             Target::Name(_) => return Vec::new(),
-            Target::Latest => (latest_ms > point_ms + TOLERANCE_MS).then_some(Surprise::LaterTime { latest_ms }),
+            Target::Latest => None,
             Target::Time(requested_ms) if requested_ms > now_ms + TOLERANCE_MS => {
                 Some(Surprise::Future { requested_ms, point_ms })
             }
@@ -47,8 +52,16 @@ impl Listing {
         let is_ambiguous = !is_store_chosen && !others.is_empty();
         of_time
             .into_iter()
+            .chain(of_order)
             .chain(is_ambiguous.then(|| Surprise::SeveralStores { chosen: store.clone(), others }))
             .collect()
+    }
+
+    /// Returns the latest time among the backups of the point's store that have lower versions.
+    fn latest_time_before(&self, point: &Point) -> u64 {
+        let (chosen, moments) = (&point.backup.moment, self.complete.iter().map(|backup| &backup.moment));
+        let earlier = moments.filter(|moment| moment.store == chosen.store && moment.order() < chosen.order());
+        earlier.map(|moment| moment.time_ms).max().unwrap_or_default()
     }
 }
 
@@ -86,8 +99,13 @@ impl fmt::Display for Surprise {
             }
             Self::LaterTime { latest_ms } => write!(
                 f,
-                "a point with lower versions has the later time {}; a clock was wrong, or the store was reset to older volumes",
+                "a point with lower versions has the later time {}, so a clock was wrong, or the store was reset to older \
+                 volumes; list the backups, and choose one by its name",
                 format_time(*latest_ms)
+            ),
+            Self::NotRecorded(error) => write!(
+                f,
+                "the restore is not recorded, so only the clock keeps the versions of a later restore above its own: {error}"
             ),
         }
     }

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::backup::{list, text};
+use crate::cluster::Cluster;
 use crate::connect::Server;
 use crate::operator::ago;
 
@@ -23,24 +24,30 @@ pub(crate) struct Overview {
 struct LastBackup {
     name: String,
     time: String,
+    /// The backup is of an earlier store with the same name.
+    is_of_earlier_store: bool,
 }
 
 impl Overview {
     /// Returns `None` if the resources can't be listed.
-    pub(crate) async fn of(server: &Server, cluster: &str) -> Option<Self> {
+    pub(crate) async fn of(server: &Server, cluster: &Cluster) -> Option<Self> {
+        let store_id = cluster.status.as_ref().and_then(|status| status.cluster_id.as_deref());
         let (backups, schedules) = tokio::join!(
-            list::<StorageBackup>(server, Some(cluster)),
-            list::<StorageBackupSchedule>(server, Some(cluster))
+            list::<StorageBackup>(server, Some(&cluster.name)),
+            list::<StorageBackupSchedule>(server, Some(&cluster.name))
         );
-        Some(Self::new(&backups.ok()?, &schedules.ok()?))
+        Some(Self::new(&backups.ok()?, &schedules.ok()?, store_id))
     }
 
-    fn new(backups: &[Value], schedules: &[Value]) -> Self {
+    fn new(backups: &[Value], schedules: &[Value], store_id: Option<&str>) -> Self {
         let complete = backups.iter().filter(|backup| text(backup, "/status/phase") == phases::COMPLETED);
         let last_backup =
             complete.max_by_key(|backup| text(backup, "/metadata/creationTimestamp")).map(|backup| LastBackup {
                 name: text(backup, "/metadata/name").to_owned(),
                 time: text(backup, "/status/time").to_owned(),
+                is_of_earlier_store: store_id
+                    .zip(backup["status"]["clusterId"].as_str())
+                    .is_some_and(|(now, then)| now != then),
             });
         let describe = |schedule: &Value| {
             let (name, message) = (text(schedule, "/metadata/name"), text(schedule, "/status/message"));
@@ -57,8 +64,14 @@ impl Overview {
     pub(crate) fn lines(&self, now: Timestamp) -> Vec<String> {
         let last = self.last_backup.as_ref().map_or_else(
             || "none".to_owned(),
-            |LastBackup { name, time }| {
-                format!("{name}, as of {time}{}", time.parse().map(|time| ago(time, now)).unwrap_or_default())
+            |LastBackup { name, time, is_of_earlier_store }| {
+                let text =
+                    format!("{name}, as of {time}{}", time.parse().map(|time| ago(time, now)).unwrap_or_default());
+                if *is_of_earlier_store {
+                    format!("none of this store; an earlier store of this name has {text}")
+                } else {
+                    text
+                }
             },
         );
         [format!("last backup: {last}")].into_iter().chain(self.schedules.iter().cloned()).collect()
@@ -73,7 +86,7 @@ mod tests {
 
     #[test]
     fn the_last_complete_backup_and_the_problem_of_a_schedule_are_shown() {
-        let backup = |name: &str, phase: &str, time: &str| json!({"metadata": {"name": name, "creationTimestamp": time}, "status": {"phase": phase, "time": time}});
+        let backup = |name: &str, phase: &str, time: &str| json!({"metadata": {"name": name, "creationTimestamp": time}, "status": {"phase": phase, "time": time, "clusterId": "1"}});
         let backups = [
             backup("new", "Completed", "2026-01-02T00:00:00Z"),
             backup("failed", "Failed", "2026-01-03T00:00:00Z"),
@@ -82,9 +95,10 @@ mod tests {
         let schedule = json!({"metadata": {"name": "nightly"}, "status": {"message": "the last backup failed"}});
         let now = "2026-01-03T06:00:00Z".parse().unwrap();
         assert_eq!(
-            Overview::new(&backups, &[schedule]).lines(now),
+            Overview::new(&backups, &[schedule], Some("1")).lines(now),
             ["last backup: new, as of 2026-01-02T00:00:00Z (30 h ago)", "schedule nightly: the last backup failed"]
         );
-        assert_eq!(Overview::new(&[], &[]).lines(now), ["last backup: none"]);
+        assert_eq!(Overview::new(&[], &[], None).lines(now), ["last backup: none"]);
+        assert!(Overview::new(&backups, &[], Some("2")).lines(now)[0].contains("none of this store"));
     }
 }

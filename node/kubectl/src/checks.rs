@@ -107,7 +107,7 @@ impl Checks {
             operator::check(server, cluster, now),
             members(server, cluster, &store),
             accesses,
-            Overview::of(server, &cluster.name)
+            Overview::of(server, cluster)
         );
         let (operator, mut unchecked) = operator;
         let (members, findings, missing) = members;

@@ -53,7 +53,7 @@ struct Row {
     hides_locks: bool,
     /// Whether it runs and reaches the store. A sidecar has no readiness probe, so its container is ready in any case.
     ready: bool,
-    /// Whether the sidecar has responded to the question whether it reaches the store.
+    /// Whether the sidecar has responded to the probe of its connection to the store.
     #[serde(skip)]
     is_probed: bool,
     /// Reason why it does not reach the store.

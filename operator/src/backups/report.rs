@@ -9,6 +9,7 @@ pub(super) const RETRY_AFTER_S: i64 = 60;
 /// Conditions for kstatus. They exist only while they are True, and repeat the cause of another condition.
 pub(super) const RECONCILING: &str = "Reconciling";
 pub(super) const STALLED: &str = "Stalled";
+const MAX_AHEAD_S: i64 = 3600;
 
 /// The reason of a condition, and its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +76,16 @@ pub(super) fn size(bytes: i64) -> String {
     };
     let tenths = bytes.saturating_mul(10) >> shift;
     format!("{}.{} {unit}", tenths / 10, tenths % 10)
+}
+
+/// Returns whether a time of the status is so far in the future that a clock must be wrong.
+pub(super) fn is_ahead(time: Option<&str>, now_s: i64) -> bool {
+    seconds(time).is_some_and(|time_s| time_s > now_s + MAX_AHEAD_S)
+}
+
+/// Like [`seconds`], but ignores a time that [is ahead](is_ahead).
+pub(super) fn past_seconds(time: Option<&str>, now_s: i64) -> Option<i64> {
+    seconds(time).filter(|_| !is_ahead(time, now_s))
 }
 
 #[cfg(test)]

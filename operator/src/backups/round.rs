@@ -162,12 +162,15 @@ impl Round<'_> {
         let (archiver, verifier) = (job(Task::Archive, &schedule::archive_options(resource)), job(Task::Verify, &[]));
         let mut observed = self.observe_schedule(resource, backups, archiver.as_ref(), verifier.as_ref()).await?;
         let mut plan = schedule::plan(resource, &observed);
-        // A clock that is ahead would delete backups, and use up the times of the schedule.
-        if (plan.create.is_some() || plan.expire.is_some())
-            && let Some(server_s) = requests.server_time_s().await?.filter(|it| it + MAX_CLOCK_LEAD_S < self.now_s)
+        // A clock that is ahead would delete backups, and use up the times of the schedule. One that is behind would stop them.
+        let is_behind = report::is_ahead(before.last_scheduled_at.as_deref(), self.now_s);
+        if (is_behind || plan.create.is_some() || plan.expire.is_some() || plan.verifier.is_some())
+            && let Some(server_s) = requests.server_time_s().await?
+            && (is_behind || server_s + MAX_CLOCK_LEAD_S < self.now_s)
         {
             observed.now_s = server_s;
             plan = schedule::plan(resource, &observed);
+            plan.expire = plan.expire.filter(|_| server_s <= self.now_s + MAX_CLOCK_LEAD_S);
         }
         if let Some(backup) = &plan.create {
             requests.create(backup).await?;
@@ -198,7 +201,7 @@ impl Round<'_> {
             QUIET
         };
         let next_s = report::seconds(plan.status.next_backup_at.as_deref());
-        let until_next = next_s.map(|next_s| Duration::from_secs(next_s.abs_diff(self.now_s).max(1)));
+        let until_next = next_s.map(|next_s| Duration::from_secs(next_s.abs_diff(observed.now_s).max(1)));
         Ok((until_next.map_or(delay, |until_next| delay.min(until_next)), plan.status))
     }
 

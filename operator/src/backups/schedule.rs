@@ -19,8 +19,6 @@ use super::{retention, verification};
 
 pub(super) const READY: &str = "Ready";
 pub(super) const ARCHIVING: &str = "Archiving";
-/// A time in the status that is this far in the future comes from a wrong clock.
-const MAX_AHEAD_S: i64 = 3600;
 /// The end of the last period alone changes the status only after this time.
 const PERIOD_STEP_S: i64 = 60;
 
@@ -72,7 +70,7 @@ pub(super) fn plan<'a>(schedule: &StorageBackupSchedule, observed: &Observed<'a>
     let unfinished = observed.backups.iter().find(|it| it.status.as_ref().is_none_or(|it| it.finished_at.is_none()));
     let is_idle = blocker.is_none() && unfinished.is_none();
 
-    let last_s = seconds(status.last_scheduled_at.as_deref()).filter(|last_s| *last_s <= now_s + MAX_AHEAD_S);
+    let last_s = report::past_seconds(status.last_scheduled_at.as_deref(), now_s);
     let missed_s = times.as_ref().and_then(|times| times.last_between(last_s.unwrap_or(created_s), now_s));
     let start_s = missed_s.or((spec.immediate && last_s.is_none()).then_some(created_s)).filter(|_| is_idle);
     status.last_scheduled_at = start_s.or(last_s).map(report::time);

@@ -5,7 +5,7 @@ use kube::ResourceExt;
 
 use super::cron::Times;
 use super::outcome::{Run, State, Step};
-use super::report::{self, Cause, seconds};
+use super::report::{self, Cause};
 
 pub(super) const VERIFIED: &str = "Verified";
 
@@ -32,10 +32,10 @@ pub(super) fn plan(
     };
     if let Some((holds, cause)) = &result {
         report::set(&mut status.conditions, VERIFIED, *holds, cause, now_s);
-        status.last_verified_at = run.map(|run| report::time(run.since_s));
+        status.last_verified_at = Some(report::time(now_s));
     }
     let created_s = schedule.creation_timestamp().map_or(now_s, |time| time.0.as_second());
-    let since_s = seconds(status.last_verified_at.as_deref()).unwrap_or(created_s);
+    let since_s = report::past_seconds(status.last_verified_at.as_deref(), now_s).unwrap_or(created_s);
     let is_due = times.is_ok_and(|times| times.last_between(since_s, now_s).is_some());
     let has_backups = status.last_success.is_some() || !status.periods.is_empty();
     let step = match run {

@@ -49,10 +49,7 @@ pub(super) fn gone(observed: &Observed, view: &StoreView) -> Gone {
             wait: Some(Wait::new(Gate::MassFailure, Some(&first.name), message)),
         };
     }
-    let is_replaced = |member: &PlannedMember| !is_heard(member) || has_lost_volume(observed, member);
-    let leaving = view.plan.members.iter().filter(|member| member.state == MemberState::Leaving && is_replaced(member));
-    let allowed = usize::try_from(replacement.max_concurrent).unwrap_or_default();
-    let allowed = allowed.saturating_sub(leaving.count());
+    let allowed = allowed_replacements(observed, view);
     let (joining, mut settled): (Vec<&PlannedMember>, Vec<&PlannedMember>) =
         gone.into_iter().partition(|member| member.state == MemberState::Joining);
     // Members that still serve from a terminating claim are less urgent.
@@ -72,6 +69,14 @@ pub(super) fn gone(observed: &Observed, view: &StoreView) -> Gone {
         Wait::new(Gate::ReplacementBudget, Some(&member.name), message)
     });
     Gone { replaced, wait }
+}
+
+/// Returns the number of replacements that may start now.
+fn allowed_replacements(observed: &Observed, view: &StoreView) -> usize {
+    let is_replaced = |member: &PlannedMember| !is_heard(member) || has_lost_volume(observed, member);
+    let leaving = view.plan.members.iter().filter(|member| member.state == MemberState::Leaving && is_replaced(member));
+    let limit = usize::try_from(observed.cluster.spec.replacement.max_concurrent).unwrap_or_default();
+    limit.saturating_sub(leaving.count())
 }
 
 /// Returns whether a pod has the new template of an unfinished rollout. If it fails, a replacement would fail too.
@@ -94,7 +99,8 @@ fn would_fail_again(observed: &Observed, member: &PlannedMember) -> bool {
 pub fn due_s(observed: &Observed, view: &StoreView, member: &PlannedMember) -> Option<i64> {
     let (replacement, staying) = (&observed.cluster.spec.replacement, staying(view));
     let since_s = observed.cluster.known.get(&member.name)?.unheard_since_s?;
-    let is_possible = replacement.max_concurrent > 0
+    let is_possible = !observed.cluster.spec.paused
+        && (member.state == MemberState::Joining || allowed_replacements(observed, view) > 0)
         && staying.iter().filter(|member| !is_heard(member)).count() * 2 < staying.len()
         && !would_fail_again(observed, member);
     let is_lost = !is_heard(member) && member.state != MemberState::Leaving;

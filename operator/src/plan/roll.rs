@@ -92,6 +92,8 @@ fn check_others_healthy(observed: &Observed, view: &StoreView, victim: &PlannedM
             Some(why_unheard(observed, other))
         } else if other.epoch != Some(view.plan.epoch) {
             Some(format!("{} has not reported epoch {} of the map yet", other.name, view.plan.epoch))
+        } else if actual.is_some_and(|actual| actual.answer.is_none()) {
+            Some(format!("{} has not reported to the operator whether it has caught up", other.name))
         } else {
             actual.and_then(Member::why_unsettled).map(|why| format!("{} is catching up: {why}", other.name))
         };

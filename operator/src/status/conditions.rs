@@ -61,7 +61,7 @@ pub(super) fn conditions(
         security_ready(observed, before),
     ];
     let now = Time(Timestamp::from_second(observed.now_s).unwrap_or_default());
-    let (ready, stalled) = (ready(&findings[0], status), stalled(&findings[0], plan, problems));
+    let (ready, stalled) = (ready(&findings[0], status), stalled(&findings[0], plan, problems, before));
     let findings = findings.into_iter().chain(restored(before)).chain([ready]).chain(stalled);
     findings.map(|finding| condition(finding, observed.cluster.generation, &now, before)).collect()
 }
@@ -79,11 +79,13 @@ fn ready(available: &Finding, status: &StorageClusterStatus) -> Finding {
 }
 
 /// Makes kstatus report a failure instead of waiting.
-fn stalled(available: &Finding, plan: &Plan, problems: &[Problem]) -> Option<Finding> {
+fn stalled(available: &Finding, plan: &Plan, problems: &[Problem], before: &StorageClusterStatus) -> Option<Finding> {
     // The other gates can open without help, and a rollout must not fail for them.
     let needs_help =
         [Gate::StoreLost, Gate::SeveralStores, Gate::ForeignVolume, Gate::DrainRefused, Gate::SecurityUnsupported];
-    let (reason, message) = if available.reason == "RestoreFailed" {
+    // A Secret or a node for the Job may still arrive.
+    let has_failed = before.restore.as_ref().is_some_and(|it| matches!(&*it.reason, "JobFailed" | "BackupUnusable"));
+    let (reason, message) = if available.reason == "RestoreFailed" && has_failed {
         ("RestoreFailed", available.message.clone())
     } else if let Some(problem) = problems.first() {
         ("InvalidSpec", format!("{}: {}", problem.field, problem.message))

@@ -158,7 +158,7 @@ fn waiting_phase(observed: &Observed, view: &StoreView, gate: Gate) -> &'static 
         matches!(gate, Gate::MemberNotReady | Gate::MemberBehind | Gate::PodNotReady | Gate::PodsStopping);
     let (names, only_restart) = restarting(observed, view);
     // The map leader may only lack the report of a member.
-    let is_well = |name: &&str| observed.members.get(*name).is_some_and(|it| it.is_settled() && it.answer.is_some());
+    let is_well = |name: &&str| observed.members.get(*name).is_some_and(|it| it.is_settled());
     match gate {
         Gate::NodeDown => "NodeDown",
         _ if is_member_missing && only_restart => "Restarting",

@@ -263,6 +263,18 @@ async fn a_clock_that_is_ahead_deletes_no_backup_and_delays_none() {
 }
 
 #[tokio::test]
+async fn a_clock_that_is_behind_neither_stops_nor_skips_backups() {
+    let mut scene = with_schedule(json!({"retention": {"count": 5}})).await;
+    scene.end_job("backup", None).await;
+    for (lead_s, backups) in [(-365 * 24 * HOUR_S, 2), (0, 3)] {
+        scene.clock_lead_s = lead_s;
+        scene.skip(HOUR_S).await;
+        scene.end_job("backup", None).await;
+        assert_eq!((scene.backups().len(), schedule(&scene).skipped_runs), (backups, 0));
+    }
+}
+
+#[tokio::test]
 async fn a_schedule_verifies_its_backups_and_reports_damage() {
     let mut scene = with_schedule(json!({"schedule": "@yearly", "verifySchedule": "30 * * * *"})).await;
     scene.end_job("backup", None).await;

@@ -92,6 +92,22 @@ fn scale_down_retains_volumes_if_configured() {
 }
 
 #[test]
+fn a_ready_member_without_a_response_allows_no_restart_and_no_eviction() {
+    let mut world = running_world(json!({"partitions": 8}));
+    let without_response = |world: &World, name: &str| {
+        let mut observed = world.observe();
+        observed.members.get_mut(name).unwrap().answer = None;
+        plan(&observed)
+    };
+    let names = Vec::from_iter(world.names());
+    assert_eq!(without_response(&world, &names[0]).evictable, 0);
+    world.template = "t2".to_owned();
+    let Some(Step::Roll { member, .. }) = plan(&world.observe()).step else { panic!("{:?}", world.log) };
+    let planned = without_response(&world, names.iter().find(|name| **name != member).unwrap());
+    assert_eq!((planned.step, planned.wait.map(|wait| wait.gate)), (None, Some(Gate::MemberBehind)));
+}
+
+#[test]
 fn rollout_is_sequential_and_stops_at_a_failed_pod() {
     let mut world = running_world(json!({"partitions": 8}));
     world.template = "t2".to_owned();

@@ -84,6 +84,8 @@ async fn a_dead_node_has_its_own_phase_and_a_time_for_the_replacement() {
                 && status.members.iter().filter(|member| member.replace_at.is_some()).count() == 1
         })
         .await;
+    scene.change(json!({"paused": true}));
+    scene.until("a pause has no time", |scene| scene.status().members.iter().all(|it| it.replace_at.is_none())).await;
 }
 
 #[tokio::test]

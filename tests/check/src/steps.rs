@@ -181,7 +181,7 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step {
         name: "shellcheck",
-        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/campaign tests/compatibility/released",
+        command: "shellcheck .ci/kind .ci/kubernetes .ci/run charts/images tests/buckets tests/campaign tests/compatibility/released",
         needs: &[Tool::Shellcheck],
         ..CHECK
     },

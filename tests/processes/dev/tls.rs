@@ -105,7 +105,7 @@ async fn no_request_fails_while_the_token_and_the_certificates_are_renewed() {
     .await;
     load.until_progress(20).await;
     admin.check("access token list", 0, "expired");
-    admin.check("status", 0, "The certificate of node-1 expires at");
+    admin.check("status", 0, "The certificate of node-1, or its CA, expires at");
     assert_eq!(load.calls().failed, Vec::<String>::new());
     assert!(load.end().await.violations().is_empty());
 }

@@ -30,6 +30,20 @@ async fn the_newest_state_is_restored_and_kept_whatever_the_clocks_showed() {
 }
 
 #[tokio::test]
+async fn a_backup_whose_clock_was_behind_is_a_surprise_at_its_time() {
+    let place = Place::folder(None);
+    let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));
+    for (name, time_ms) in [("right", 2 * YEAR_MS), ("behind", YEAR_MS)] {
+        store.time_ms = time_ms;
+        store.change(1, 10);
+        store.back_up(&repository, name).await.unwrap();
+    }
+    let at = async |time_ms| surprises(&repository, None, Target::Time(time_ms + 20_000), 3 * YEAR_MS).await;
+    assert!(matches!(at(YEAR_MS).await[..], [Surprise::LaterTime { .. }]));
+    assert_eq!(at(2 * YEAR_MS).await, []);
+}
+
+#[tokio::test]
 async fn a_gap_a_future_time_and_a_second_store_are_surprises() {
     let place = Place::folder(None);
     let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));

@@ -1,11 +1,12 @@
 //! Buckets with the rules of a company, and servers that deviate from S3.
 
-use std::time::Duration;
+use std::fs::File;
+use std::time::{Duration, SystemTime};
 
-use annulus_backup::{Error, Location, Repository};
+use annulus_backup::{Error, Location, Repository, Target};
 use annulus_test_s3::{Faults, Ranges, Rule};
 
-use crate::support::{Place, Store, assert_restores};
+use crate::support::{Place, Store, assert_restores, restore};
 
 const DENIED: &str = "<Error><Code>AccessDenied</Code></Error>";
 const OFFLINE: &str = "<Error><Code>InvalidObjectState</Code></Error>";
@@ -31,10 +32,33 @@ async fn a_backup_does_not_need_the_objects_of_the_previous_one() {
         set_rule(&place, matches, ALWAYS, 403, OFFLINE);
         let second = store.back_up(&repository, "second").await.unwrap();
         assert!(second.uploaded_bytes > first.bytes, "{number}");
+        assert_eq!(restore(&repository, &Target::Latest).await.unwrap(), store.expected(), "{number}");
         let findings =
             repository.verify(Some("first"), |_| {}).await.map(|verified| verified.findings[0].error.clone());
         assert!(findings.unwrap_or_else(|error| error).to_string().contains("lifecycle rule"), "{number}");
     }
+}
+
+#[tokio::test]
+async fn a_restore_does_not_skip_a_later_backup_that_is_offline() {
+    let place = Place::bucket(None);
+    let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));
+    store.back_up(&repository, "first").await.unwrap();
+    store.back_up(&repository, "second").await.unwrap();
+    let start = File::open(place.folder.join("backups/first/started")).unwrap();
+    start.set_modified(SystemTime::now() - Duration::from_secs(60)).unwrap();
+    set_rule(&place, |method, path| method == "GET" && path.contains("/backups/second/"), ALWAYS, 403, OFFLINE);
+    assert!(matches!(repository.resolve(&Target::Latest).await, Err(Error::Offline { .. })));
+}
+
+#[tokio::test]
+async fn the_name_of_a_bucket_or_role_does_not_choose_the_remedy() {
+    let place = Place::bucket(None);
+    let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));
+    let body = "<Error><Code>AccessDenied</Code><Message>User: arn:aws:iam::1:role/redirect is not authorized to \
+                perform: s3:PutObject on resource: \"arn:aws:s3:::immutable-retention/a\"</Message></Error>";
+    set_rule(&place, |method, _| method == "PUT", ALWAYS, 403, body);
+    assert!(matches!(store.back_up(&repository, "backup").await, Err(Error::Denied { .. })));
 }
 
 #[tokio::test]

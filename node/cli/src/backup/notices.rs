@@ -21,9 +21,6 @@ pub(super) fn text(event: Event<'_>) -> String {
             format!("warning: a member's clock shows {member}, and this machine's shows {local}; using {chosen}; correct the other clock")
         }
         Event::Surprise(surprise) => format!("warning: {}", surprise_text(surprise)),
-        Event::RestoreNotRecorded(error) => {
-            format!("the restore is not recorded, so only the clock keeps the versions of a later restore above its own: {error}")
-        }
         Event::CompletingIncomplete { name } => format!("completing the backup `{name}`, which has all its parts"),
         Event::MemberUploadFailed { address, reason } => {
             format!("the member at {address} could not upload, so this process takes over: {reason}")
@@ -42,6 +39,9 @@ pub(super) fn text(event: Event<'_>) -> String {
         }
         Event::ExpiryFailed(error) => {
             format!("old points were not deleted; retrying after the next full backup: {error}")
+        }
+        Event::DataKept(reason) => {
+            format!("warning: the data of expired backups remains until the unreadable backup is readable or deleted: {reason}")
         }
         Event::Restoring { point, is_resumed } => {
             let verb = if is_resumed { "resuming the unfinished restore of" } else { "restoring" };
