@@ -118,7 +118,7 @@ pub struct PodUser {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub run_as_group: Option<i64>,
-    /// Ids of additional groups. Example: [2000].
+    /// Ids of additional groups. Example: `[2000]`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub supplemental_groups: Vec<i64>,

@@ -242,6 +242,7 @@ pub(crate) const SEPARATE_CHECKS: &[(&str, &str)] = &[
     ("the store on a Kubernetes cluster", ".ci/kubernetes"),
     ("a Kubernetes store updated from an older release", "ANNULUS_OLDER_TAG=TAG .ci/kubernetes releases"),
     ("the long campaign of faults", "tests/campaign"),
+    ("backups to MinIO and SeaweedFS", "tests/buckets ANNULUS"),
     ("known vulnerabilities", "cargo deny check advisories"),
 ];
 

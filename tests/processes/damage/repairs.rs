@@ -26,7 +26,8 @@ async fn a_check_finds_damage_that_no_client_reads_on_two_members_at_once() {
     let run = async |arguments| finish(command(&store, &ALL, store.data(0), arguments)).await;
     let (code, text) = run("check").await;
     assert_eq!(code, Some(0), "{text}");
-    let (ring, keys) = (store.ring(0).await.unwrap(), ["filling/000100", "filling/000200"]);
+    // Each key is in the middle of its partition. A checkpoint can replace the first page of a partition from its cache.
+    let (ring, keys) = (store.ring(0).await.unwrap(), ["filling/001334", "filling/001663"]);
     let partitions = keys.map(|key| annulus_client::partition_of(key.as_bytes(), 128).0);
     assert!(partitions[0] != partitions[1] && ring.assignments().len() == 128);
     flip_text(&state_file(&store, 1), keys[0]);
