@@ -74,6 +74,8 @@ pub(crate) fn of_bucket(object: String, error: &object_store::Error) -> Error {
         Error::Full { object, reason }
     } else if matches!(status, 408 | 429 | 500 | 502..) || TEMPORARY_CODES.contains(&code) {
         Error::Unavailable { object, reason }
+    } else if status == 400 && ["HTTPS server", "HTTPS port"].iter().any(|words| text.contains(words)) {
+        Error::Setting { object, reason, remedy: "the server uses TLS; start the endpoint with https://".to_owned() }
     } else if let Some((_, remedy)) = REMEDIES.iter().find(|(word, _)| words.contains(word)) {
         Error::Setting { object, reason, remedy: (*remedy).to_owned() }
     } else if matches!(status, 401 | 403) || CREDENTIAL_CODES.contains(&code) || code == "AccessDenied" {
