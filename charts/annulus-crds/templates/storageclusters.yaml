@@ -391,7 +391,7 @@ spec:
                             nullable: true
                             type: integer
                           supplementalGroups:
-                            description: 'Ids of additional groups. Example: `[2000]`.'
+                            description: 'Ids of additional groups. Example: ''[2000]''.'
                             items:
                               format: int64
                               type: integer
@@ -1037,7 +1037,7 @@ spec:
                             nullable: true
                             type: integer
                           supplementalGroups:
-                            description: 'Ids of additional groups. Example: `[2000]`.'
+                            description: 'Ids of additional groups. Example: ''[2000]''.'
                             items:
                               format: int64
                               type: integer
