@@ -1,7 +1,7 @@
 //! Backups and restores whose processes are killed, or whose storage fails.
 
 use annulus_harness::{ChildGuard, Dev, Http, problem, until};
-use annulus_test_s3::Faults;
+use annulus_test_s3::{Faults, Rule};
 
 use super::scene::{Storage, WAIT_LIMIT, client, content, files, fill, finish, store};
 
@@ -66,8 +66,11 @@ async fn a_backup_that_is_killed_at_any_request_is_resumed_or_removed() {
 async fn interrupted_backups_do_not_use_up_the_moments() {
     let (storage, dev) = (Storage::start(), store(1, 2).await);
     fill(&client(&dev), 40, 2000).await;
+    // Not a limit on bytes: a late upload for one backup would use it up, so that the next one could not start.
+    let matches = |method: &str, path: &str| method == "PUT" && path.contains("/data/");
+    let rule = Rule { matches, times: u64::MAX, status: 507, body: "" };
+    storage.server.set_faults(Faults { rule: Some(rule), ..Faults::default() });
     for _ in 0..9 {
-        storage.server.set_faults(Faults { full_after_bytes: Some(10_000), ..Faults::default() });
         storage.check(Some(&dev), "create URL", 1, "no space");
     }
     assert_eq!(client(&dev).admin().await.unwrap().moments().await.unwrap().len(), 4);
