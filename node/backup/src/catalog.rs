@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
 
-use crate::chain::{self, Timeline};
+use crate::chain::{self, Marks, Timeline};
 use crate::error::Error;
 use crate::model::{Backup, Damaged, Listing, Started};
 use crate::names::{self, BACKUPS, MARKS};
@@ -48,12 +48,36 @@ enum Entry {
 impl Repository {
     /// Lists the backups, and the periods that can be restored.
     pub async fn list(&self) -> Result<Listing, Error> {
+        Ok(self.list_with_marks().await?.0)
+    }
+
+    /// Like [`Self::list`], and also returns an error for each range of missing marks.
+    pub async fn list_with_gaps(&self) -> Result<(Listing, Vec<Error>), Error> {
+        let (listing, marks) = self.list_with_marks().await?;
+        let gaps = self.gaps(&listing.complete, &marks).await?;
+        Ok((listing, gaps))
+    }
+
+    /// Returns an error for each range of missing marks. `complete` was listed before `marks`.
+    pub(crate) async fn gaps(&self, complete: &[Backup], marks: &Marks) -> Result<Vec<Error>, Error> {
+        let mut gaps = Vec::new();
+        if chain::timelines(complete, marks).iter().any(|timeline| timeline.gaps().next().is_some()) {
+            // A deletion removes a backup before its marks, so a second look at the backups shows only real gaps.
+            for timeline in chain::timelines(&self.catalog().await?.complete, marks) {
+                gaps.extend(timeline.gaps().map(|number| self.gap(&timeline, number)));
+            }
+        }
+        Ok(gaps)
+    }
+
+    async fn list_with_marks(&self) -> Result<(Listing, Marks), Error> {
         let catalog = self.catalog().await?;
         let marks = chain::marks(&self.storage.list(MARKS).await?);
         let mut chains: Vec<_> = chain::timelines(&catalog.complete, &marks).iter().map(Timeline::period).collect();
         chains.sort_by_key(|chain| chain.first_time_ms);
         let damaged = catalog.unreadable.into_iter().map(|it| Damaged { name: it.name, message: it.error.to_string() });
-        Ok(Listing { complete: catalog.complete, incomplete: catalog.incomplete, chains, damaged: damaged.collect() })
+        let (complete, incomplete) = (catalog.complete, catalog.incomplete);
+        Ok((Listing { complete, incomplete, chains, damaged: damaged.collect() }, marks))
     }
 
     pub(crate) async fn catalog(&self) -> Result<Catalog, Error> {

@@ -12,8 +12,9 @@ use object_store::local::LocalFileSystem;
 use object_store::multipart::MultipartStore;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 
-use crate::location::{Location, Provider};
+use crate::location::Location;
 use crate::transport::Transport;
+use crate::url::Provider;
 
 /// Uploads and listings in single requests, each of which can be retried.
 pub(crate) trait Bucket: MultipartStore + PaginatedListStore {}

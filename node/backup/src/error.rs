@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::names::HEADER;
+
 /// A failed operation on a repository. Each `object` is a full URL or path. No message contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
@@ -11,7 +13,7 @@ pub enum Error {
     /// A URL, option, key or name is invalid.
     #[error("{0}")]
     Invalid(String),
-    #[error("{url} has no backups; check the URL, or create a backup there")]
+    #[error("{url} has no backups; use exactly the URL at which they were created, or create a backup there")]
     NoRepository { url: String },
     #[error("the backups in {url} are encrypted; provide their key")]
     KeyMissing { url: String },
@@ -32,7 +34,7 @@ pub enum Error {
     /// No backup or mark matches the target. The message names the available period.
     #[error("{0}")]
     NoPoint(String),
-    #[error("{object} is damaged: {reason}; replace it with a copy, or use another backup")]
+    #[error("{object} is damaged: {reason}; {}", damage_remedy(.object))]
     Damaged { object: String, reason: String },
     #[error("{object} is unavailable after retries: {reason}; check the storage and its endpoint, then try again")]
     Unavailable { object: String, reason: String },
@@ -92,5 +94,13 @@ impl Error {
             Self::Damaged { object, .. } | Self::Offline { object, .. } => Some(object),
             _ => None,
         }
+    }
+}
+
+fn damage_remedy(object: &str) -> &'static str {
+    if object.rsplit('/').next() == Some(HEADER) {
+        "all backups at this URL need it, so replace it with a copy, or use another URL for new backups"
+    } else {
+        "replace it with a copy, or use another backup"
     }
 }

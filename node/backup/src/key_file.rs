@@ -23,6 +23,8 @@ fn text(file: &[u8]) -> Option<String> {
     let text = match file {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [_, 0, ..] => utf16(file, u16::from_le_bytes),
+        [0, _, ..] => utf16(file, u16::from_be_bytes),
         [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
     };
     text.filter(|text| text.is_ascii())

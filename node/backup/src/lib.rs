@@ -44,6 +44,7 @@ mod surprise;
 mod time;
 mod transport;
 mod upload;
+mod url;
 mod verify;
 mod versions;
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::key_file::{self, MIN_KEY_BYTES};
+use crate::url::{Provider, invalid_url, parse_url};
 
 const DEFAULT_RETRY_LIMIT_MS: u64 = 60_000;
 /// Variables of the Azure command line, and the options that they mean.
@@ -29,15 +30,6 @@ const SELF_CONTAINED: &str = "ACCESS_KEY_ID SECRET_ACCESS_KEY SESSION_TOKEN TOKE
     ENDPOINT_URL ENDPOINT_URL_S3 VIRTUAL_HOSTED_STYLE_REQUEST UNSIGNED_PAYLOAD CHECKSUM_ALGORITHM CONDITIONAL_PUT \
     DISABLE_TAGGING DISABLE_BULK_DELETE REQUEST_PAYER SERVER_SIDE_ENCRYPTION SSE_KMS_KEY_ID SSE_BUCKET_KEY_ENABLED \
     SSE_CUSTOMER_KEY_BASE64 BASE_URL STORAGE_ACCOUNT_NAME STORAGE_ENDPOINT ALLOW_HTTP TIMEOUT CONNECT_TIMEOUT";
-
-/// A kind of storage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Provider {
-    Folder,
-    S3,
-    Google,
-    Azure,
-}
 
 /// The place of a repository. Its serialized form contains secrets, but `Debug` and `Display` show only the URL.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +125,11 @@ impl Location {
         Self { skips_read_back: true, ..self }
     }
 
+    /// Returns the path, unless the location is a bucket.
+    pub fn folder(&self) -> Option<&std::path::Path> {
+        (self.provider == Provider::Folder).then(|| self.path.as_ref())
+    }
+
     /// Returns true for a bucket with static credentials, whose options use no file and no identity of the process.
     pub fn is_self_contained(&self) -> bool {
         let prefix = self.provider.variable_prefix();
@@ -155,7 +152,7 @@ impl Location {
         if let Some(key) = self.key.as_ref().filter(|key| key.len() < MIN_KEY_BYTES) {
             return Err(Error::Invalid(format!(
                 "the encryption key has {} bytes, but needs at least {MIN_KEY_BYTES}; \
-                 create one with `openssl rand -hex 32`",
+                 check the key file, or create the key for a new URL with `openssl rand -hex 32`",
                 key.len()
             )));
         }
@@ -195,39 +192,6 @@ impl fmt::Debug for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
-}
-
-/// Returns the provider, the bucket and the path.
-fn parse_url(url: &str) -> Result<(Provider, String, String), Error> {
-    let folder = |path: &str| Ok((Provider::Folder, String::new(), path.to_owned()));
-    let Some((scheme, rest)) = url.split_once("://") else {
-        return if url.is_empty() { Err(invalid_url("is empty")) } else { folder(url) };
-    };
-    let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-    if bucket.contains(['@', ':']) || rest.contains(['?', '#']) {
-        return Err(Error::Invalid(
-            "the URL has credentials, a port or a query; put credentials and endpoints into environment variables"
-                .into(),
-        ));
-    }
-    let provider = match scheme {
-        "s3" => Provider::S3,
-        "gs" => Provider::Google,
-        "az" => Provider::Azure,
-        "file" => {
-            let path = Url::parse(url).ok().and_then(|url| url.to_file_path().ok());
-            return folder(&path.ok_or_else(|| invalid_url("has no absolute path"))?.to_string_lossy());
-        }
-        _ => return Err(invalid_url("has an unknown scheme")),
-    };
-    Ok((provider, bucket.to_owned(), path.trim_matches('/').to_owned()))
-}
-
-/// The message omits the URL, which could contain a secret.
-fn invalid_url(problem: &str) -> Error {
-    Error::Invalid(format!(
-        "the URL {problem}; use s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, az://CONTAINER/FOLDER, file:///FOLDER or a path"
-    ))
 }
 
 fn check_option(name: &str, value: &str) -> Result<(), Error> {

@@ -15,9 +15,10 @@ use object_store::{GetOptions, ObjectStore, PutMode};
 
 use crate::connect::{Backend, Bucket, connect};
 use crate::error::Error;
-use crate::location::{Location, Provider};
+use crate::location::Location;
 use crate::object::Object;
 use crate::transport::Transport;
+use crate::url::Provider;
 use crate::{failure, folder};
 
 /// Maximum number of small requests that one operation sends at the same time.
@@ -48,6 +49,8 @@ impl Storage {
         let mut root = Path::default();
         if location.provider != Provider::Folder {
             root = Path::parse(&location.path).expect("the location was checked");
+        } else if std::fs::metadata(&location.path).is_ok_and(|metadata| !metadata.is_dir()) {
+            return Err(Error::Setting { object: url, reason: "it is a file".into(), remedy: "name a folder".into() });
         } else if may_create {
             folder::create(location.path.as_ref()).map_err(|error| failure::of_folder(url.clone(), &error))?;
         } else if std::fs::exists(&location.path).is_ok_and(|exists| !exists) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::error::Error;
-use crate::model::{Listing, Point, Target};
+use crate::model::{Listing, Point, Started, Target};
 use crate::time::format_time;
 
 /// A point may be this much older than the requested time, and a requested time this much ahead of the clock.
@@ -21,6 +21,8 @@ pub enum Surprise {
     SeveralStores { chosen: String, others: BTreeMap<String, u64> },
     /// An earlier state of the store has a later time than the point.
     LaterTime { latest_ms: u64 },
+    /// A later backup fits the target, but is incomplete.
+    Incomplete { name: String, time_ms: u64 },
     /// The restore could not read or write the record of its versions.
     NotRecorded(Error),
 }
@@ -49,10 +51,15 @@ impl Listing {
                 Surprise::Gap { requested_ms, point_ms, next_ms: later.map(|(_, time_ms)| time_ms).min() }
             }),
         };
+        let limit_ms = if let Target::Time(requested_ms) = *target { requested_ms } else { u64::MAX };
+        let skipped = self.incomplete.iter().rfind(|Started { moment, .. }| {
+            (moment.store == *store || !is_store_chosen) && moment.time_ms > point_ms && moment.time_ms <= limit_ms
+        });
         let is_ambiguous = !is_store_chosen && !others.is_empty();
         of_time
             .into_iter()
             .chain(of_order)
+            .chain(skipped.map(|it| Surprise::Incomplete { name: it.name.clone(), time_ms: it.moment.time_ms }))
             .chain(is_ambiguous.then(|| Surprise::SeveralStores { chosen: store.clone(), others }))
             .collect()
     }
@@ -102,6 +109,12 @@ impl fmt::Display for Surprise {
                 "a point with lower versions has the later time {}, so a clock was wrong, or the store was reset to older \
                  volumes; list the backups, and choose one by its name",
                 format_time(*latest_ms)
+            ),
+            Self::Incomplete { name, time_ms } => write!(
+                f,
+                "the later backup `{name}` of {} is incomplete, and is not used; it is still running, was interrupted, or has \
+                 lost its manifest",
+                format_time(*time_ms)
             ),
             Self::NotRecorded(error) => write!(
                 f,

@@ -28,6 +28,16 @@ impl Repository {
             Verifier { repository: self, progress: &progress, verified: Verified::default(), packs: BTreeSet::new() };
         verifier.run(name).await
     }
+
+    /// Checks that the packs of a backup exist, are online and have their sizes. It does not read their content.
+    pub async fn check_packs(&self, backup: &Backup) -> Result<(), Error> {
+        let check = async |part: &Part| {
+            let packs = Index::of_part(self, &backup.id, part).await?.summary.packs;
+            let checks = stream::iter(&packs).map(|pack| pack.check(self, false));
+            checks.buffered(PARALLEL_PACKS).try_collect::<()>().await
+        };
+        stream::iter(&backup.parts).map(&check).buffered(PARALLEL_PACKS).try_collect().await
+    }
 }
 
 struct Verifier<'a> {
@@ -50,12 +60,8 @@ impl Verifier<'_> {
             self.record(unreadable.error, Some(&unreadable.name));
         }
         let objects = repository.storage.list(MARKS).await?;
-        let marks = chain::marks(&objects);
-        if chain::timelines(&catalog.complete, &marks).iter().any(|timeline| timeline.gaps().next().is_some()) {
-            // A deletion removes a backup before its marks, so a second look at the backups shows only real gaps.
-            for timeline in chain::timelines(&repository.catalog().await?.complete, &marks) {
-                timeline.gaps().for_each(|number| self.record(repository.gap(&timeline, number), None));
-            }
+        for gap in repository.gaps(&catalog.complete, &chain::marks(&objects)).await? {
+            self.record(gap, None);
         }
         for backup in &catalog.complete {
             self.check_backup(backup).await?;

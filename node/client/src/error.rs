@@ -125,6 +125,11 @@ impl Error {
         matches!(self, Self::Unavailable { reason, overloaded: true, .. } if reason.contains(DISK_FULL))
     }
 
+    /// Whether the store rejects clients until its restore has finished.
+    pub fn is_restoring(&self) -> bool {
+        matches!(self, Self::Unavailable { reason, .. } if reason.contains(RESTORING))
+    }
+
     /// Returns a stable, machine-readable name for the kind of error.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -155,6 +160,8 @@ pub(crate) const WRONG_PORT: &str = "not an Annulus client port";
 pub(crate) const TLS_FAILED: &str = "TLS failed: ";
 /// Substring of the reason if a disk is full.
 const DISK_FULL: &str = "HTTP status 507";
+/// Substring of the reason if a restore is unfinished.
+const RESTORING: &str = "only after its restore has finished";
 /// Substring of the reason if partitions have no leader.
 pub(crate) const NO_LEADER: &str = " no leader";
 

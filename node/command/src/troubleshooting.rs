@@ -41,6 +41,7 @@ pub(crate) fn entry(error: &Error) -> Option<&str> {
         Error::Unavailable { .. } if error.is_disk_full() => "disk-full",
         Error::Unavailable { overloaded: true, .. } => "overloaded",
         Error::Unavailable { .. } if error.is_tls_failure() || error.is_wrong_port() => CANNOT_CONNECT,
+        Error::Unavailable { .. } if error.is_restoring() => "restoring",
         Error::Unavailable { .. } if error.has_no_leader() => NO_LEADER,
         Error::Unavailable { .. } if error.is_unreachable() => CANNOT_CONNECT,
         Error::Unavailable { .. } => FIRST_STEPS,

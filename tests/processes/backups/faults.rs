@@ -87,6 +87,22 @@ async fn a_lost_manifest_is_written_again() {
 }
 
 #[tokio::test]
+async fn a_dry_run_finds_a_lost_pack_and_a_plain_header_can_be_replaced() {
+    let (storage, dev) = (Storage::start(), store(1, 2).await);
+    fill(&client(&dev), 40, 2000).await;
+    storage.check(Some(&dev), "create key", 1, "it is a file");
+    storage.check(Some(&dev), "create backups", 0, "40 keys");
+    let path = |name: &str| storage.folder.path().join(name);
+    std::fs::remove_file(path("backups/repository")).unwrap();
+    storage.check(Some(&dev), "create backups", 1, "use another URL");
+    storage.check(Some(&dev), "create other", 0, "40 keys");
+    std::fs::copy(path("other/repository"), path("backups/repository")).unwrap();
+    storage.check(None, "restore backups --dry-run", 0, "with 40 keys");
+    std::fs::remove_file(files(&path("backups")).pop().unwrap()).unwrap();
+    storage.check(None, "restore backups --dry-run", 1, ".pack is damaged");
+}
+
+#[tokio::test]
 async fn a_backup_survives_members_that_are_killed_or_frozen() {
     let (storage, mut dev) = (Storage::start(), store(3, 8).await);
     fill(&client(&dev), 200, 2000).await;

@@ -106,9 +106,13 @@ async fn each_restore_of_a_backup_has_higher_versions_also_without_the_right_to_
 }
 
 #[tokio::test]
-async fn the_status_shows_an_unfinished_restore() {
-    let dev = store(1, 2).await;
+async fn the_status_and_the_errors_show_an_unfinished_restore() {
+    let (storage, dev) = (Storage::start(), store(1, 2).await);
+    storage.check(Some(&dev), "create backups", 0, "backups on this machine");
+    storage.check(None, &format!("restore backups --admin {}", dev.address(0)), 1, "use the admin port");
     client(&dev).admin().await.unwrap().begin_restore(1, 0).await.unwrap();
+    storage.check(Some(&dev), "restore backups", 1, "point of 1970-01-01T00:00:00.000Z is unfinished");
+    storage.check(Some(&dev), "create backups --timeout 2s", 4, "#restoring");
     let output = annulus().args(["status", "--endpoint", &dev.address(0)]).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(4) && errors.contains("cancel-restore"), "{output:?}");

@@ -105,6 +105,7 @@ async fn a_missing_mark_is_reported_with_the_last_time_before_it() {
     assert_eq!(period(&repository).await, (1000, 8000, 7));
     let error = repository.resolve(&Target::Latest).await.unwrap_err();
     assert!(error.to_string().contains("mark 8 is missing, and the last point before it is at 1970-01-01T00:00:08"));
+    assert_eq!(repository.list_with_gaps().await.unwrap().1, std::slice::from_ref(&error));
     assert_eq!(crate::support::verify(&repository, None).await, Err(error));
     assert_eq!(restore(&repository, &Target::Time(8000)).await.unwrap(), states[7]);
 }

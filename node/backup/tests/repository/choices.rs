@@ -44,6 +44,22 @@ async fn a_backup_whose_clock_was_behind_is_a_surprise_at_its_time() {
 }
 
 #[tokio::test]
+async fn an_incomplete_backup_is_a_surprise_only_if_it_would_be_chosen() {
+    let place = Place::folder(None);
+    let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));
+    store.time_ms = 1000;
+    store.back_up(&repository, "first").await.unwrap();
+    store.time_ms = 3000;
+    repository.begin("second", store.moment(), None).await.unwrap();
+    let skipped = Surprise::Incomplete { name: "second".into(), time_ms: 3000 };
+    assert_eq!(surprises(&repository, None, Target::Latest, 9000).await, [skipped]);
+    assert_eq!(surprises(&repository, None, Target::Time(2000), 9000).await, []);
+    store.time_ms = 4000;
+    store.back_up(&repository, "third").await.unwrap();
+    assert_eq!(surprises(&repository, None, Target::Latest, 9000).await, []);
+}
+
+#[tokio::test]
 async fn a_gap_a_future_time_and_a_second_store_are_surprises() {
     let place = Place::folder(None);
     let (repository, mut store) = (place.open().await, Store::filled(1, 10, 10));

@@ -42,6 +42,18 @@ fn a_location_shows_no_secrets_and_survives_serialization() {
 }
 
 #[test]
+fn a_mistyped_url_is_not_taken_for_a_folder() {
+    for url in ["s3:/b/a", "s3:b", "S3//b", "s3;//b", "gs:\\\\b", "file:/a", "~", "~/a", "$(URL)", "${HOME}/a"] {
+        assert!(location(url, "").unwrap_err().to_string().contains("start with `./`"), "{url}");
+        assert!(location(&format!("./{url}"), "").unwrap().folder().is_some(), "{url}");
+    }
+    for path in ["s3", "s3/a", "s3-copy", "files:old", "a//b", "~old", "ü"] {
+        assert!(location(path, "").unwrap().folder().is_some(), "{path}");
+    }
+    assert!(location("http://127.0.0.1:9000/b", "").unwrap_err().to_string().contains("AWS_ENDPOINT_URL"));
+}
+
+#[test]
 fn invalid_input_is_rejected_without_repeating_secrets() {
     let urls = ["", "s3://", "s3://id:hidden@bucket", "az://a/b?sig=hidden", "ftp://a", "s3://a/../b", "file://a/b"];
     let variables =
@@ -77,6 +89,9 @@ async fn a_key_opens_its_backups_however_its_file_was_saved() {
     Repository::open_or_create(&at(&with_mark)).await.unwrap();
     for file in [KEY.to_vec(), [KEY, b"\n"].concat(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
         Repository::open(&at(&file)).await.unwrap();
+    }
+    for without_mark in [&utf16(u16::to_le_bytes)[2..], &utf16(u16::to_be_bytes)[2..]] {
+        Repository::open(&at(without_mark)).await.unwrap();
     }
     // Random bytes that start with a line feed.
     assert!(matches!(Repository::open(&at(&[&b"\n"[..], &[0xFE; 31]].concat())).await, Err(Error::KeyWrong { .. })));

@@ -6,6 +6,7 @@ use annulus_api::route::Route;
 use annulus_backup::{Backup, check_name, format_time};
 use annulus_backup_coordinator::archive::{self, Due, Options, Periods};
 use annulus_backup_coordinator::{Created, Writer};
+use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::{keys, span};
 use annulus_http::response::{content, text};
@@ -90,5 +91,10 @@ async fn writer(arguments: &CreateBackup) -> Result<Writer, Failure> {
     arguments.name.as_deref().map(check_name).transpose().map_err(repository_failure)?;
     let (location, store) = (open::location(&arguments.storage)?, open::store(&arguments.store).await?);
     let location = if arguments.no_read_back { location.without_read_back() } else { location };
-    Writer::open(store, location, arguments.upload_here, Box::new(Stderr)).await.map_err(failure)
+    let new_folder = location.folder().filter(|it| !it.exists()).and_then(|it| std::path::absolute(it).ok());
+    let writer = Writer::open(store, location, arguments.upload_here, Box::new(Stderr)).await.map_err(failure)?;
+    if let Some(folder) = new_folder {
+        eprintln!("annulus: created the folder {} on this machine", folder.display());
+    }
+    Ok(writer)
 }

@@ -18,8 +18,11 @@ use crate::args::{DeleteBackup, Storage, VerifyBackup};
 
 /// Lists the backups and the archived periods.
 pub(super) async fn list(storage: &Storage) -> Result<Report, Failure> {
-    let listing = open::repository(storage).await?.list().await.map_err(repository_failure)?;
-    Ok(Report { json: listing_json(&listing), lines: listing_lines(&listing) })
+    let (listing, gaps) = open::repository(storage).await?.list_with_gaps().await.map_err(repository_failure)?;
+    let (mut json, mut lines) = (listing_json(&listing), listing_lines(&listing));
+    json["damaged_periods"] = gaps.iter().map(|gap| json!({ "error": gap.to_string() })).collect();
+    lines.extend(gaps.iter().map(|gap| escape_line(gap.to_string().as_bytes())));
+    Ok(Report { json, lines })
 }
 
 fn listing_json(Listing { complete, incomplete, chains, damaged }: &Listing) -> Value {

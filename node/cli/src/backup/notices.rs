@@ -52,8 +52,8 @@ pub(super) fn text(event: Event<'_>) -> String {
             )
         }
         Event::RestoreUnfinished => {
-            "the restore is unfinished, and the store rejects clients; repeat the command, or empty the store with \
-             `annulus backup cancel-restore`"
+            "the restore is unfinished, and the store rejects clients; correct the cause and repeat the command, or empty \
+             the store with `annulus backup cancel-restore`"
                 .to_owned()
         }
         Event::PrefixUnfinished { keys } => {

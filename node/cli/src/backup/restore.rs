@@ -14,7 +14,7 @@ use serde_json::json;
 use super::meter::Stderr;
 use super::notices::surprise_text;
 use super::open;
-use super::report::{Report, failure, size};
+use super::report::{Report, failure, repository_failure, size};
 use crate::args::{AdminConnect, RestoreBackup};
 
 /// Restores a backup, or a part of it.
@@ -29,8 +29,12 @@ pub(super) async fn run(arguments: &RestoreBackup) -> Result<Report, Failure> {
     }
     if arguments.dry_run {
         let (point, surprises) = request.resolve(&repository, &Stderr).await.map_err(failure)?;
+        repository.check_packs(&point.backup).await.map_err(repository_failure)?;
         let (backup, time) = (describe_backup(&point), format_time(point.time_ms));
-        let text = format!("would restore {backup}, as of {time}; nothing was changed");
+        let text = format!(
+            "would restore {backup}, as of {time}; nothing was changed; its objects exist, and `annulus backup verify` \
+             checks their content"
+        );
         return Ok(report(
             &point,
             &warnings(&surprises),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use annulus_api::Id;
 use annulus_api::backup::{self as api, Restore, RestoreBegin, RestoreFinish};
+use annulus_backup::format_time;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::partition::restore::{Command, LAST_STEP, Progress, Stage, Status, VERSION_GAP};
@@ -107,7 +108,7 @@ pub(super) async fn begin<R: Router>(
         return before.respond(edge);
     }
     if progress.is_unfinished() && !(progress.is_loading(id) && progress.step == 0) {
-        return Err(conflict());
+        return Err(unfinished(&progress));
     }
     if before.0.iter().any(|status| status.bytes > 0 && !status.progress.is_loading(id)) {
         return Err(not_empty());
@@ -195,6 +196,19 @@ pub(super) async fn cancel<R: Router>(edge: &Edge<R>, query: Option<&str>) -> Re
         return Err(Problem::new(Kind::RestoreConflict, detail));
     }
     Statuses::of(edge, deadline, |_| Operation::Restore(Command::Cancel)).await?.respond(edge)
+}
+
+fn unfinished(progress: &Progress) -> Problem {
+    let time = format_time(progress.time_ms);
+    let detail = match progress.stage {
+        Stage::Loading => format!(
+            "the restore of the backup or point of {time} is unfinished; repeat its command, or remove its keys with \
+             `annulus backup cancel-restore`, then start again"
+        ),
+        _ => "a cancelled restore has left keys; remove them with `annulus backup cancel-restore`, then start again"
+            .into(),
+    };
+    Problem::new(Kind::RestoreConflict, detail)
 }
 
 fn conflict() -> Problem {
