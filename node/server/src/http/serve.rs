@@ -275,13 +275,16 @@ impl<R: Router + 'static> Edge<R> {
 
     fn unknown_path(&self, path: &str) -> Problem {
         let shown: String = path.chars().take(SHOWN_PATH).collect();
+        let description = Route::OpenApi.path();
         if self.port == Port::Client && Route::of(Port::Admin.into(), path) != Route::Unknown {
-            let detail = format!("there is no `{shown}` on this client port; use the admin port (7071 by default)");
+            let detail = format!(
+                "there is no `{shown}` on this client port; use the admin port (7071 by default); {description} describes \
+                 both"
+            );
             return Problem::new(Kind::UnknownPath, detail);
         }
         let paths = Route::paths(self.port.into());
         let hint = if self.port == Port::Client { "; a `/` in a lock's name is written %2F" } else { "" };
-        let description = Route::OpenApi.path();
         let detail =
             format!("there is no `{shown}` on this port, which has {paths}{hint}; {description} describes them");
         Problem::new(Kind::UnknownPath, detail)
