@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::names::HEADER;
+use crate::object::HEADER;
 
 /// A failed operation on a repository. Each `object` is a full URL or path. No message contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

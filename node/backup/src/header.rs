@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use ring::{aead, digest, hkdf, hmac};
 
 use crate::error::Error;
-use crate::names::HEADER;
+use crate::object::HEADER;
 use crate::storage::Storage;
 
 const MAGIC: &[u8; 8] = b"ANNULUSB";

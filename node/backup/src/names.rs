@@ -5,7 +5,6 @@
 use crate::error::Error;
 use crate::model::Mark;
 
-pub(crate) const HEADER: &str = "repository";
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DATA: &str = "data";
 pub(crate) const MARKS: &str = "marks";

@@ -1,5 +1,8 @@
 //! An object of a repository, as a bucket or a folder lists it.
 
+/// The name of the object that all others need.
+pub(crate) const HEADER: &str = "repository";
+
 /// An entry of a listing.
 #[derive(Debug, Clone)]
 pub(crate) struct Object {

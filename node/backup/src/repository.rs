@@ -19,7 +19,8 @@ use crate::frame::{Codec, Reader};
 use crate::header::{self, Keys, MAX_HEADER_BYTES};
 use crate::location::Location;
 use crate::model::{Backup, ChainPosition, Found, Moment, Parent, Part, Started};
-use crate::names::{self, BACKUPS, DATA, HEADER, check_name};
+use crate::names::{self, BACKUPS, DATA, check_name};
+use crate::object::HEADER;
 use crate::storage::Storage;
 
 const DESCRIPTION_READ_BYTES: u64 = 1024 * 1024;
