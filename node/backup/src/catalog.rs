@@ -22,7 +22,7 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    /// Returns whether a backup is offline, and was not started after another one. Its own time is unreadable.
+    /// Returns whether `unreadable` is offline, and was not started after `backup`. It compares the times of the bucket.
     pub(crate) fn is_offline_before(&self, unreadable: &Unreadable, backup: &Backup) -> bool {
         let times = self.started_s.get(&unreadable.name).zip(self.started_s.get(&backup.name));
         matches!(unreadable.error, Error::Offline { .. })

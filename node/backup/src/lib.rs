@@ -15,7 +15,8 @@
 //!
 //! - An object appears completely or not at all. A backup is complete when its manifest exists.
 //! - No record reaches the caller before its hash is checked.
-//! - No decision depends on the times of objects, or on the order of a listing.
+//! - No decision depends on the order of a listing. The times of objects decide only whether an offline backup is too
+//!   old to block a restore.
 //! - The versions of a store decide which of its points is the newest, because a clock may have been wrong.
 
 mod catalog;
