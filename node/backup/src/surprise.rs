@@ -118,7 +118,7 @@ impl fmt::Display for Surprise {
             ),
             Self::NotRecorded(error) => write!(
                 f,
-                "the restore is not recorded, so only the clock keeps the versions of a later restore above its own: {error}"
+                "the restore is not recorded, so a later restore with a wrong clock could repeat its versions: {error}"
             ),
         }
     }

@@ -25,7 +25,7 @@ pub(crate) fn parse_url(url: &str) -> Result<(Provider, String, String), Error> 
     };
     if matches!(scheme, "http" | "https") {
         return Err(Error::Invalid(
-            "the URL is that of a server; use s3://BUCKET/FOLDER, and put the server's URL into AWS_ENDPOINT_URL"
+            "the URL names a server, not a bucket; use s3://BUCKET/FOLDER, and put the server's URL into AWS_ENDPOINT_URL"
                 .into(),
         ));
     }
