@@ -1,0 +1,77 @@
+"""Operations on a store without faults."""
+
+from local_store import Store, send
+from scenario import Scenarios, User, scenario
+
+
+class Operations(Scenarios):
+    @scenario
+    def test_a_key_is_written_read_and_deleted(self, user: User) -> None:
+        client, key = user.connect(), user.prefix + "a/../b c?%é"
+        self.assertIsNone(client.call("get", key=key))
+        version = client.call("put", key=key, value="grün\n")
+        self.assertEqual(client.call("get", key=key), {"value": "grün\n", "version": version})
+        self.assertEqual(self.store.values(user.prefix), {key: "grün\n"})
+        self.assertIs(client.call("delete", key=key), True)
+        self.assertIs(client.call("delete", key=key), False)
+
+    @scenario
+    def test_a_put_has_its_time_to_live(self, user: User) -> None:
+        user.connect().call("put", key=user.prefix, value="x", ttl_ms=600_000)
+        (item,) = self.store.listing(user.prefix)["items"]
+        self.assertTrue(500_000 < item["ttl_ms"] <= 600_000, item)
+
+    @scenario
+    def test_a_scan_returns_all_pages(self, user: User) -> None:
+        values = {f"{user.prefix}{number}": str(number) for number in range(1100)}
+        self.store.write(values)
+        self.assertEqual(user.connect().call("scan", prefix=user.prefix), values)
+
+    @scenario
+    def test_a_put_with_a_failed_condition_changes_nothing(self, user: User) -> None:
+        client, key = user.connect(), user.prefix
+        version = client.call("put", key=key, value="first", if_absent=True)
+        client.start("put", key=key, value="wrong", if_absent=True).fails_with("condition-failed")
+        client.start("put", key=key, value="wrong", if_version=version + 1).fails_with("condition-failed")
+        self.assertEqual(self.store.get(key), "first")
+        self.assertGreater(client.call("put", key=key, value="second", if_version=version), version)
+
+    @scenario
+    def test_a_transaction_names_its_failed_conditions(self, user: User) -> None:
+        client = user.connect()
+        a, b, c, d, result = (user.name_in(partition) for partition in (3, 2, 1, 0, 4))
+        self.store.write({a: "1", b: "2"})
+        version = client.call("put", key=c, value="3")
+
+        def run(*conditions: object) -> object:
+            return client.call("txn", **{"if": conditions, "then": [{"key": result, "value": "done"}]})
+
+        outcome = run({"key": a, "value": "1"}, {"key": b, "value": "9"}, {"key": c, "version": version}, {"key": d, "exists": True})
+        self.assertEqual(outcome, {"committed": False, "failed": [1, 3]})
+        self.assertEqual(run({"key": c, "version": version + 1}), {"committed": False, "failed": [0]})
+        self.assertIsNone(self.store.get(result))
+        self.assertEqual(run({"key": a, "value": "1"}, {"key": d, "exists": False}), {"committed": True, "failed": []})
+        self.assertEqual(self.store.get(result), "done")
+
+    @scenario
+    def test_a_moment_shows_the_state_at_its_creation(self, user: User) -> None:
+        client = user.connect()
+        changed, deleted, added = (user.prefix + name for name in "abc")
+        version = client.call("put", key=changed, value="old")
+        self.store.write({deleted: "old"})
+        moment = client.moment()
+        self.store.write({changed: "new", deleted: None, added: "new"})
+        self.assertEqual(moment.call("get", key=changed), {"value": "old", "version": version})
+        self.assertIsNone(moment.call("get", key=added))
+        self.assertEqual(moment.call("scan", prefix=user.prefix), {changed: "old", deleted: "old"})
+        self.assertEqual(client.call("scan", prefix=user.prefix), {changed: "new", added: "new"})
+
+        before = user.together(lambda: count_moments(self.store))
+        moment.call("end")
+        self.assertLess(count_moments(self.store), before)
+
+
+def count_moments(store: Store) -> int:
+    response = send(store.members[0].admin_port, "GET", "/admin/v1/moments")
+    assert response
+    return len(response.json()["moments"])
