@@ -4,7 +4,7 @@ import functools
 import threading
 import unittest
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import ExitStack, closing
 from typing import Any, ClassVar, TypeVar
@@ -56,6 +56,10 @@ class User:
     def together(self, action: Callable[[], T]) -> T:
         """Waits for the other clients, calls the action of only one of them, and returns its result to all."""
         return self._group.together(action)
+
+    def together_for(self, targets: Iterable[T], action: Callable[[T], None]) -> None:
+        """Calls an action for each target, as one step of `together`."""
+        self.together(lambda: list(map(action, targets)))
 
     def connect(self, *endpoints: str, timeout_ms: int = LONG_MS, **options: object) -> Client:
         """Creates a client, by default with the advertised addresses of all members."""

@@ -5,6 +5,7 @@ import threading
 from handles import Client, Watch
 from local_store import Member
 from scenario import Scenarios, User, scenario
+from tcp_proxy import Proxy
 from waiting import PATIENCE_SECONDS, PROMPT_SECONDS, in_background, throughout, until
 
 LEASE_SECONDS = 9
@@ -111,12 +112,12 @@ class FailedMembers(Scenarios):
 
     @scenario
     def test_a_watch_continues_when_its_member_freezes(self, user: User) -> None:
-        member, *others = self.store.members
-        user.together(lambda: [other.proxy.refuse() for other in others])
+        member, others = self.store.members[0], self.store.proxies[1:]
+        user.together_for(others, Proxy.refuse)
         watch, key = user.connect().watch(user.prefix), user.prefix
         self.store.write({key: "before"})
         watch.expect_put(key, "before")
-        user.together(lambda: [other.proxy.forward() for other in others])
+        user.together_for(others, Proxy.forward)
         user.together(member.freeze)
         user.together(self.store.until_available)
         for value in ("first", "second"):

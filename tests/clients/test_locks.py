@@ -2,6 +2,7 @@
 
 from handles import Client, Lock
 from scenario import Scenarios, User, scenario
+from tcp_proxy import Proxy
 from waiting import PROMPT_SECONDS, until
 
 SHORT_LEASE_MS = 3000
@@ -61,7 +62,7 @@ class Locks(Scenarios):
     def test_a_client_that_is_cut_off_loses_its_lock_before_the_store_frees_it(self, user: User) -> None:
         lock, name = user.connect().lock(user.prefix, ttl_ms=SHORT_LEASE_MS), user.prefix
         lock.token()
-        user.together(lambda: [proxy.stay_silent() for proxy in self.store.proxies])
+        user.together_for(self.store.proxies, Proxy.stay_silent)
         self.until_free(name)
         self.assertIs(lock.call("held"), False)
         token = self.store.acquire(name)

@@ -40,7 +40,7 @@ class Routing(Scenarios):
         self.assertEqual(other.values(user.prefix), {})
 
     def work_through_a_tunnel(self, user: User, fault: Callable[[Proxy], None]) -> None:
-        user.together(lambda: list(map(fault, self.store.proxies)))
+        user.together_for(self.store.proxies, fault)
         client = user.connect(user.tunnel(self.store.members[0]).address)
         values = {user.name_in(number % self.store.partitions): str(number) for number in range(CALLS)}
         self.store.write(values)

@@ -1,7 +1,7 @@
 """A watch has no gaps and no repeats, or sends a reset."""
 
 from handles import Handle
-from local_store import Store
+from local_store import Member, Store
 from scenario import Scenarios, User, scenario
 from waiting import PROMPT_SECONDS, in_background, until
 
@@ -45,9 +45,10 @@ class Watches(Scenarios):
     @scenario
     def test_the_wait_for_an_event_can_be_cancelled(self, user: User) -> None:
         client = user.connect()
-        watch = client.watch(user.prefix)
 
         def is_cancelled() -> bool:
+            watch = client.watch(user.prefix, current=True)
+            watch.read_until({}, resets=["requested"])
             call = watch.start("next")
             client.call("get", key=user.prefix)
             user.driver.cancel(call)
@@ -67,7 +68,7 @@ class Watches(Scenarios):
         watch = user.connect(tunnel.address).watch(user.prefix)
         self.store.write({key: "before"})
         watch.expect_put(key, "before")
-        user.together(lambda: [other.freeze() for other in others])
+        user.together_for(others, Member.freeze)
         tunnel.forward()
         reader = in_background(lambda: watch.expect_put(key, "between", seconds=90))
         until("the member has rejected the watch", lambda: tunnel.count_in_responses("annulus.dev/problems/") or reader.done())
