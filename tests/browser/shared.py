@@ -1,0 +1,12 @@
+"""The parts of tests/clients that these tests use."""
+
+import sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "clients"))
+
+from local_store import Store, environment, send
+from tcp_proxy import HOST, Port, Proxy
+from waiting import PATIENCE_SECONDS, until
+
+__all__ = ["HOST", "PATIENCE_SECONDS", "Port", "Proxy", "Store", "environment", "send", "until"]
