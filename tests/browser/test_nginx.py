@@ -17,18 +17,20 @@ from web_page import Event, Site
 PARTITIONS = 4096
 MAX_KEY_BYTES = 4096
 MAX_ID_LENGTH = 8000
+# Neighbouring partitions then differ so much that a list of all positions has about 8,900 characters.
+EXTRA_WRITES = 14
 
 
 def write_to_all_partitions(store: Store) -> None:
-    """Writes to each partition, and more often to some, so that their positions differ."""
+    """Writes to each partition, and more often to every second one."""
     keys: dict[int, str] = {}
     numbers = itertools.count()
     while len(keys) < PARTITIONS:
         key = f"filler/{next(numbers)}"
         keys[store.partition_of(key)] = key
     store.write(dict.fromkeys(keys.values(), "x"))
-    for seed in range(3):
-        store.write(dict.fromkeys(random.Random(seed).sample(list(keys.values()), PARTITIONS // 4), "y"))
+    for _ in range(EXTRA_WRITES):
+        store.write({keys[partition]: "x" for partition in range(0, PARTITIONS, 2)})
 
 
 def longest_keys(store: Store, prefix: str) -> list[str]:
