@@ -1,11 +1,7 @@
 import js from '@eslint/js';
 
-const globals = Object.fromEntries(
-  ['AbortController', 'AbortSignal', 'Buffer', 'TextDecoder', 'TextEncoder', 'URL', 'clearTimeout', 'console', 'process', 'setTimeout'].map((name) => [
-    name,
-    'readonly',
-  ]),
-);
+const NODE_GLOBALS = 'AbortController AbortSignal Buffer TextDecoder TextEncoder URL clearImmediate clearTimeout console process setImmediate setTimeout';
+const globals = Object.fromEntries(NODE_GLOBALS.split(' ').map((name) => [name, 'readonly']));
 
 export default [
   { ignores: ['types/'] },

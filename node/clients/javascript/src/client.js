@@ -1,54 +1,50 @@
 /** The client of a store. */
 
-import { setTimeout as sleep } from 'node:timers/promises';
-
-import { Again, Calls, problemError } from './calls.js';
+import { parseEndpoint } from './address.js';
+import { CALL_OPTIONS, checkCall, checkOptions, either, is } from './arguments.js';
+import { Calls } from './calls.js';
 import { readCredentials } from './credentials.js';
-import { Unavailable } from './errors.js';
-import { acquireLock } from './lock.js';
-import { parseEndpoint } from './transport.js';
-import { Watch } from './watch.js';
-import { Item, keyPath, pack, readItem, segment, toBytes, toKey, toMs, toText } from './wire.js';
-import { Writes, versionOf } from './writes.js';
+import { InvalidRequest } from './errors.js';
+import { follow } from './follow.js';
+import { LOCK_OPTIONS, Lock } from './lock.js';
+import { Moment } from './moment.js';
+import { Reads, SCAN_OPTIONS } from './reads.js';
+import { problemError } from './responses.js';
+import { FailedAttempt } from './retry.js';
+import { Router } from './router.js';
+import { readSettings } from './settings.js';
+import { WATCH_OPTIONS, Watch } from './watch.js';
+import { pack, toKey } from './wire.js';
+import { Writes } from './writes.js';
 
-/** @typedef {import('./wire.js').Data} Data */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
-/** @typedef {import('./calls.js').Request} Request */
 /** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
-/** @typedef {import('./transport.js').Response} Response */
-/** @typedef {import('./lock.js').Lock} Lock */
 /** @typedef {import('./lock.js').LockOptions} LockOptions */
+/** @typedef {import('./reads.js').ScanOptions} ScanOptions */
+/** @typedef {import('./retry.js').Request} Request */
+/** @typedef {import('./settings.js').ClientOptions} ClientOptions */
+/** @typedef {import('./transport.js').Response} Response */
 /** @typedef {import('./watch.js').WatchOptions} WatchOptions */
-/** @typedef {{ items: Item[], cursor: string | null, id: string, tag?: string }} Page */
-
-/**
- * @typedef {object} ClientOptions
- * @property {number} [timeoutMs] The time that each call may take with all its retries, 10 seconds by default. Each method can set another one.
- * @property {string} [fence] Makes all writes depend on a lock that another process holds. It has the form of `Lock.fence` and of
- *   `$ANNULUS_FENCE`, which `annulus lock` sets for its command. The store rejects `touch` then, because a remaining time cannot depend on a lock.
- */
-
-const PAGE_KEYS = 1000;
+/** @typedef {import('./wire.js').Data} Data */
+/** @typedef {import('./wire.js').Item} Item */
 
 /** A client of one store. */
 export class Client extends Writes {
   #calls;
+  #reads;
   #fence;
 
   /**
    * `endpoints` are addresses of members or of a sidecar, such as `127.0.0.1:7070`. Without any, `$ANNULUS_ENDPOINT` has them, separated by
-   * commas, and the default is `127.0.0.1:7070`. Name several members, so that the client continues when one is lost. The last argument can be
-   * options. With an `https://` endpoint, all endpoints use TLS.
+   * commas, and the default is `127.0.0.1:7070`. One is enough, because the client finds the other members. With several, it can also start while
+   * one is down. The last argument can be options. With an `https://` endpoint, all endpoints use TLS.
    * @param {...(string | (ClientOptions & CredentialOptions))} endpoints
    */
   constructor(...endpoints) {
     super();
-    /** @type {ClientOptions & CredentialOptions} */
-    const { timeoutMs = 10_000, fence, ...files } = Object.assign({}, ...endpoints.filter((each) => typeof each !== 'string'));
-    const given = endpoints.filter((each) => typeof each === 'string');
-    const named = given.length > 0 ? given : (process.env.ANNULUS_ENDPOINT || '127.0.0.1:7070').split(',');
-    const trimmed = named.map((text) => text.trim());
-    this.#calls = new Calls(trimmed.map(parseEndpoint), timeoutMs, readCredentials(trimmed, files));
+    const { endpoints: texts, timeoutMs = 10_000, discover, fence, ...files } = readSettings(endpoints);
+    this.#calls = new Calls(new Router(texts.map(parseEndpoint), readCredentials(texts, files), discover ?? true), timeoutMs);
+    this.#reads = new Reads(this.#calls);
     this.#fence = fence;
   }
 
@@ -59,37 +55,33 @@ export class Client extends Writes {
    * @returns {Promise<Item | null>}
    */
   async get(key, options) {
-    const name = toText(toKey(key));
-    /** @param {Response} response */
-    const read = (response) => {
-      if (response.status === 404) return null;
-      const ttl = response.headers['annulus-ttl'];
-      return new Item(name, new Uint8Array(response.body), versionOf(response), ttl === undefined ? null : parseInt(String(ttl), 10));
-    };
-    return this._call({ method: 'GET', path: keyPath(key), effect: 'read' }, read, options);
+    checkCall('get', arguments, 2, CALL_OPTIONS);
+    return this.#reads.get(key, options);
   }
 
   /**
    * Yields the keys that begin with `prefix`, in the order of their bytes, with their values.
    *
-   * `start` is the first key, or the next one if it does not exist. Further keys are requested as needed, and `timeoutMs` applies to each request.
+   * `start` is the first key, or the next one if it does not exist. More keys are requested as needed, and `timeoutMs` applies to each request.
    * Keys that change during the scan can have their old or new value.
    * @param {Data} [prefix]
-   * @param {{ start?: Data } & CallOptions} [options]
+   * @param {ScanOptions} [options]
    * @returns {AsyncGenerator<Item, void, void>}
    */
-  scan(prefix = '', options = {}) {
-    return this.#items(prefix, true, options);
+  async *scan(prefix = '', options = {}) {
+    checkCall('scan', arguments, 2, SCAN_OPTIONS);
+    yield* this.#reads.scan(prefix, true, options);
   }
 
   /**
    * Yields the keys that begin with `prefix` without their values. Otherwise it is like `scan`.
    * @param {Data} [prefix]
-   * @param {{ start?: Data } & CallOptions} [options]
+   * @param {ScanOptions} [options]
    * @returns {AsyncGenerator<string, void, void>}
    */
   async *keys(prefix = '', options = {}) {
-    for await (const { key } of this.#items(prefix, false, options)) yield key;
+    checkCall('keys', arguments, 2, SCAN_OPTIONS);
+    for await (const { key } of this.#reads.scan(prefix, false, options)) yield key;
   }
 
   /**
@@ -101,9 +93,31 @@ export class Client extends Writes {
    * @returns {Promise<{ items: Item[], id: string }>}
    */
   async list(prefix = '', options = {}) {
-    const pages = await this.#refresh(prefix, new Map(), options);
-    const [first] = pages.values();
-    return { items: [...itemsOf(pages)], id: first.id };
+    checkCall('list', arguments, 2, CALL_OPTIONS);
+    const { items, id } = await this.#reads.list(prefix, options);
+    return { items, id };
+  }
+
+  /**
+   * Creates a snapshot that has all acknowledged writes, and each transaction completely or not at all.
+   *
+   * The store keeps it for `keepMs` (5 minutes by default, 24 hours at most), or until its `end`.
+   * @param {{ keepMs?: number } & CallOptions} [options]
+   * @returns {Promise<Moment>}
+   */
+  async moment(options = {}) {
+    checkCall('moment', arguments, 1, { keepMs: is.duration, ...CALL_OPTIONS });
+    return Moment._create(this.#calls, options);
+  }
+
+  /**
+   * Returns a moment that another client has created. It sends no request.
+   * @param {string} id
+   * @returns {Moment}
+   */
+  openMoment(id) {
+    checkCall('openMoment', arguments, 1);
+    return new Moment(this.#calls, id);
   }
 
   /**
@@ -115,31 +129,22 @@ export class Client extends Writes {
    * @returns {Promise<Watch>}
    */
   async watch(options = {}) {
+    checkCall('watch', arguments, 1, WATCH_OPTIONS);
     return Watch._open(this.#calls, options);
   }
 
   /**
    * Yields all keys that begin with `prefix`: first as they are now, then after each change.
    *
-   * It polls the store every `intervalMs` (1 second by default), and the store sends the keys only if something was changed. If several changes
-   * happen between two requests, it yields the last state. While the store is unavailable, it waits. It ends when `signal` is aborted.
+   * It watches the prefix, and lists it after a change. Several changes can yield only their last state. While no watch works, it polls every
+   * `intervalMs` (1 second by default). While the store is unavailable, it waits. It ends when `signal` is aborted or the client is closed.
    * @param {Data} prefix
    * @param {{ intervalMs?: number, signal?: AbortSignal }} [options]
    * @returns {AsyncGenerator<Map<string, Item>, void, void>}
    */
-  async *follow(prefix, { intervalMs = 1000, signal } = {}) {
-    /** @type {Map<string, Page>} */
-    let pages = new Map();
-    for (let isFirst = true; !signal?.aborted; isFirst = false) {
-      try {
-        if (!isFirst) await sleep(intervalMs, undefined, { signal });
-        const before = versions(pages);
-        pages = await this.#refresh(prefix, pages, { signal });
-        if (isFirst || versions(pages) !== before) yield new Map([...itemsOf(pages)].map((item) => [item.key, item]));
-      } catch (error) {
-        if (!signal?.aborted && (isFirst || !(error instanceof Unavailable))) throw error;
-      }
-    }
+  async *follow(prefix, options = {}) {
+    checkCall('follow', arguments, 2, { intervalMs: is.duration, signal: is.signal });
+    yield* follow(this.#calls, prefix, options);
   }
 
   /**
@@ -148,13 +153,16 @@ export class Client extends Writes {
    * @param {{ ttlMs: number | null } & CallOptions} options
    * @returns {Promise<boolean>}
    */
-  async touch(key, { ttlMs, ...options }) {
-    const body = JSON.stringify({ keys: [{ ...pack('key', toKey(key)), ttl_ms: ttlMs === null ? null : toMs(ttlMs) }] });
-    return this._call({ method: 'POST', path: '/v1/touch', effect: 'write', body }, readTouched, options);
+  async touch(key, options) {
+    checkCall('touch', arguments, 2, { ttlMs: either(null, is.duration), ...CALL_OPTIONS });
+    if (options?.ttlMs === undefined) throw new InvalidRequest('`touch` needs the option `ttlMs`, a time or null; nothing was changed');
+    const bytes = toKey(key);
+    const body = JSON.stringify({ keys: [{ ...pack('key', bytes), ttl_ms: options.ttlMs === null ? null : Math.ceil(options.ttlMs) }] });
+    return this._call({ method: 'POST', path: '/v1/touch', key: bytes, effect: 'write', body }, readTouched, options);
   }
 
   /**
-   * Waits until a lock is held, and returns it. Release it at the end, or use `withLock`.
+   * Waits until a lock is held, and returns it. Keep a reference to it until its release, or use `withLock`.
    *
    * Throws `LockHeld` if another client still holds it when the wait is over.
    * @param {Data} name
@@ -162,7 +170,8 @@ export class Client extends Writes {
    * @returns {Promise<Lock>}
    */
   async lock(name, options = {}) {
-    return acquireLock(this.#calls, name, options);
+    checkCall('lock', arguments, 2, LOCK_OPTIONS);
+    return Lock._acquire(this.#calls, name, options);
   }
 
   /**
@@ -176,7 +185,12 @@ export class Client extends Writes {
    * @returns {Promise<T>}
    */
   async withLock(name, options, work) {
+    checkCall('withLock', arguments, 3);
+    checkOptions('withLock', options, LOCK_OPTIONS);
+    is.function(work, 'the third argument of `withLock`');
     const lock = await this.lock(name, options);
+    // If `work` returns a promise that never settles, this call is garbage collected, although the program uses the lock.
+    lock._keep();
     let result;
     try {
       result = await work(lock);
@@ -190,12 +204,13 @@ export class Client extends Writes {
   }
 
   /**
-   * Closes the idle connections. Locks stay held, watches stay open, and later calls still work.
+   * Ends the current waits and the discovery of members, and closes the idle connections.
    *
-   * Idle connections do not keep the process running.
+   * A wait for a lock throws an `AbortError`, and loops over watches and `follow` end. Other calls finish their attempt, but do not wait for a
+   * retry. Locks stay held, and later calls still work. A client that is not closed does not keep the process running.
    */
   close() {
-    this.#calls.transport.close();
+    this.#calls.close();
   }
 
   /**
@@ -207,86 +222,9 @@ export class Client extends Writes {
    * @returns {Promise<T>}
    */
   async _call(request, read, options) {
-    const isFenced = this.#fence !== undefined && request.effect !== 'read';
-    const headers = isFenced ? { ...request.headers, 'Annulus-Fence': String(this.#fence) } : request.headers;
+    const headers = this.#fence && request.effect !== 'read' ? { ...request.headers, 'Annulus-Fence': this.#fence } : request.headers;
     return this.#calls.call({ ...request, headers }, read, options);
   }
-
-  /**
-   * @param {Data} prefix
-   * @param {boolean} values
-   * @param {{ start?: Data } & CallOptions} options
-   */
-  async *#items(prefix, values, { start, ...options }) {
-    /** @type {string | null} */
-    let query = start === undefined ? '' : `&start=${segment(start)}`;
-    while (query !== null) {
-      /** @type {Page} */
-      const page = await this.#page(prefix, values, query, undefined, options);
-      yield* page.items;
-      query = nextQuery(page);
-    }
-  }
-
-  /**
-   * Requests the pages that have changed.
-   * @param {Data} prefix
-   * @param {Map<string, Page>} known
-   * @param {CallOptions} options
-   */
-  async #refresh(prefix, known, options) {
-    /** @type {Map<string, Page>} */
-    const pages = new Map();
-    for (let query = /** @type {string | null} */ (''); query !== null; ) {
-      const page = /** @type {Page} */ (await this.#page(prefix, true, query, known.get(query), options));
-      pages.set(query, page);
-      query = nextQuery(page);
-    }
-    return pages;
-  }
-
-  /**
-   * Returns a page of keys, or `known` if it has not changed.
-   * @param {Data} prefix
-   * @param {boolean} values
-   * @param {string} more
-   * @param {Page} [known]
-   * @param {CallOptions} [options]
-   * @returns {Promise<Page>}
-   */
-  async #page(prefix, values, more, known, options) {
-    const query = `prefix=${segment(toBytes(prefix))}&limit=${PAGE_KEYS}&values=${values}${more}`;
-    /** @type {Record<string, string>} */
-    const headers = known?.tag === undefined ? {} : { 'If-None-Match': known.tag };
-    /** @param {Response} response */
-    const read = (response) => (response.status === 304 && known ? known : readPage(response));
-    return this._call({ method: 'GET', path: '/v1/kv', effect: 'read', query, headers }, read, options);
-  }
-}
-
-/** @param {Page} page */
-function nextQuery({ cursor }) {
-  return cursor === null ? null : `&cursor=${segment(cursor)}`;
-}
-
-/** @param {Map<string, Page>} pages */
-function* itemsOf(pages) {
-  for (const { items } of pages.values()) yield* items;
-}
-
-/** @param {Map<string, Page>} pages */
-function versions(pages) {
-  return JSON.stringify([...itemsOf(pages)].map(({ key, version }) => [key, version]));
-}
-
-/**
- * @param {Response} response
- * @returns {Page}
- */
-function readPage({ headers, body }) {
-  const { items, cursor, id } = JSON.parse(body.toString());
-  if (cursor !== null && typeof cursor !== 'string') throw new Error('the cursor is not a string');
-  return { items: items.map(readItem), cursor, id: typeof id === 'string' ? id : '', tag: headers.etag };
 }
 
 /** @param {Response} response */
@@ -297,5 +235,5 @@ function readTouched({ body }) {
   const error = problemError(status, touched.problem);
   if (error.problem === 'key-not-found') return false;
   const isUnknown = error.problem === 'outcome-unknown' || error.problem === 'internal';
-  throw status === 408 || status === 429 || status >= 500 ? new Again(error.message, { isUnknown }) : error;
+  throw status === 408 || status === 429 || status >= 500 ? new FailedAttempt(error.message, { isUnknown, pauseMs: 0 }) : error;
 }

@@ -6,20 +6,20 @@ import { performance } from 'node:perf_hooks';
 // The clock of timers stops during a suspension. The uptime does not, but it is less precise.
 const suspended = process.platform === 'linux' ? () => uptime() * 1000 : () => 0;
 
-/** @typedef {{ timer: number, uptime: number }} Moment */
+/** @typedef {{ timer: number, uptime: number }} Instant */
 
 /**
  * Returns the current time.
- * @returns {Moment}
+ * @returns {Instant}
  */
 export function now() {
   return { timer: performance.now(), uptime: suspended() };
 }
 
 /**
- * Returns the time in milliseconds since a moment.
- * @param {Moment} moment
+ * Returns the time in milliseconds since an instant.
+ * @param {Instant} instant
  */
-export function since(moment) {
-  return Math.max(performance.now() - moment.timer, suspended() - moment.uptime);
+export function since(instant) {
+  return Math.max(performance.now() - instant.timer, suspended() - instant.uptime);
 }

@@ -1,9 +1,9 @@
 /** The CA bundle, the client certificate and the token, which are read again when their files change. Errors never contain the token. */
 
-import { X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
 import tls from 'node:tls';
 
+import { readAuthorities } from './authorities.js';
 import { InvalidRequest } from './errors.js';
 
 /**
@@ -94,14 +94,8 @@ function readToken(path) {
 
 /** @param {CredentialOptions} paths */
 function readContext({ ca, cert, certKey }) {
-  const bundle = ca ? readFile('CA', ca) : undefined;
+  const bundle = ca ? readAuthorities(readFile('CA', ca), ca) : undefined;
   const identity = cert && certKey ? { cert: readFile('certificate', cert), key: readFile('key', certKey) } : {};
-  try {
-    // Node.js would accept a bundle without a certificate.
-    if (bundle) new X509Certificate(bundle);
-  } catch (cause) {
-    throw new InvalidRequest(`the CA file ${ca} contains no PEM certificate`, { cause });
-  }
   try {
     return tls.createSecureContext({ ca: bundle, ...identity, minVersion: 'TLSv1.2' });
   } catch (cause) {

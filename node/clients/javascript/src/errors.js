@@ -48,3 +48,30 @@ export class Unavailable extends AnnulusError {}
 
 /** The write may or may not have been applied, because the response was lost and the store did not respond again in time. */
 export class OutcomeUnknown extends AnnulusError {}
+
+/**
+ * Reasons of signals that have ended a write after it was sent.
+ * @type {WeakSet<object>}
+ */
+const unknownOutcomes = new WeakSet();
+
+/**
+ * Records that a signal with this reason has ended a write that may have been applied. The reason belongs to the program, and is not changed.
+ * @internal
+ * @param {unknown} reason
+ */
+export function markOutcomeUnknown(reason) {
+  if (reason === Object(reason)) unknownOutcomes.add(/** @type {object} */ (reason));
+}
+
+/**
+ * Returns whether the write that threw this error may have been applied.
+ *
+ * That is true for an `OutcomeUnknown`, and for the reason of a signal that has ended a write after it was sent. Calls that share a signal
+ * share the result. It is always true for a reason that is not an object.
+ * @param {unknown} error
+ * @returns {boolean}
+ */
+export function isOutcomeUnknown(error) {
+  return error instanceof OutcomeUnknown || error !== Object(error) || unknownOutcomes.has(/** @type {object} */ (error));
+}

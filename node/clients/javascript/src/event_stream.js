@@ -4,8 +4,9 @@
  * Each character is searched once, so the time is linear in the size of an event. An event without its blank line is never returned.
  */
 
-import { FailedAttempt } from './calls.js';
 import { AnnulusError } from './errors.js';
+import { FailedAttempt } from './retry.js';
+import { onTimeout } from './waiting.js';
 
 /** A member has failed if it sends nothing for this many milliseconds while the client waits. */
 export const LONGEST_SILENCE_MS = 5000;
@@ -26,16 +27,16 @@ export async function* readEventStream(stream) {
   const chunks = stream[Symbol.asyncIterator]();
   const parser = new Parser();
   for (;;) {
-    const timer = setTimeout(() => stream.destroy(new Error(`the member sent nothing for ${LONGEST_SILENCE_MS} ms`)), LONGEST_SILENCE_MS);
+    const cancel = onTimeout(LONGEST_SILENCE_MS, () => stream.destroy(new Error(`the member sent nothing for ${LONGEST_SILENCE_MS} ms`)));
     let chunk;
     try {
       chunk = await chunks.next();
     } catch (error) {
-      throw new FailedAttempt(`the connection was lost: ${/** @type {Error} */ (error).message}`, {});
+      throw new FailedAttempt(`the connection was lost: ${/** @type {Error} */ (error).message}`);
     } finally {
-      clearTimeout(timer);
+      cancel();
     }
-    if (chunk.done) throw new FailedAttempt('the member ended the response', {});
+    if (chunk.done) throw new FailedAttempt('the member ended the response');
     yield* parser.push(chunk.value);
   }
 }

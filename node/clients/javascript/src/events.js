@@ -1,7 +1,7 @@
 /** The events of a watch. Each has a `type`, and an `id` from which another watch can continue. */
 
 import { AnnulusError } from './errors.js';
-import { strictly, toText, unpack, whole } from './wire.js';
+import { readName, strictly, unpack, whole } from './wire.js';
 
 /** @typedef {PutEvent | DeleteEvent | LockEvent | ProgressEvent | ResetEvent} WatchEvent */
 
@@ -48,13 +48,8 @@ const READERS = {
   reset: (id, { reason = '' }) => ({ type: 'reset', id, reason }),
 };
 
-/**
- * Returns whether a value can be sent as the id of an event.
- * @param {unknown} id
- */
-export function isId(id) {
-  return typeof id === 'string' && /^[!-~]+$/.test(id);
-}
+/** The form of an id, which must be valid in a header. */
+export const EVENT_ID = /^[!-~]+$/;
 
 /**
  * Returns an event, or `null` if its type is unknown. Throws if it is invalid, because skipping it would lose a change.
@@ -63,7 +58,7 @@ export function isId(id) {
 export function readEvent({ type, data, id }) {
   if (!Object.hasOwn(READERS, type)) return null;
   try {
-    if (!isId(id)) throw new Error('the event has no id');
+    if (!EVENT_ID.test(id)) throw new Error('the event has no id');
     return READERS[type](id, JSON.parse(data));
   } catch (cause) {
     throw new AnnulusError(`a \`${type}\` event is invalid; check that the endpoint is an Annulus member`, { cause });
@@ -80,16 +75,6 @@ function readPut(id, fields) {
   const event = { type: 'put', id, key: readName('key', fields), version: whole(fields.version), ttlMs: fields.ttl_ms ?? null, value };
   // As in `Item`, the getter is not enumerable, so that copying an event with a binary value does not throw.
   return /** @type {PutEvent} */ (Object.defineProperty(event, 'text', { get: () => value && strictly.decode(value) }));
-}
-
-/**
- * @param {string} field
- * @param {Record<string, any>} fields
- */
-function readName(field, fields) {
-  const bytes = unpack(field, fields);
-  if (bytes === null) throw new Error(`the event has no ${field}`);
-  return toText(bytes);
 }
 
 /**

@@ -4,7 +4,7 @@
  * ```js
  * import { Client } from 'annulus-client';
  *
- * const store = new Client('127.0.0.1:7070', '127.0.0.1:7071');
+ * const store = new Client('127.0.0.1:7070');
  * await store.put('greeting', 'hello', { ttlMs: 30_000 });
  * console.log((await store.get('greeting'))?.text);
  * ```
@@ -13,16 +13,20 @@
 
 export { Client } from './client.js';
 export { AccessDenied, AnnulusError, ConditionFailed, InvalidRequest, LockHeld, LockLost, OutcomeUnknown, Unavailable } from './errors.js';
+export { isOutcomeUnknown } from './errors.js';
 export { Lock } from './lock.js';
+export { Moment } from './moment.js';
 export { Outcome, Transaction } from './transaction.js';
 export { Watch } from './watch.js';
 export { Item } from './wire.js';
 
-/** @typedef {import('./client.js').ClientOptions} ClientOptions */
+/** @typedef {import('./settings.js').ClientOptions} ClientOptions */
 /** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
 /** @typedef {import('./lock.js').LockOptions} LockOptions */
 /** @typedef {import('./writes.js').PutOptions} PutOptions */
+/** @typedef {import('./reads.js').ScanOptions} ScanOptions */
+/** @typedef {import('./transaction.js').FailedCondition} FailedCondition */
 /** @typedef {import('./watch.js').WatchOptions} WatchOptions */
 /** @typedef {import('./events.js').WatchEvent} WatchEvent */
 /** @typedef {import('./events.js').PutEvent} PutEvent */

@@ -1,25 +1,43 @@
 /** Transactions: conditions and operations that the store applies atomically. */
 
+import { CALL_OPTIONS, checkCall, either, is } from './arguments.js';
 import { randomName } from './calls.js';
-import { InvalidRequest, OutcomeUnknown } from './errors.js';
-import { Item, pack, toKey, toMs, toText, unpack, whole } from './wire.js';
+import { OutcomeUnknown } from './errors.js';
+import { Item, pack, readName, toKey, toText, unpack, whole } from './wire.js';
 
 /** @typedef {import('./wire.js').Data} Data */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
-/** @typedef {{ name: 'put' | 'delete' | 'get' | 'increment', key: Data, fields: Record<string, any>, isBig?: boolean }} Operation */
+/** @typedef {{ name: 'put' | 'delete' | 'get' | 'increment', key: Uint8Array, fields: Record<string, any>, isBig?: boolean }} Operation */
+
+/**
+ * A condition that did not hold, with its `key` or the name of its `lock`. `index` counts the conditions in the order of their calls, from 0.
+ * @typedef {{ index: number, key?: string, lock?: string }} FailedCondition
+ */
 
 /** The outcome of a transaction. */
 export class Outcome {
   #results;
+  #failedConditions;
 
   /**
    * @param {boolean} committed
    * @param {any[] | null} results
+   * @param {FailedCondition[]} [failedConditions]
    */
-  constructor(committed, results) {
+  constructor(committed, results, failedConditions = []) {
     /** Result of the conditions: whether all of them held, so that the operations ran. Otherwise those after `orElse` ran. */
     this.committed = committed;
     this.#results = results;
+    this.#failedConditions = failedConditions;
+  }
+
+  /**
+   * The conditions that did not hold. The list is empty if the transaction has committed. It can also be empty after a retry, or with members of
+   * an older release.
+   * @returns {FailedCondition[]}
+   */
+  get failedConditions() {
+    return this.#failedConditions;
   }
 
   /**
@@ -71,6 +89,7 @@ export class Transaction {
    * @param {Data} value
    */
   ifValue(key, value) {
+    checkCall('ifValue', arguments, 2);
     return this.#if(key, pack('value', value));
   }
 
@@ -80,6 +99,8 @@ export class Transaction {
    * @param {number} version
    */
   ifVersion(key, version) {
+    checkCall('ifVersion', arguments, 2);
+    is.version(version, 'the version');
     return this.#if(key, version === 0 ? { exists: false } : { version });
   }
 
@@ -88,6 +109,7 @@ export class Transaction {
    * @param {Data} key
    */
   ifExists(key) {
+    checkCall('ifExists', arguments, 1);
     return this.#if(key, { exists: true });
   }
 
@@ -96,6 +118,7 @@ export class Transaction {
    * @param {Data} key
    */
   ifAbsent(key) {
+    checkCall('ifAbsent', arguments, 1);
     return this.#if(key, { exists: false });
   }
 
@@ -104,6 +127,8 @@ export class Transaction {
    * @param {import('./lock.js').Lock} lock
    */
   ifLock(lock) {
+    checkCall('ifLock', arguments, 1);
+    is.lock(lock, 'the argument of `ifLock`');
     this.#conditions.push({ ...pack('lock', lock.name), token: lock.token });
     return this;
   }
@@ -114,8 +139,10 @@ export class Transaction {
    * @param {Data} value
    * @param {{ ttlMs?: number | 'keep' }} [options]
    */
-  put(key, value, { ttlMs } = {}) {
-    const time = ttlMs === undefined ? {} : ttlMs === 'keep' ? { ttl: 'keep' } : { ttl_ms: toMs(ttlMs) };
+  put(key, value, options = {}) {
+    checkCall('put', arguments, 3, { ttlMs: either('keep', is.duration) });
+    const { ttlMs } = options;
+    const time = ttlMs === undefined ? {} : ttlMs === 'keep' ? { ttl: 'keep' } : { ttl_ms: Math.ceil(ttlMs) };
     return this.#do({ name: 'put', key, fields: { ...pack('value', value), ...time } });
   }
 
@@ -124,6 +151,7 @@ export class Transaction {
    * @param {Data} key
    */
   delete(key) {
+    checkCall('delete', arguments, 1);
     return this.#do({ name: 'delete', key, fields: {} });
   }
 
@@ -132,6 +160,7 @@ export class Transaction {
    * @param {Data} key
    */
   get(key) {
+    checkCall('get', arguments, 1);
     return this.#do({ name: 'get', key, fields: {} });
   }
 
@@ -141,12 +170,14 @@ export class Transaction {
    * @param {number | bigint} [by]
    */
   increment(key, by = 1) {
-    if (!Number.isSafeInteger(Number(by))) throw new InvalidRequest(`${by} is not a safe integer; nothing was changed`);
+    checkCall('increment', arguments, 2);
+    is.integer(typeof by === 'bigint' ? Number(by) : by, '`by`');
     return this.#do({ name: 'increment', key, fields: { by: Number(by) }, isBig: typeof by === 'bigint' });
   }
 
   /** Starts the operations that run if a condition does not hold. */
   orElse() {
+    checkCall('orElse', arguments, 0);
     this.#branch = this.#else;
     return this;
   }
@@ -159,7 +190,9 @@ export class Transaction {
    * @returns {Promise<Outcome>}
    */
   async run(options) {
-    const writes = [...this.#then, ...this.#else].some(({ name }) => name !== 'get');
+    checkCall('run', arguments, 1, CALL_OPTIONS);
+    const all = [...this.#then, ...this.#else];
+    const writes = all.some(({ name }) => name !== 'get');
     /** @param {Operation[]} operations */
     const steps = (operations) => operations.map(({ name, key, fields }) => ({ [name]: { ...pack('key', key), ...fields } }));
     const parts = { if: this.#conditions, then: steps(this.#then), else: steps(this.#else) };
@@ -167,9 +200,10 @@ export class Transaction {
       id: this.#id ?? (writes ? this.#newId : undefined),
       ...Object.fromEntries(Object.entries(parts).filter(([, part]) => part.length > 0)),
     });
-    const effect = writes ? 'transaction' : 'read';
-    const done = await this.#store._call({ method: 'POST', path: '/v1/txn', effect, body }, (response) => this.#read(response), options);
-    return new Outcome(done.committed, done.results && done.results.map((result) => result()));
+    /** @type {import('./retry.js').Request} */
+    const request = { method: 'POST', path: '/v1/txn', key: all[0]?.key, effect: writes ? 'transaction' : 'read', body };
+    const { committed, results, failed } = await this.#store._call(request, (response) => this.#read(response), options);
+    return new Outcome(committed, results && results.map((result) => result()), failed);
   }
 
   /**
@@ -181,7 +215,7 @@ export class Transaction {
     return this;
   }
 
-  /** @param {Operation} operation */
+  /** @param {Omit<Operation, 'key'> & { key: Data }} operation */
   #do(operation) {
     this.#branch.push({ ...operation, key: toKey(operation.key) });
     return this;
@@ -189,13 +223,23 @@ export class Transaction {
 
   /** @param {import('./transport.js').Response} response */
   #read(response) {
-    const { committed, results } = JSON.parse(response.body.toString());
+    const { committed, results, failed_conditions: conditions } = JSON.parse(response.body.toString());
     if (typeof committed !== 'boolean') throw new Error('`committed` is neither true nor false');
     const operations = committed ? this.#then : this.#else;
-    if (results === null) return { committed, results: operations.length === 0 ? [] : null };
+    const failed = (conditions ?? []).map(readFailedCondition);
+    if (results === null) return { committed, failed, results: operations.length === 0 ? [] : null };
     if (results.length !== operations.length) throw new Error('the number of results is not that of the operations');
-    return { committed, results: operations.map((operation, place) => readResult(operation, results[place])) };
+    return { committed, failed, results: operations.map((operation, place) => readResult(operation, results[place])) };
   }
+}
+
+/**
+ * @param {Record<string, any>} fields
+ * @returns {FailedCondition}
+ */
+function readFailedCondition(fields) {
+  const named = ['key', 'lock'].filter((field) => unpack(field, fields)).map((field) => [field, readName(field, fields)]);
+  return { index: whole(fields.index), ...Object.fromEntries(named) };
 }
 
 /**
@@ -217,7 +261,7 @@ function readResult({ name, key, isBig }, result) {
   const version = whole(result.version);
   if (name === 'put') return () => version;
   // A retry returns the results without the keys.
-  const item = new Item(toText(/** @type {Uint8Array} */ (key)), unpack('value', result) ?? new Uint8Array(), version, null);
+  const item = new Item(toText(key), unpack('value', result) ?? new Uint8Array(), version, null);
   return () => item;
 }
 

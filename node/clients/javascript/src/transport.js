@@ -1,31 +1,45 @@
-/** Connections to the endpoints. Sends requests, and never retries. */
+/** Connections to members. Sends requests, and never retries. */
 
 import http from 'node:http';
 import https from 'node:https';
 import tls from 'node:tls';
 
 import { now } from './clock.js';
-import { InvalidRequest } from './errors.js';
+import { onTimeout } from './waiting.js';
 
-/** A response is lost if nothing more of it arrives for this many milliseconds. */
+/** A response is lost if its body pauses for this many milliseconds. */
 const LONGEST_STALL_MS = 5000;
 /** Alerts that reject a client certificate. With TLS 1.3, they arrive after the request was sent, but the member has not read it. */
 const CERTIFICATE_ALERT = /ALERT_\w*(CERTIFICATE|UNKNOWN_CA|DECRYPT_ERROR)/;
 /** The content type of server-sent events. */
 export const EVENT_STREAM = 'text/event-stream';
 
-/** Thrown if no connection could be made, so that no member has the request. */
-export class NotSent extends Error {}
+/** A request without a complete response. */
+export class NoResponse extends Error {
+  /**
+   * @param {string} reason
+   * @param {{ isSent?: boolean, isRejected?: boolean, isTimeout?: boolean }} [what]
+   */
+  constructor(reason, { isSent = false, isRejected = false, isTimeout = false } = {}) {
+    super(reason);
+    /** Whether the member may have read the request. */
+    this.isSent = isSent;
+    /** Whether one side rejected the TLS handshake. */
+    this.isRejected = isRejected;
+    /** Whether the response did not begin in time. */
+    this.isTimeout = isTimeout;
+  }
+}
 
-/** One side rejected the TLS handshake. */
-export class TlsRejected extends NotSent {}
-
-/** The request was sent, at least in part, and no complete response came. */
-export class ResponseLost extends Error {}
+/** @typedef {{ method: string, path: string, headers: Record<string, string>, body?: Uint8Array }} Message */
 
 /**
- * The address of a member, a sidecar or a service.
- * @typedef {{ host: string, port: number, text: string }} Endpoint
+ * @typedef {object} SendOptions
+ * @property {number} limitMs The time until the response must begin.
+ * @property {number} [connectMs] A shorter time for the TCP connection.
+ * @property {boolean} [isBackground] If true, the request does not keep the process running.
+ * @property {AbortSignal} [signal]
+ * @property {() => void} [onResponse] Called when the response begins.
  */
 
 /**
@@ -34,23 +48,9 @@ export class ResponseLost extends Error {}
  * @property {number} status
  * @property {http.IncomingHttpHeaders} headers
  * @property {Buffer} body
- * @property {import('./clock.js').Moment} sent
+ * @property {import('./clock.js').Instant} sent
  * @property {import('node:stream').Readable} [stream] The unread body, if the request accepted an event stream. The caller must destroy it.
  */
-
-/**
- * Reads `host:port`, `http://host:port` or `https://host:port`.
- * @param {string} text
- * @returns {Endpoint}
- */
-export function parseEndpoint(text) {
-  if (text.includes('@')) throw new InvalidRequest('an endpoint cannot contain credentials; use `tokenFile`');
-  const [, name, port] = /^(?:https?:\/\/)?(\[[0-9a-fA-F:.]+\]|[^[\]/:@?#\s]+):([0-9]{1,5})\/?$/.exec(text) ?? [];
-  if (name === undefined || Number(port) < 1 || Number(port) > 65535) {
-    throw new InvalidRequest(`the endpoint \`${text}\` is invalid: it must be host:port, such as 127.0.0.1:7070`);
-  }
-  return { host: name.replace(/^\[|\]$/g, ''), port: Number(port), text: `${name}:${port}` };
-}
 
 /** Connections that are kept open between requests. An idle one does not keep the process running. */
 export class Transport {
@@ -62,6 +62,35 @@ export class Transport {
   /** @param {import('./credentials.js').Credentials} credentials */
   constructor(credentials) {
     this.#credentials = credentials;
+  }
+
+  /** Closes the idle connections, and from now on each connection after its request. */
+  close() {
+    this.#agent.maxFreeSockets = 0;
+    for (const sockets of Object.values(this.#agent.freeSockets)) {
+      for (const socket of sockets ?? []) socket.destroy();
+    }
+  }
+
+  /**
+   * Sends a request. Throws `NoResponse` if there is no complete response.
+   * @param {import('./address.js').Address} address
+   * @param {Message} message
+   * @param {SendOptions} options
+   * @returns {Promise<Response>}
+   */
+  async send({ host, port }, { method, path, headers, body }, options) {
+    const sized = method === 'GET' || !body ? headers : { ...headers, 'Content-Length': String(body.length) };
+    const sent = now();
+    const request = this.#request({ host, port, method, path, headers: sized, signal: options.signal });
+    try {
+      const response = await exchange(request, body, options);
+      options.onResponse?.();
+      return { ...(await receive(response, headers.Accept === EVENT_STREAM)), sent };
+    } catch (error) {
+      request.destroy();
+      throw error;
+    }
   }
 
   /**
@@ -82,77 +111,84 @@ export class Transport {
     if (this.#credentials.token) request.setHeader('Authorization', `Bearer ${this.#credentials.token()}`);
     return request;
   }
+}
 
-  /** Closes the idle connections, and from now on each connection after its request. */
-  close() {
-    this.#agent.maxFreeSockets = 0;
-    for (const sockets of Object.values(this.#agent.freeSockets)) {
-      for (const socket of sockets ?? []) socket.destroy();
-    }
-  }
-
-  /**
-   * Sends a request. The response must begin within `limitMs`.
-   * @param {Endpoint} to
-   * @param {{ method: string, path: string, headers: Record<string, string>, body: Uint8Array }} message
-   * @param {number} limitMs
-   * @param {AbortSignal} [signal]
-   * @returns {Promise<Response>}
-   */
-  send(to, { method, path, headers, body }, limitMs, signal) {
-    return new Promise((resolve, reject) => {
-      const { host, port } = to;
-      const sized = method === 'GET' ? headers : { ...headers, 'Content-Length': String(body.length) };
-      const sent = now();
-      const request = this.#request({ host, port, method, path, headers: sized, signal });
-      let isConnected = false;
-      /**
-       * @param {string} reason
-       * @param {NotSent} [notSent]
-       */
-      const fail = (reason, notSent) => {
-        clearTimeout(timer);
-        reject(notSent ?? (isConnected ? new ResponseLost(reason) : new NotSent(`no connection (${reason})`)));
-        request.destroy();
-      };
-      let timer = setTimeout(() => fail('no response in time'), limitMs);
-      request.on('socket', (socket) => {
-        if (socket.connecting) socket.once(socket instanceof tls.TLSSocket ? 'secureConnect' : 'connect', () => (isConnected = true));
-        else isConnected = true;
-      });
-      request.on('error', (error) => fail(`the connection was lost: ${error.message}`, handshakeError(error, request.socket, isConnected)));
-      request.on('response', (response) => {
-        const status = response.statusCode ?? 0;
-        const { socket } = response;
-        response.on('error', (error) => fail(`the connection was lost: ${error.message}`));
-        if (headers.Accept === EVENT_STREAM && status === 200 && response.headers['content-type']?.startsWith(EVENT_STREAM)) {
-          clearTimeout(timer);
-          // A member ends a stream only after a failure. Another connection may lead to another member behind the same address.
-          response.on('end', () => socket.destroy());
-          resolve({ status, headers: response.headers, body: Buffer.alloc(0), sent, stream: response });
-          return;
-        }
-        /** @type {Buffer[]} */
-        const parts = [];
-        const progress = () => {
-          clearTimeout(timer);
-          timer = setTimeout(() => fail('the response has stalled'), LONGEST_STALL_MS);
-        };
-        progress();
-        response.on('data', (part) => {
-          parts.push(part);
-          progress();
-        });
-        response.on('end', () => {
-          clearTimeout(timer);
-          resolve({ status, headers: response.headers, body: Buffer.concat(parts), sent });
-          // After an error, another connection may lead to another member behind the same address.
-          if (status >= 400 && ![404, 409, 412, 423].includes(status)) socket.destroy();
-        });
-      });
-      request.end(body);
+/**
+ * Sends the body, and waits for the headers of the response.
+ * @param {http.ClientRequest} request
+ * @param {Uint8Array | undefined} body
+ * @param {SendOptions} options
+ * @returns {Promise<http.IncomingMessage>}
+ */
+function exchange(request, body, { limitMs, connectMs, isBackground }) {
+  /** @type {(() => void)[]} */
+  const timers = [];
+  let isConnected = false;
+  return new Promise((resolve, reject) => {
+    const expire = () => reject(lost('no response in time', isConnected, true));
+    timers.push(onTimeout(limitMs, expire));
+    if (connectMs) timers.push(onTimeout(connectMs, () => request.socket?.connecting && expire()));
+    request.on('socket', (socket) => {
+      if (isBackground) socket.unref();
+      if (socket.connecting) socket.once(socket instanceof tls.TLSSocket ? 'secureConnect' : 'connect', () => (isConnected = true));
+      else isConnected = true;
     });
+    request.on('error', (error) => {
+      reject(handshakeError(error, request.socket, isConnected) ?? lost(`the connection was lost: ${error.message}`, isConnected));
+    });
+    request.on('response', resolve);
+    request.end(body);
+  }).finally(() => timers.forEach((cancel) => cancel()));
+}
+
+/**
+ * Reads the body of a response, unless it is an expected event stream.
+ * @param {http.IncomingMessage} response
+ * @param {boolean} acceptsStream
+ */
+async function receive(response, acceptsStream) {
+  const { statusCode: status = 0, headers, socket } = response;
+  if (acceptsStream && status === 200 && headers['content-type']?.startsWith(EVENT_STREAM)) {
+    // The reader of the stream gets the error.
+    response.on('error', () => {});
+    // A member ends a stream only after a failure. Another connection may lead to another member behind the same address.
+    response.on('end', () => socket.destroy());
+    return { status, headers, body: Buffer.alloc(0), stream: response };
   }
+  // The same applies after an error.
+  if (status >= 400 && ![404, 409, 412, 423].includes(status)) response.on('end', () => socket.destroy());
+  return { status, headers, body: await readBody(response) };
+}
+
+/**
+ * @param {http.IncomingMessage} response
+ * @returns {Promise<Buffer>}
+ */
+function readBody(response) {
+  let cancel = () => {};
+  return new Promise((resolve, reject) => {
+    /** @type {Buffer[]} */
+    const parts = [];
+    const restartTimer = () => {
+      cancel();
+      cancel = onTimeout(LONGEST_STALL_MS, () => reject(lost('the response has stalled', true)));
+    };
+    restartTimer();
+    response.on('data', (part) => {
+      parts.push(part);
+      restartTimer();
+    });
+    response.on('error', (error) => reject(lost(`the connection was lost: ${error.message}`, true)));
+    response.on('end', () => resolve(Buffer.concat(parts)));
+  }).finally(() => cancel());
+}
+
+/**
+ * @param {string} reason
+ * @param {boolean} isConnected
+ */
+function lost(reason, isConnected, isTimeout = false) {
+  return new NoResponse(isConnected ? reason : `no connection (${reason})`, { isSent: isConnected, isTimeout });
 }
 
 /**
@@ -162,11 +198,11 @@ export class Transport {
  * @param {boolean} isConnected
  */
 function handshakeError({ code = '', message }, socket, isConnected) {
-  if (CERTIFICATE_ALERT.test(code)) return new TlsRejected(`the member rejected the client certificate (${code})`);
+  if (CERTIFICATE_ALERT.test(code)) return new NoResponse(`the member rejected the client certificate (${code})`, { isRejected: true });
   if (isConnected || !(socket instanceof tls.TLSSocket)) return undefined;
   if (/wrong version number|packet length too long|record layer failure/.test(message)) {
-    return new NotSent('the port responded without TLS: the member has no certificate, or too many connections');
+    return new NoResponse('the port responded without TLS: the member has no certificate, or too many connections');
   }
   if (!socket.authorizationError && !/^(EPROTO$|ERR_SSL_)/.test(code)) return undefined;
-  return new TlsRejected(`the TLS handshake failed (${message.trim()}); check the CA and the host name`);
+  return new NoResponse(`the TLS handshake failed (${message.trim()}); check the CA and the host name`, { isRejected: true });
 }

@@ -11,16 +11,19 @@
 
 import { performance } from 'node:perf_hooks';
 
-import { FailedAttempt, RetryState, readResponse } from './calls.js';
+import { CALL_OPTIONS, is, matching } from './arguments.js';
 import { InvalidRequest } from './errors.js';
 import { LONGEST_SILENCE_MS, readEventStream } from './event_stream.js';
-import { isId, readEvent } from './events.js';
+import { EVENT_ID, readEvent } from './events.js';
+import { readResponse, requestedPauseMs } from './responses.js';
+import { FailedAttempt, RetryState } from './retry.js';
 import { EVENT_STREAM } from './transport.js';
+import { link, onTimeout } from './waiting.js';
 import { segment } from './wire.js';
 
 /** @typedef {import('./calls.js').Calls} Calls */
 /** @typedef {import('./events.js').WatchEvent} WatchEvent */
-/** @typedef {import('./transport.js').Endpoint} Endpoint */
+/** @typedef {import('./address.js').Address} Address */
 /** @typedef {import('./wire.js').Data} Data */
 
 /**
@@ -39,7 +42,7 @@ import { segment } from './wire.js';
 
 /**
  * @typedef {object} Connection
- * @property {Endpoint} endpoint
+ * @property {Address} address
  * @property {import('node:stream').Readable} stream
  * @property {ReturnType<typeof readEventStream>} events
  * @property {number} began
@@ -50,18 +53,41 @@ const PROGRESS_INTERVAL = '2s';
 /** The pauses between attempts keep growing until a connection lasts for this time. */
 const STABLE_CONNECTION_MS = 1000;
 
+/** @type {import('./arguments.js').Check} */
+const checkList = (list, name) => {
+  is.array(list, name);
+  for (const entry of list) is.data(entry, `each entry of ${name}`);
+};
+
+/** The checks of `WatchOptions`. */
+export const WATCH_OPTIONS = {
+  prefixes: checkList,
+  keys: checkList,
+  locks: checkList,
+  lockPrefixes: checkList,
+  values: is.flag,
+  current: is.flag,
+  from: matching('the id of an event or a listing; members of an older release return no id', EVENT_ID),
+  ...CALL_OPTIONS,
+};
+
 /** The changes of keys and locks, as an async iterable. `Client.watch` returns one. */
 export class Watch {
   #calls;
   #request;
   #signal;
+  /**
+   * Set when the application starts to read. A watch that is not read yet is not a wait, and stays open when its client is closed.
+   * @type {AbortSignal | undefined}
+   */
+  #clientClosing;
   #closed = new AbortController();
   #onAbort = () => this.close();
   #events = this.#run();
   /** @type {Connection | undefined} */
   #connection;
   /**
-   * The event that was read while opening, and that the application has not yet received.
+   * The event that was read while connecting, and that the application has not yet received.
    * @type {WatchEvent | undefined}
    */
   #first;
@@ -69,7 +95,7 @@ export class Watch {
   /**
    * @internal
    * @param {Calls} calls
-   * @param {import('./calls.js').Request & { headers: Record<string, string> }} request Its header `Last-Event-ID` is the position of the watch.
+   * @param {import('./retry.js').Request & { headers: Record<string, string> }} request Its header `Last-Event-ID` is the position of the watch.
    * @param {AbortSignal} [signal]
    */
   constructor(calls, request, signal) {
@@ -83,21 +109,22 @@ export class Watch {
    * @internal
    * @param {Calls} calls
    * @param {WatchOptions} options
+   * @param {boolean} [isBackground] If true, the watch does not keep the process running.
    */
-  static async _open(calls, { from, timeoutMs = calls.timeoutMs, signal, ...selection }) {
+  static async _open(calls, options, isBackground) {
+    const { from, timeoutMs = calls.timeoutMs, signal } = options;
     signal?.throwIfAborted();
-    if (from !== undefined && !isId(from)) {
-      throw new InvalidRequest('`from` must be the id of an event or a listing; members of an older release return no id');
-    }
     const headers = { Accept: EVENT_STREAM, ...(from && { 'Last-Event-ID': from }) };
-    const watch = new Watch(calls, { method: 'GET', path: '/v1/watch', effect: 'read', query: toQuery(selection), headers }, signal);
+    const watch = new Watch(calls, { method: 'GET', path: '/v1/watch', effect: 'read', query: toQuery(options), headers, isBackground }, signal);
+    const opening = link(signal, calls.closing);
     try {
-      await watch.#connect(new RetryState(watch.#request, timeoutMs));
+      await watch.#connect(new RetryState(watch.#request, timeoutMs), opening.signal);
       return watch;
     } catch (error) {
       watch.close();
-      signal?.throwIfAborted();
       throw error;
+    } finally {
+      opening.unlink();
     }
   }
 
@@ -124,7 +151,7 @@ export class Watch {
 
   /** Ends the watch and its connection. A loop over the watch ends without an error, also while it waits. */
   close() {
-    this.#signal?.removeEventListener('abort', this.#onAbort);
+    for (const signal of [this.#signal, this.#clientClosing]) signal?.removeEventListener('abort', this.#onAbort);
     this.#connection?.stream.destroy();
     this.#closed.abort();
   }
@@ -132,20 +159,22 @@ export class Watch {
   /** @returns {AsyncGenerator<WatchEvent, undefined, void>} */
   async *#run() {
     const { signal } = this.#closed;
+    this.#clientClosing = this.#calls.closing;
+    this.#clientClosing.addEventListener('abort', this.#onAbort);
     let retry = new RetryState(this.#request, Infinity);
     try {
-      if (this.#first && !signal.aborted) yield this.#first;
       while (this.#connection && !signal.aborted) {
         const connection = this.#connection;
         try {
-          const event = await this.#read(connection);
+          const event = this.#first ?? (await this.#read(connection));
+          this.#first = undefined;
           if (!signal.aborted) yield event;
         } catch (error) {
           if (!(error instanceof FailedAttempt) || signal.aborted) throw error;
           connection.stream.destroy();
           if (performance.now() - connection.began >= STABLE_CONNECTION_MS) retry = new RetryState(this.#request, Infinity);
-          await this.#calls.prepareRetry(retry, connection.endpoint, error, signal);
-          await this.#connect(retry);
+          await this.#calls.prepareRetry(retry, connection.address, error, signal);
+          await this.#connect(retry, signal);
         }
       }
     } catch (error) {
@@ -155,29 +184,55 @@ export class Watch {
     }
   }
 
-  /** @param {RetryState} retry */
-  async #connect(retry) {
-    await this.#calls.repeat(retry, (endpoint) => this.#attempt(endpoint, retry), this.#closed.signal);
+  /**
+   * @param {RetryState} retry
+   * @param {AbortSignal} signal
+   */
+  async #connect(retry, signal) {
+    await this.#calls.repeat(retry, (address) => this.#attempt(address, retry, signal), signal);
   }
 
   /**
-   * @param {Endpoint} endpoint
+   * @param {Address} address
    * @param {RetryState} retry
+   * @param {AbortSignal} signal
    */
-  async #attempt(endpoint, retry) {
+  async #attempt(address, retry, signal) {
     const limitMs = Math.min(retry.attemptMs, LONGEST_SILENCE_MS);
     const deadline = performance.now() + limitMs;
-    const stream = readResponse(await this.#calls.send(endpoint, retry, limitMs, this.#closed.signal), streamOf);
-    this.#connection = { endpoint, stream, events: readEventStream(stream), began: performance.now() };
-    if ('Last-Event-ID' in this.#request.headers) return;
-    const timer = setTimeout(() => stream.destroy(new Error('no event in time')), Math.max(deadline - performance.now(), 1));
+    const response = await this.#calls.send(address, retry, limitMs, signal);
+    const stream = readResponse(response, streamOf);
+    this.#connection = { address, stream, events: readEventStream(stream), began: performance.now() };
+    if (signal.aborted) stream.destroy();
+    const hasId = 'Last-Event-ID' in this.#request.headers;
+    // A member reports a temporary rejection as a stream with this header and one `error` event.
+    const isRejected = 'retry-after' in response.headers;
+    if (hasId && !isRejected && !signal.aborted) return;
     try {
-      this.#first = await this.#read(this.#connection);
+      this.#first = await this.#readFirst(this.#connection, deadline, signal);
     } catch (error) {
       stream.destroy();
+      // The application has received nothing, so a watch without an id starts again.
+      if (!hasId) delete this.#request.headers['Last-Event-ID'];
+      if (isRejected && error instanceof FailedAttempt) error.pauseMs = requestedPauseMs(response);
       throw error;
+    }
+  }
+
+  /**
+   * @param {Connection} connection
+   * @param {number} deadline
+   * @param {AbortSignal} signal
+   */
+  async #readFirst(connection, deadline, signal) {
+    const end = () => void connection.stream.destroy(new Error('no event in time'));
+    const cancel = onTimeout(Math.max(deadline - performance.now(), 1), end);
+    signal.addEventListener('abort', end);
+    try {
+      return await this.#read(connection);
     } finally {
-      clearTimeout(timer);
+      cancel();
+      signal.removeEventListener('abort', end);
     }
   }
 
@@ -188,10 +243,10 @@ export class Watch {
   async #read({ events }) {
     for (;;) {
       const { value: raw } = await events.next();
-      // If the problem is permanent, the next member rejects the request.
-      if (raw.type === 'error') throw new FailedAttempt(`the member ended the watch: ${raw.data.slice(0, 500)}`, {});
       const event = readEvent(raw);
-      if (isId(raw.id)) this.#request.headers['Last-Event-ID'] = raw.id;
+      if (EVENT_ID.test(raw.id)) this.#request.headers['Last-Event-ID'] = raw.id;
+      // If the problem is permanent, the next member rejects the request.
+      if (raw.type === 'error') throw new FailedAttempt(`the member ended the watch: ${raw.data.slice(0, 500)}`);
       if (event) return event;
     }
   }
@@ -207,11 +262,8 @@ function streamOf({ stream }) {
  * Returns the query of a watch. It rejects mistakes that would select all keys.
  * @param {WatchOptions} options
  */
-function toQuery({ prefixes, keys, locks, lockPrefixes, values, current, ...unknown }) {
+function toQuery({ prefixes, keys, locks, lockPrefixes, values, current }) {
   const lists = Object.entries({ prefix: prefixes, key: keys, locks, lock_prefix: lockPrefixes }).filter(([, list]) => list !== undefined);
-  if (Object.keys(unknown).length > 0 || !lists.every(([, list]) => Array.isArray(list))) {
-    throw new TypeError('the options of a watch are the arrays prefixes, keys, locks and lockPrefixes, and values, current, from, timeoutMs, signal');
-  }
   const selected = lists.flatMap(([name, list = []]) => list.map((entry) => `${name}=${segment(entry)}`));
   if (lists.length > 0 && selected.length === 0) throw new InvalidRequest('the lists of the watch are empty; to watch all keys, leave them out');
   return [...selected, ...(values ? ['values=true'] : []), ...(current ? ['current=true'] : []), `progress=${PROGRESS_INTERVAL}`].join('&');

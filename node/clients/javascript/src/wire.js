@@ -1,5 +1,6 @@
 /** Conversions between values of JavaScript and the forms that the HTTP API uses. */
 
+import { is } from './arguments.js';
 import { InvalidRequest } from './errors.js';
 
 /**
@@ -17,7 +18,7 @@ export class Item {
    */
   constructor(key, value, version, ttlMs) {
     /**
-     * The key. If it is not UTF-8, each of its other bytes is a lone surrogate (U+DC80 to U+DCFF), so that it can be used in further calls.
+     * The key. If it is not UTF-8, each of its other bytes is a lone surrogate (U+DC80 to U+DCFF), so that it can be used in other calls.
      */
     this.key = key;
     /** The value. */
@@ -41,16 +42,17 @@ const encoder = new TextEncoder();
 /**
  * Returns the bytes of a key or value.
  * @param {Data} data
+ * @param {string} [name] The name of the argument, for errors.
  * @returns {Uint8Array}
  */
-export function toBytes(data) {
-  if (data instanceof Uint8Array) return data;
-  if (typeof data !== 'string') throw new TypeError(`keys and values are strings or Uint8Arrays, not ${typeof data}`);
+export function toBytes(data, name = 'the value') {
+  is.data(data, name);
+  if (typeof data !== 'string') return data;
   // With the flag `u`, the class matches only surrogates that are not part of a pair.
   const parts = data.split(/([\ud800-\udfff])/u).map((part, place) => {
     if (place % 2 === 0) return encoder.encode(part);
     const byte = part.charCodeAt(0) - 0xdc00;
-    if (byte < 0x80 || byte > 0xff) throw new InvalidRequest('the text has half of a surrogate pair; nothing was changed');
+    if (byte < 0x80 || byte > 0xff) throw new InvalidRequest(`${name} has half of a surrogate pair; nothing was changed`);
     return Uint8Array.of(byte);
   });
   return parts.length === 1 ? parts[0] : Buffer.concat(parts);
@@ -88,22 +90,14 @@ function decodeSome(bytes) {
 }
 
 /**
- * Returns the bytes of a key, which is not empty.
+ * Returns the bytes of a key or a name, which is not empty.
  * @param {Data} data
+ * @param {string} [name] The name of the argument, for errors.
  */
-export function toKey(data) {
-  const key = toBytes(data);
-  if (key.length === 0) throw new InvalidRequest('the key is empty; nothing was changed');
+export function toKey(data, name = 'the key') {
+  const key = toBytes(data, name);
+  if (key.length === 0) throw new InvalidRequest(`${name} is empty; nothing was changed`);
   return key;
-}
-
-/**
- * Returns a whole number of milliseconds, rounded up.
- * @param {number} ms
- */
-export function toMs(ms) {
-  if (!Number.isFinite(ms)) throw new InvalidRequest(`a time is a finite number of milliseconds, not ${ms}; nothing was changed`);
-  return Math.ceil(ms);
 }
 
 /**
@@ -119,10 +113,10 @@ export function segment(data) {
 
 /**
  * Returns the path of a key. Its slashes stay, for readable logs.
- * @param {Data} key
+ * @param {Uint8Array} key
  */
 export function keyPath(key) {
-  return `/v1/kv/${segment(toKey(key)).replaceAll('%2F', '/')}`;
+  return `/v1/kv/${segment(key).replaceAll('%2F', '/')}`;
 }
 
 /**
@@ -153,13 +147,31 @@ export function unpack(name, fields) {
 }
 
 /**
+ * Returns the key or the name in a JSON field that `pack` describes. Throws if it is absent.
+ * @param {string} field
+ * @param {Record<string, any>} fields
+ */
+export function readName(field, fields) {
+  const bytes = unpack(field, fields);
+  if (bytes === null) throw new Error(`the field ${field} is missing`);
+  return toText(bytes);
+}
+
+/**
  * Reads an entry of a listing. Throws if it has another form.
  * @param {Record<string, any>} fields
  */
 export function readItem(fields) {
-  const key = unpack('key', fields);
-  if (key === null) throw new Error('an item has no key');
-  return new Item(toText(key), unpack('value', fields) ?? new Uint8Array(), whole(fields.version), fields.ttl_ms ?? null);
+  return new Item(readName('key', fields), unpack('value', fields) ?? new Uint8Array(), whole(fields.version), fields.ttl_ms ?? null);
+}
+
+/**
+ * Returns the version in the `ETag`.
+ * @param {import('./transport.js').Response} response
+ */
+export function versionOf({ headers }) {
+  const [, version] = /^"([0-9]+)"$/.exec(headers.etag ?? '') ?? [];
+  return whole(Number(version));
 }
 
 /**

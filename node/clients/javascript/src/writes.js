@@ -1,13 +1,14 @@
 /** Write operations, shared by clients and locks. A lock adds its fence. */
 
+import { CALL_OPTIONS, checkCall, either, is } from './arguments.js';
 import { randomName } from './calls.js';
-import { AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable } from './errors.js';
+import { AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable, markOutcomeUnknown } from './errors.js';
 import { Transaction } from './transaction.js';
-import { keyPath, segment, toBytes, toMs, whole } from './wire.js';
+import { keyPath, segment, toBytes, toKey, versionOf, whole } from './wire.js';
 
 /** @typedef {import('./wire.js').Data} Data */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
-/** @typedef {import('./calls.js').Request} Request */
+/** @typedef {import('./retry.js').Request} Request */
 /** @typedef {import('./transport.js').Response} Response */
 
 /**
@@ -16,6 +17,9 @@ import { keyPath, segment, toBytes, toMs, whole } from './wire.js';
  * @property {number} [ifVersion] The version that the key must have. 0 means that it does not exist.
  * @property {boolean} [ifAbsent] Whether the key must not exist.
  */
+
+const DELETE_OPTIONS = { ifVersion: is.version, ...CALL_OPTIONS };
+const PUT_OPTIONS = { ttlMs: either('keep', is.duration), ifAbsent: is.flag, ...DELETE_OPTIONS };
 
 /**
  * Operations that write.
@@ -45,11 +49,11 @@ export class Writes {
    * @param {PutOptions & CallOptions} [options]
    * @returns {Promise<number>}
    */
-  async put(key, value, { ttlMs, ifVersion, ifAbsent, ...options } = {}) {
-    const query = ttlMs === undefined ? '' : ttlMs === 'keep' ? 'ttl=keep' : `ttl=${toMs(ttlMs)}ms`;
-    const headers = writeHeaders(ifVersion, ifAbsent);
-    const body = toBytes(value);
-    return this._call({ method: 'PUT', path: keyPath(key), effect: 'write', query, headers, body }, versionOf, options);
+  async put(key, value, options = {}) {
+    checkCall('put', arguments, 3, PUT_OPTIONS);
+    const { ttlMs, ifVersion, ifAbsent } = options;
+    const query = ttlMs === undefined ? '' : ttlMs === 'keep' ? 'ttl=keep' : `ttl=${Math.ceil(ttlMs)}ms`;
+    return this._call({ ...keyWrite('PUT', key, ifVersion, ifAbsent), query, body: toBytes(value) }, versionOf, options);
   }
 
   /**
@@ -60,9 +64,9 @@ export class Writes {
    * @param {{ ifVersion?: number } & CallOptions} [options]
    * @returns {Promise<boolean>}
    */
-  async delete(key, { ifVersion, ...options } = {}) {
-    const headers = writeHeaders(ifVersion);
-    return this._call({ method: 'DELETE', path: keyPath(key), effect: 'write', headers }, ({ status }) => status !== 404, options);
+  async delete(key, options = {}) {
+    checkCall('delete', arguments, 2, DELETE_OPTIONS);
+    return this._call(keyWrite('DELETE', key, options.ifVersion), ({ status }) => status !== 404, options);
   }
 
   /**
@@ -75,17 +79,20 @@ export class Writes {
    * @returns {Promise<number>}
    */
   async deletePrefix(prefix, options) {
-    if (toBytes(prefix).length === 0) throw new InvalidRequest('the prefix is empty; nothing was changed');
+    checkCall('deletePrefix', arguments, 2, CALL_OPTIONS);
+    /** @type {Request} */
+    const request = { method: 'DELETE', path: '/v1/kv', effect: 'write', query: `prefix=${segment(toKey(prefix, 'the prefix'))}` };
     let deleted = 0;
     for (let more = true; more; ) {
-      /** @type {Request} */
-      const request = { method: 'DELETE', path: '/v1/kv', effect: 'write', query: `prefix=${segment(prefix)}` };
       try {
         const page = await this._call(request, readDeleted, options);
         deleted += page.deleted;
         more = page.more;
       } catch (error) {
-        if (!(error instanceof Unavailable || error instanceof AccessDenied) || deleted === 0) throw error;
+        if (deleted === 0) throw error;
+        const isCancelled = error === options?.signal?.reason;
+        if (isCancelled) markOutcomeUnknown(error);
+        if (isCancelled || !(error instanceof Unavailable || error instanceof AccessDenied)) throw error;
         throw new OutcomeUnknown(`${deleted} keys were deleted, and others may be left: ${error.message}`, { cause: error });
       }
     }
@@ -104,6 +111,7 @@ export class Writes {
    * @returns {Promise<T extends bigint ? bigint : number>}
    */
   async increment(key, by, options) {
+    checkCall('increment', arguments, 3, CALL_OPTIONS);
     const { results } = await this.transaction().increment(key, by).run(options);
     return results[0];
   }
@@ -116,29 +124,28 @@ export class Writes {
    * @param {string} [id]
    */
   transaction(id) {
+    checkCall('transaction', arguments, 1);
+    is.text(id ?? '', 'the id of a transaction');
     return new Transaction(this, id);
   }
 }
 
 /**
- * Returns the version in the `ETag`.
- * @param {Response} response
- */
-export function versionOf({ headers }) {
-  const [, version] = /^"([0-9]+)"$/.exec(headers.etag ?? '') ?? [];
-  return whole(Number(version));
-}
-
-/**
- * Returns the condition of a write and a random idempotency key.
+ * Returns a write of one key, with its condition and a random idempotency key.
+ * @param {'PUT' | 'DELETE'} method
+ * @param {Data} data
  * @param {number} [ifVersion]
  * @param {boolean} [ifAbsent]
- * @returns {Record<string, string>}
+ * @returns {Request}
  */
-function writeHeaders(ifVersion, ifAbsent) {
-  const name = { 'Idempotency-Key': randomName() };
-  if (ifAbsent || ifVersion === 0) return { ...name, 'If-None-Match': '*' };
-  return ifVersion === undefined ? name : { ...name, 'If-Match': `"${ifVersion}"` };
+function keyWrite(method, data, ifVersion, ifAbsent) {
+  if (ifAbsent && ifVersion) throw new InvalidRequest('`ifAbsent` and `ifVersion` cannot both hold; use one of them; nothing was changed');
+  const key = toKey(data);
+  /** @type {Record<string, string>} */
+  const headers = { 'Idempotency-Key': randomName() };
+  if (ifAbsent || ifVersion === 0) headers['If-None-Match'] = '*';
+  else if (ifVersion !== undefined) headers['If-Match'] = `"${ifVersion}"`;
+  return { method, path: keyPath(key), key, effect: 'write', headers };
 }
 
 /** @param {Response} response */

@@ -149,7 +149,7 @@ const OPERATIONS = {
     signal.addEventListener('abort', () => controller.abort());
     const { done, value } = await events.next();
     // A cancelled iteration ends without an error.
-    if (done) throw new globalThis.DOMException('the iteration has ended', 'AbortError');
+    if (done) throw Object.assign(new Error('the iteration has ended'), { name: 'AbortError' });
     if (value instanceof Map) return texts(value.values());
     return { kind: value.type, id: value.id, key: value.key, value: value.text, reason: value.reason };
   },

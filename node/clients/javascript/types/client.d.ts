@@ -1,39 +1,35 @@
 /** The client of a store. */
+import { Lock } from './lock.js';
+import { Moment } from './moment.js';
 import { Watch } from './watch.js';
-import { Item } from './wire.js';
 import { Writes } from './writes.js';
-export type Data = import('./wire.js').Data;
 export type CallOptions = import('./calls.js').CallOptions;
-export type Request = import('./calls.js').Request;
 export type CredentialOptions = import('./credentials.js').CredentialOptions;
-export type Response = import('./transport.js').Response;
-export type Lock = import('./lock.js').Lock;
 export type LockOptions = import('./lock.js').LockOptions;
+export type ScanOptions = import('./reads.js').ScanOptions;
+export type Request = import('./retry.js').Request;
+export type ClientOptions = import('./settings.js').ClientOptions;
+export type Response = import('./transport.js').Response;
 export type WatchOptions = import('./watch.js').WatchOptions;
-export type Page = {
-    items: Item[];
-    cursor: string | null;
-    id: string;
-    tag?: string;
-};
-export type ClientOptions = {
-    /**
-     * The time that each call may take with all its retries, 10 seconds by default. Each method can set another one.
-     */
-    timeoutMs?: number;
-    /**
-     * Makes all writes depend on a lock that another process holds. It has the form of `Lock.fence` and of
-     * `$ANNULUS_FENCE`, which `annulus lock` sets for its command. The store rejects `touch` then, because a remaining time cannot depend on a lock.
-     */
-    fence?: string;
-};
+export type Data = import('./wire.js').Data;
+export type Item = import('./wire.js').Item;
+/** @typedef {import('./calls.js').CallOptions} CallOptions */
+/** @typedef {import('./credentials.js').CredentialOptions} CredentialOptions */
+/** @typedef {import('./lock.js').LockOptions} LockOptions */
+/** @typedef {import('./reads.js').ScanOptions} ScanOptions */
+/** @typedef {import('./retry.js').Request} Request */
+/** @typedef {import('./settings.js').ClientOptions} ClientOptions */
+/** @typedef {import('./transport.js').Response} Response */
+/** @typedef {import('./watch.js').WatchOptions} WatchOptions */
+/** @typedef {import('./wire.js').Data} Data */
+/** @typedef {import('./wire.js').Item} Item */
 /** A client of one store. */
 export declare class Client extends Writes {
     #private;
     /**
      * `endpoints` are addresses of members or of a sidecar, such as `127.0.0.1:7070`. Without any, `$ANNULUS_ENDPOINT` has them, separated by
-     * commas, and the default is `127.0.0.1:7070`. Name several members, so that the client continues when one is lost. The last argument can be
-     * options. With an `https://` endpoint, all endpoints use TLS.
+     * commas, and the default is `127.0.0.1:7070`. One is enough, because the client finds the other members. With several, it can also start while
+     * one is down. The last argument can be options. With an `https://` endpoint, all endpoints use TLS.
      * @param {...(string | (ClientOptions & CredentialOptions))} endpoints
      */
     constructor(...endpoints: (string | (ClientOptions & CredentialOptions))[]);
@@ -47,24 +43,20 @@ export declare class Client extends Writes {
     /**
      * Yields the keys that begin with `prefix`, in the order of their bytes, with their values.
      *
-     * `start` is the first key, or the next one if it does not exist. Further keys are requested as needed, and `timeoutMs` applies to each request.
+     * `start` is the first key, or the next one if it does not exist. More keys are requested as needed, and `timeoutMs` applies to each request.
      * Keys that change during the scan can have their old or new value.
      * @param {Data} [prefix]
-     * @param {{ start?: Data } & CallOptions} [options]
+     * @param {ScanOptions} [options]
      * @returns {AsyncGenerator<Item, void, void>}
      */
-    scan(prefix?: Data, options?: {
-        start?: Data;
-    } & CallOptions): AsyncGenerator<Item, void, void>;
+    scan(prefix?: Data, options?: ScanOptions): AsyncGenerator<Item, void, void>;
     /**
      * Yields the keys that begin with `prefix` without their values. Otherwise it is like `scan`.
      * @param {Data} [prefix]
-     * @param {{ start?: Data } & CallOptions} [options]
+     * @param {ScanOptions} [options]
      * @returns {AsyncGenerator<string, void, void>}
      */
-    keys(prefix?: Data, options?: {
-        start?: Data;
-    } & CallOptions): AsyncGenerator<string, void, void>;
+    keys(prefix?: Data, options?: ScanOptions): AsyncGenerator<string, void, void>;
     /**
      * Returns all keys that begin with `prefix`, like `scan`, and an `id`. A watch that starts `from` this id receives every later change.
      *
@@ -78,6 +70,22 @@ export declare class Client extends Writes {
         id: string;
     }>;
     /**
+     * Creates a snapshot that has all acknowledged writes, and each transaction completely or not at all.
+     *
+     * The store keeps it for `keepMs` (5 minutes by default, 24 hours at most), or until its `end`.
+     * @param {{ keepMs?: number } & CallOptions} [options]
+     * @returns {Promise<Moment>}
+     */
+    moment(options?: {
+        keepMs?: number;
+    } & CallOptions): Promise<Moment>;
+    /**
+     * Returns a moment that another client has created. It sends no request.
+     * @param {string} id
+     * @returns {Moment}
+     */
+    openMoment(id: string): Moment;
+    /**
      * Starts a watch, and returns it when it is established. It then yields every later change, also if members fail.
      *
      * Read it with `for await`. It keeps a connection open until `break`, `close()` or `signal` ends it. A store with members of an older release
@@ -89,13 +97,13 @@ export declare class Client extends Writes {
     /**
      * Yields all keys that begin with `prefix`: first as they are now, then after each change.
      *
-     * It polls the store every `intervalMs` (1 second by default), and the store sends the keys only if something was changed. If several changes
-     * happen between two requests, it yields the last state. While the store is unavailable, it waits. It ends when `signal` is aborted.
+     * It watches the prefix, and lists it after a change. Several changes can yield only their last state. While no watch works, it polls every
+     * `intervalMs` (1 second by default). While the store is unavailable, it waits. It ends when `signal` is aborted or the client is closed.
      * @param {Data} prefix
      * @param {{ intervalMs?: number, signal?: AbortSignal }} [options]
      * @returns {AsyncGenerator<Map<string, Item>, void, void>}
      */
-    follow(prefix: Data, { intervalMs, signal }?: {
+    follow(prefix: Data, options?: {
         intervalMs?: number;
         signal?: AbortSignal;
     }): AsyncGenerator<Map<string, Item>, void, void>;
@@ -105,11 +113,11 @@ export declare class Client extends Writes {
      * @param {{ ttlMs: number | null } & CallOptions} options
      * @returns {Promise<boolean>}
      */
-    touch(key: Data, { ttlMs, ...options }: {
+    touch(key: Data, options: {
         ttlMs: number | null;
     } & CallOptions): Promise<boolean>;
     /**
-     * Waits until a lock is held, and returns it. Release it at the end, or use `withLock`.
+     * Waits until a lock is held, and returns it. Keep a reference to it until its release, or use `withLock`.
      *
      * Throws `LockHeld` if another client still holds it when the wait is over.
      * @param {Data} name
@@ -129,9 +137,10 @@ export declare class Client extends Writes {
      */
     withLock<T>(name: Data, options: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
     /**
-     * Closes the idle connections. Locks stay held, watches stay open, and later calls still work.
+     * Ends the current waits and the discovery of members, and closes the idle connections.
      *
-     * Idle connections do not keep the process running.
+     * A wait for a lock throws an `AbortError`, and loops over watches and `follow` end. Other calls finish their attempt, but do not wait for a
+     * retry. Locks stay held, and later calls still work. A client that is not closed does not keep the process running.
      */
     close(): void;
 }

@@ -1,16 +1,16 @@
 /** A clock for leases. On Linux, it includes the time for which the machine was suspended. */
-export type Moment = {
+export type Instant = {
     timer: number;
     uptime: number;
 };
-/** @typedef {{ timer: number, uptime: number }} Moment */
+/** @typedef {{ timer: number, uptime: number }} Instant */
 /**
  * Returns the current time.
- * @returns {Moment}
+ * @returns {Instant}
  */
-export declare function now(): Moment;
+export declare function now(): Instant;
 /**
- * Returns the time in milliseconds since a moment.
- * @param {Moment} moment
+ * Returns the time in milliseconds since an instant.
+ * @param {Instant} instant
  */
-export declare function since(moment: Moment): number;
+export declare function since(instant: Instant): number;

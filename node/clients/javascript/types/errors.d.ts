@@ -50,3 +50,12 @@ export declare class Unavailable extends AnnulusError {
 /** The write may or may not have been applied, because the response was lost and the store did not respond again in time. */
 export declare class OutcomeUnknown extends AnnulusError {
 }
+/**
+ * Returns whether the write that threw this error may have been applied.
+ *
+ * That is true for an `OutcomeUnknown`, and for the reason of a signal that has ended a write after it was sent. Calls that share a signal
+ * share the result. It is always true for a reason that is not an object.
+ * @param {unknown} error
+ * @returns {boolean}
+ */
+export declare function isOutcomeUnknown(error: unknown): boolean;

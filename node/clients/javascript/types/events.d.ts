@@ -49,11 +49,8 @@ export type ResetEvent = {
     id: string;
     reason: string;
 };
-/**
- * Returns whether a value can be sent as the id of an event.
- * @param {unknown} id
- */
-export declare function isId(id: unknown): boolean;
+/** The form of an id, which must be valid in a header. */
+export declare const EVENT_ID: RegExp;
 /**
  * Returns an event, or `null` if its type is unknown. Throws if it is invalid, because skipping it would lose a change.
  * @param {import('./event_stream.js').RawEvent} raw

@@ -1,26 +1,10 @@
-/**
- * Locks: a lease that is renewed in the background.
- *
- * ```text
- *  acquireLock ──▶ held ──release──▶ free for the next client
- *                   │ renewed at a third of the lease
- *                   └──the lease is over, or the store reports that it is not held──▶ lost, permanently
- * ```
- *
- * The lease counts from the moment when the request was sent, which is before the store starts to count. A hundredth of it is left out, for
- * clocks that run at different rates. So the lock counts as lost here before another client can get it.
- */
+/** The object through which a program holds a lock. */
 import { LockLost } from './errors.js';
 import { Writes } from './writes.js';
 export type Calls = import('./calls.js').Calls;
 export type CallOptions = import('./calls.js').CallOptions;
-export type Request = import('./calls.js').Request;
+export type Request = import('./retry.js').Request;
 export type Response = import('./transport.js').Response;
-export type Lease = {
-    token: number;
-    sent: import('./clock.js').Moment;
-    validMs: number;
-};
 export type LockOptions = {
     /**
      * The lease, 10 seconds by default. If this process ends without a release, other clients get the lock after that time.
@@ -55,11 +39,37 @@ export type LockOptions = {
      */
     signal?: AbortSignal;
 };
+/** @typedef {import('./calls.js').Calls} Calls */
+/** @typedef {import('./calls.js').CallOptions} CallOptions */
+/** @typedef {import('./retry.js').Request} Request */
+/** @typedef {import('./transport.js').Response} Response */
+/**
+ * @typedef {object} LockOptions
+ * @property {number} [ttlMs] The lease, 10 seconds by default. If this process ends without a release, other clients get the lock after that time.
+ * @property {number} [waitMs] The time to wait for the lock, 0 by default. `Infinity` means no limit.
+ * @property {boolean} [shared] Whether several clients can hold the lock, if all of them set this option.
+ * @property {string} [owner] Shown in lock listings. The default is the name of the host and the process id.
+ * @property {string} [description] Shown in lock listings.
+ * @property {(error: LockLost) => void} [onLost] Called if the lock is lost.
+ * @property {number} [timeoutMs] The time for the response in addition to the wait. The default is that of the client.
+ * @property {AbortSignal} [signal] Ends the wait.
+ */
+/** The checks of `LockOptions`. */
+export declare const LOCK_OPTIONS: {
+    timeoutMs: import("./arguments.js").Check;
+    signal: import("./arguments.js").Check;
+    ttlMs: import("./arguments.js").Check;
+    waitMs: import("./arguments.js").Check;
+    shared: import("./arguments.js").Check;
+    owner: import("./arguments.js").Check;
+    description: import("./arguments.js").Check;
+    onLost: import("./arguments.js").Check;
+};
 /**
  * A lock that this process holds. `Client.lock` acquires one.
  *
- * It is renewed in the background until `release`, and keeps the process running. Its methods `put`, `delete`, `deletePrefix`, `increment` and
- * `transaction` write only if the lock is still held.
+ * It is renewed in the background until `release`, and keeps the process running. If it is garbage collected, it expires. Its methods `put`,
+ * `delete`, `deletePrefix`, `increment` and `transaction` write only if the lock is still held.
  */
 export declare class Lock extends Writes {
     #private;
@@ -71,6 +81,8 @@ export declare class Lock extends Writes {
     get fence(): string;
     /**
      * A signal that is aborted when the lock is lost. Its `reason` is a `LockLost`.
+     *
+     * After the program has taken this signal, the lock is renewed even without a reference to it.
      * @returns {AbortSignal}
      */
     get lost(): AbortSignal;
@@ -83,11 +95,3 @@ export declare class Lock extends Writes {
      */
     release(): Promise<void>;
 }
-/**
- * Waits until the lock is held.
- * @param {Calls} calls
- * @param {import('./wire.js').Data} data
- * @param {LockOptions} options
- * @returns {Promise<Lock>}
- */
-export declare function acquireLock(calls: Calls, data: import('./wire.js').Data, options: LockOptions): Promise<Lock>;

@@ -3,13 +3,22 @@ export type Data = import('./wire.js').Data;
 export type CallOptions = import('./calls.js').CallOptions;
 export type Operation = {
     name: 'put' | 'delete' | 'get' | 'increment';
-    key: Data;
+    key: Uint8Array;
     fields: Record<string, any>;
     isBig?: boolean;
 };
+export type FailedCondition = {
+    index: number;
+    key?: string;
+    lock?: string;
+};
 /** @typedef {import('./wire.js').Data} Data */
 /** @typedef {import('./calls.js').CallOptions} CallOptions */
-/** @typedef {{ name: 'put' | 'delete' | 'get' | 'increment', key: Data, fields: Record<string, any>, isBig?: boolean }} Operation */
+/** @typedef {{ name: 'put' | 'delete' | 'get' | 'increment', key: Uint8Array, fields: Record<string, any>, isBig?: boolean }} Operation */
+/**
+ * A condition that did not hold, with its `key` or the name of its `lock`. `index` counts the conditions in the order of their calls, from 0.
+ * @typedef {{ index: number, key?: string, lock?: string }} FailedCondition
+ */
 /** The outcome of a transaction. */
 export declare class Outcome {
     #private;
@@ -18,8 +27,15 @@ export declare class Outcome {
     /**
      * @param {boolean} committed
      * @param {any[] | null} results
+     * @param {FailedCondition[]} [failedConditions]
      */
-    constructor(committed: boolean, results: any[] | null);
+    constructor(committed: boolean, results: any[] | null, failedConditions?: FailedCondition[]);
+    /**
+     * The conditions that did not hold. The list is empty if the transaction has committed. It can also be empty after a retry, or with members of
+     * an older release.
+     * @returns {FailedCondition[]}
+     */
+    get failedConditions(): FailedCondition[];
     /**
      * Results of the operations that ran, in their order.
      *
@@ -72,7 +88,7 @@ export declare class Transaction {
      * @param {Data} value
      * @param {{ ttlMs?: number | 'keep' }} [options]
      */
-    put(key: Data, value: Data, { ttlMs }?: {
+    put(key: Data, value: Data, options?: {
         ttlMs?: number | 'keep';
     }): this;
     /**

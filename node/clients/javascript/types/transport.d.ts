@@ -1,34 +1,68 @@
-/** Connections to the endpoints. Sends requests, and never retries. */
+/** Connections to members. Sends requests, and never retries. */
 import http from 'node:http';
 /** The content type of server-sent events. */
 export declare const EVENT_STREAM = "text/event-stream";
-/** Thrown if no connection could be made, so that no member has the request. */
-export declare class NotSent extends Error {
+/** A request without a complete response. */
+export declare class NoResponse extends Error {
+    /** Whether the member may have read the request. */
+    isSent: boolean;
+    /** Whether one side rejected the TLS handshake. */
+    isRejected: boolean;
+    /** Whether the response did not begin in time. */
+    isTimeout: boolean;
+    /**
+     * @param {string} reason
+     * @param {{ isSent?: boolean, isRejected?: boolean, isTimeout?: boolean }} [what]
+     */
+    constructor(reason: string, { isSent, isRejected, isTimeout }?: {
+        isSent?: boolean;
+        isRejected?: boolean;
+        isTimeout?: boolean;
+    });
 }
-/** One side rejected the TLS handshake. */
-export declare class TlsRejected extends NotSent {
-}
-/** The request was sent, at least in part, and no complete response came. */
-export declare class ResponseLost extends Error {
-}
-export type Endpoint = {
-    host: string;
-    port: number;
-    text: string;
+export type Message = {
+    method: string;
+    path: string;
+    headers: Record<string, string>;
+    body?: Uint8Array;
+};
+export type SendOptions = {
+    /**
+     * The time until the response must begin.
+     */
+    limitMs: number;
+    /**
+     * A shorter time for the TCP connection.
+     */
+    connectMs?: number;
+    /**
+     * If true, the request does not keep the process running.
+     */
+    isBackground?: boolean;
+    signal?: AbortSignal;
+    /**
+     * Called when the response begins.
+     */
+    onResponse?: () => void;
 };
 export type Response = {
     status: number;
     headers: http.IncomingHttpHeaders;
     body: Buffer;
-    sent: import('./clock.js').Moment;
+    sent: import('./clock.js').Instant;
     /**
      * The unread body, if the request accepted an event stream. The caller must destroy it.
      */
     stream?: import('node:stream').Readable;
 };
+/** @typedef {{ method: string, path: string, headers: Record<string, string>, body?: Uint8Array }} Message */
 /**
- * The address of a member, a sidecar or a service.
- * @typedef {{ host: string, port: number, text: string }} Endpoint
+ * @typedef {object} SendOptions
+ * @property {number} limitMs The time until the response must begin.
+ * @property {number} [connectMs] A shorter time for the TCP connection.
+ * @property {boolean} [isBackground] If true, the request does not keep the process running.
+ * @property {AbortSignal} [signal]
+ * @property {() => void} [onResponse] Called when the response begins.
  */
 /**
  * A response. `sent` is the time just before the request was sent. The body is complete, unless the response has a `stream`.
@@ -36,15 +70,9 @@ export type Response = {
  * @property {number} status
  * @property {http.IncomingHttpHeaders} headers
  * @property {Buffer} body
- * @property {import('./clock.js').Moment} sent
+ * @property {import('./clock.js').Instant} sent
  * @property {import('node:stream').Readable} [stream] The unread body, if the request accepted an event stream. The caller must destroy it.
  */
-/**
- * Reads `host:port`, `http://host:port` or `https://host:port`.
- * @param {string} text
- * @returns {Endpoint}
- */
-export declare function parseEndpoint(text: string): Endpoint;
 /** Connections that are kept open between requests. An idle one does not keep the process running. */
 export declare class Transport {
     #private;
@@ -53,17 +81,11 @@ export declare class Transport {
     /** Closes the idle connections, and from now on each connection after its request. */
     close(): void;
     /**
-     * Sends a request. The response must begin within `limitMs`.
-     * @param {Endpoint} to
-     * @param {{ method: string, path: string, headers: Record<string, string>, body: Uint8Array }} message
-     * @param {number} limitMs
-     * @param {AbortSignal} [signal]
+     * Sends a request. Throws `NoResponse` if there is no complete response.
+     * @param {import('./address.js').Address} address
+     * @param {Message} message
+     * @param {SendOptions} options
      * @returns {Promise<Response>}
      */
-    send(to: Endpoint, { method, path, headers, body }: {
-        method: string;
-        path: string;
-        headers: Record<string, string>;
-        body: Uint8Array;
-    }, limitMs: number, signal?: AbortSignal): Promise<Response>;
+    send({ host, port }: import('./address.js').Address, { method, path, headers, body }: Message, options: SendOptions): Promise<Response>;
 }

@@ -11,7 +11,7 @@
 import { readEventStream } from './event_stream.js';
 export type Calls = import('./calls.js').Calls;
 export type WatchEvent = import('./events.js').WatchEvent;
-export type Endpoint = import('./transport.js').Endpoint;
+export type Address = import('./address.js').Address;
 export type Data = import('./wire.js').Data;
 export type WatchOptions = {
     prefixes?: Data[];
@@ -40,10 +40,22 @@ export type WatchOptions = {
     signal?: AbortSignal;
 };
 export type Connection = {
-    endpoint: Endpoint;
+    address: Address;
     stream: import('node:stream').Readable;
     events: ReturnType<typeof readEventStream>;
     began: number;
+};
+/** The checks of `WatchOptions`. */
+export declare const WATCH_OPTIONS: {
+    timeoutMs: import("./arguments.js").Check;
+    signal: import("./arguments.js").Check;
+    prefixes: import("./arguments.js").Check;
+    keys: import("./arguments.js").Check;
+    locks: import("./arguments.js").Check;
+    lockPrefixes: import("./arguments.js").Check;
+    values: import("./arguments.js").Check;
+    current: import("./arguments.js").Check;
+    from: import("./arguments.js").Check;
 };
 /** The changes of keys and locks, as an async iterable. `Client.watch` returns one. */
 export declare class Watch {

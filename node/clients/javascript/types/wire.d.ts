@@ -7,7 +7,7 @@ export type Data = string | Uint8Array;
 /** A key as the store returned it. */
 export declare class Item {
     /**
-     * The key. If it is not UTF-8, each of its other bytes is a lone surrogate (U+DC80 to U+DCFF), so that it can be used in further calls.
+     * The key. If it is not UTF-8, each of its other bytes is a lone surrogate (U+DC80 to U+DCFF), so that it can be used in other calls.
      */
     key: string;
     /** The value. */
@@ -31,9 +31,10 @@ export declare const strictly: import("util").TextDecoder;
 /**
  * Returns the bytes of a key or value.
  * @param {Data} data
+ * @param {string} [name] The name of the argument, for errors.
  * @returns {Uint8Array}
  */
-export declare function toBytes(data: Data): Uint8Array;
+export declare function toBytes(data: Data, name?: string): Uint8Array;
 /**
  * Returns the text form of a key.
  * @param {Uint8Array} bytes
@@ -41,15 +42,11 @@ export declare function toBytes(data: Data): Uint8Array;
  */
 export declare function toText(bytes: Uint8Array): string;
 /**
- * Returns the bytes of a key, which is not empty.
+ * Returns the bytes of a key or a name, which is not empty.
  * @param {Data} data
+ * @param {string} [name] The name of the argument, for errors.
  */
-export declare function toKey(data: Data): Uint8Array<ArrayBufferLike>;
-/**
- * Returns a whole number of milliseconds, rounded up.
- * @param {number} ms
- */
-export declare function toMs(ms: number): number;
+export declare function toKey(data: Data, name?: string): Uint8Array<ArrayBufferLike>;
 /**
  * Encodes one segment of a path or a value of a query.
  * @param {Data} data
@@ -57,9 +54,9 @@ export declare function toMs(ms: number): number;
 export declare function segment(data: Data): string;
 /**
  * Returns the path of a key. Its slashes stay, for readable logs.
- * @param {Data} key
+ * @param {Uint8Array} key
  */
-export declare function keyPath(key: Data): string;
+export declare function keyPath(key: Uint8Array): string;
 /**
  * Returns a JSON field: `name` with text, or `name_base64` if the data is not UTF-8.
  * @param {string} name
@@ -75,10 +72,21 @@ export declare function pack(name: string, data: Data): Record<string, string>;
  */
 export declare function unpack(name: string, fields: Record<string, any>): Uint8Array | null;
 /**
+ * Returns the key or the name in a JSON field that `pack` describes. Throws if it is absent.
+ * @param {string} field
+ * @param {Record<string, any>} fields
+ */
+export declare function readName(field: string, fields: Record<string, any>): string;
+/**
  * Reads an entry of a listing. Throws if it has another form.
  * @param {Record<string, any>} fields
  */
 export declare function readItem(fields: Record<string, any>): Item;
+/**
+ * Returns the version in the `ETag`.
+ * @param {import('./transport.js').Response} response
+ */
+export declare function versionOf({ headers }: import('./transport.js').Response): number;
 /**
  * Returns a whole number of a response. Throws if it is something else.
  * @param {unknown} value

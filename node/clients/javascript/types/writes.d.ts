@@ -2,7 +2,7 @@
 import { Transaction } from './transaction.js';
 export type Data = import('./wire.js').Data;
 export type CallOptions = import('./calls.js').CallOptions;
-export type Request = import('./calls.js').Request;
+export type Request = import('./retry.js').Request;
 export type Response = import('./transport.js').Response;
 export type PutOptions = {
     /**
@@ -18,16 +18,6 @@ export type PutOptions = {
      */
     ifAbsent?: boolean;
 };
-/** @typedef {import('./wire.js').Data} Data */
-/** @typedef {import('./calls.js').CallOptions} CallOptions */
-/** @typedef {import('./calls.js').Request} Request */
-/** @typedef {import('./transport.js').Response} Response */
-/**
- * @typedef {object} PutOptions
- * @property {number | 'keep'} [ttlMs] The time after which the key expires. Without it, the key does not expire. With `keep`, its expiry time stays.
- * @property {number} [ifVersion] The version that the key must have. 0 means that it does not exist.
- * @property {boolean} [ifAbsent] Whether the key must not exist.
- */
 /**
  * Operations that write.
  *
@@ -43,7 +33,7 @@ export declare class Writes {
      * @param {PutOptions & CallOptions} [options]
      * @returns {Promise<number>}
      */
-    put(key: Data, value: Data, { ttlMs, ifVersion, ifAbsent, ...options }?: PutOptions & CallOptions): Promise<number>;
+    put(key: Data, value: Data, options?: PutOptions & CallOptions): Promise<number>;
     /**
      * Deletes a key and returns whether it existed.
      *
@@ -52,7 +42,7 @@ export declare class Writes {
      * @param {{ ifVersion?: number } & CallOptions} [options]
      * @returns {Promise<boolean>}
      */
-    delete(key: Data, { ifVersion, ...options }?: {
+    delete(key: Data, options?: {
         ifVersion?: number;
     } & CallOptions): Promise<boolean>;
     /**
@@ -86,8 +76,3 @@ export declare class Writes {
      */
     transaction(id?: string): Transaction;
 }
-/**
- * Returns the version in the `ETag`.
- * @param {Response} response
- */
-export declare function versionOf({ headers }: Response): number;

@@ -1,0 +1,109 @@
+/** The state of a call between its attempts: the deadline, the pauses, and whether a write may have been applied. */
+export type Address = import('./address.js').Address;
+export type Request = {
+    method: 'GET' | 'PUT' | 'POST' | 'DELETE';
+    path: string;
+    effect: 'read' | 'write' | 'transaction';
+    /**
+     * The key or the name of the lock whose leader should get the request.
+     */
+    key?: Uint8Array;
+    query?: string;
+    headers?: Record<string, string>;
+    body?: Uint8Array | string;
+    /**
+     * Returns the body and the remaining wait of a request that waits at the store.
+     */
+    waiting?: () => {
+        body: string;
+        waitMs: number;
+    };
+    /**
+     * If true, the request does not keep the process running.
+     */
+    isBackground?: boolean;
+};
+/**
+ * A request that can be repeated.
+ *
+ * `effect` is the meaning of a lost response. A `read` changes nothing. A `write` may have been applied, and a retry returns the result
+ * of the first attempt, or has the same effect. A `transaction` may also still be in progress: if a retry is rejected, the first
+ * attempt can have succeeded.
+ * @typedef {object} Request
+ * @property {'GET' | 'PUT' | 'POST' | 'DELETE'} method
+ * @property {string} path
+ * @property {'read' | 'write' | 'transaction'} effect
+ * @property {Uint8Array} [key] The key or the name of the lock whose leader should get the request.
+ * @property {string} [query]
+ * @property {Record<string, string>} [headers]
+ * @property {Uint8Array | string} [body]
+ * @property {() => { body: string, waitMs: number }} [waiting] Returns the body and the remaining wait of a request that waits at the store.
+ * @property {boolean} [isBackground] If true, the request does not keep the process running.
+ */
+/** An attempt without a result. */
+export declare class FailedAttempt extends Error {
+    isSent: boolean;
+    isRejected: boolean;
+    isUnknown: boolean;
+    isSlow: boolean;
+    pauseMs: number | undefined;
+    /**
+     * @param {string} reason
+     * @param {{ isSent?: boolean, isRejected?: boolean, isUnknown?: boolean, isSlow?: boolean, pauseMs?: number }} [what]
+     */
+    constructor(reason: string, { isSent, isRejected, isUnknown, isSlow, pauseMs }?: {
+        isSent?: boolean;
+        isRejected?: boolean;
+        isUnknown?: boolean;
+        isSlow?: boolean;
+        pauseMs?: number;
+    });
+}
+/** The retry state of a call. With an infinite timeout, it has no deadline. */
+export declare class RetryState {
+    #private;
+    request: Request;
+    timeoutMs: number;
+    began: number;
+    deadline: number;
+    /**
+     * The addresses that were tried since the last pause, with the results.
+     * @type {Map<Address, FailedAttempt>}
+     */
+    tried: Map<Address, FailedAttempt>;
+    /**
+     * Number of failed attempts at each address.
+     * @type {Map<Address, number>}
+     */
+    failures: Map<Address, number>;
+    /** Reason why an earlier attempt may have been applied. Empty if none can have been. */
+    doubt: string;
+    /**
+     * @param {Request} request
+     * @param {number} timeoutMs
+     * @param {AbortSignal} [closing] Ends the call at its next pause.
+     */
+    constructor(request: Request, timeoutMs: number, closing?: AbortSignal);
+    /** The time for an attempt that begins now. */
+    get attemptMs(): number;
+    /**
+     * @param {Address} address
+     * @param {FailedAttempt} failure
+     */
+    note(address: Address, failure: FailedAttempt): void;
+    /**
+     * Waits before the next round of attempts, at least for the time that the store requested. Throws the final error if there is no time for
+     * another attempt.
+     * @param {boolean} isRoundOver
+     * @param {number} [leastMs]
+     * @param {AbortSignal} [signal]
+     */
+    pause(isRoundOver: boolean, leastMs?: number, signal?: AbortSignal): Promise<void>;
+    /** Throws the final error if an endpoint's handshake of this round was rejected, and no other address was reached. */
+    checkTls(): void;
+    /**
+     * Returns the error for a rejection that came after an attempt with an unknown outcome.
+     * @param {import('./errors.js').AnnulusError} error
+     */
+    settle(error: import('./errors.js').AnnulusError): import("./errors.js").AnnulusError;
+}
