@@ -1,28 +1,23 @@
 // Package annulus is a client of Annulus, a distributed key-value store with leases, locks and transactions.
 //
-// The client fails over between members, and retries requests when that is safe. The caller must handle the remaining errors, according to
-// the kind of the [Error].
+// The client finds the members, sends each request to its leader, and retries requests when that is safe. The caller must handle the remaining
+// errors, according to the kind of the [Error].
 package annulus
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"time"
 )
 
-const (
-	// defaultEndpoint is the client port of the first member on this machine.
-	defaultEndpoint = "127.0.0.1:7070"
-	// defaultTimeout limits an operation with all of its requests.
-	defaultTimeout = 10 * time.Second
-)
+// defaultTimeout limits an operation with all of its requests.
+const defaultTimeout = 10 * time.Second
 
 // Client is a client of one store. It is safe for concurrent use, and reuses its connections.
 type Client struct{ writes }
@@ -37,8 +32,9 @@ type Item struct {
 	TTL time.Duration
 }
 
-// New returns a client of the store that these endpoints belong to, such as "127.0.0.1:7070". One member is enough. The client uses the
-// next one if it fails. Without endpoints, the client uses those in $ANNULUS_ENDPOINT, separated by commas, or else 127.0.0.1:7070.
+// New returns a client of the store that these endpoints belong to, such as "127.0.0.1:7070". One member is enough: the client
+// discovers the others after its first response. Without endpoints, the client uses those in $ANNULUS_ENDPOINT, separated by commas, or
+// else 127.0.0.1:7070.
 //
 // The client uses [CredentialsFromEnv]. With an "https://" endpoint, all endpoints use TLS. Nothing is sent before the first operation.
 func New(endpoints ...string) (*Client, error) {
@@ -48,60 +44,68 @@ func New(endpoints ...string) (*Client, error) {
 // NewWithCredentials is like [New], with these credentials in place of those in the environment.
 func NewWithCredentials(credentials Credentials, endpoints ...string) (*Client, error) {
 	if len(endpoints) == 0 {
-		for _, endpoint := range strings.Split(os.Getenv("ANNULUS_ENDPOINT"), ",") {
-			if endpoint = strings.TrimSpace(endpoint); endpoint != "" {
-				endpoints = append(endpoints, endpoint)
-			}
-		}
+		endpoints = endpointsFromEnv()
 	}
-	if len(endpoints) == 0 {
-		endpoints = []string{defaultEndpoint}
-	}
-	servers := &servers{}
+	var hosts []string
 	for _, endpoint := range endpoints {
-		if strings.Contains(endpoint, "@") {
-			return nil, invalid("new client", "an endpoint cannot contain credentials; use a token file")
+		address, err := addressOf(endpoint)
+		if err != nil {
+			return nil, invalid("new client", "%v", err)
 		}
-		host, isHTTPS := strings.CutPrefix(strings.TrimSuffix(endpoint, "/"), "https://")
-		if !isHTTPS {
-			host = strings.TrimPrefix(host, "http://")
-		}
-		if name, port, err := net.SplitHostPort(host); err != nil || name == "" || port == "" || strings.ContainsAny(host, "/?# ") {
-			return nil, invalid("new client", "the endpoint %q must be host:port, such as %s", endpoint, defaultEndpoint)
-		}
-		servers.hosts = append(servers.hosts, host)
+		hosts = append(hosts, address)
 	}
 	connector, err := newConnector(credentials, endpoints)
 	if err != nil {
 		return nil, invalid("new client", "%v", err)
 	}
-	return &Client{writes{sender: &sender{connector: connector, servers: servers, timeout: defaultTimeout}}}, nil
+	sender := &sender{connector: connector, servers: newServers(hosts, true), session: newSession(), timeout: defaultTimeout}
+	return &Client{writes{sender: sender}}, nil
 }
 
 // WithTimeout returns a client that uses the same connections with another timeout. The timeout limits each operation with all of its
-// requests (10 s). The deadline of a context can only make it shorter.
+// requests (10 s). The deadline of a context can only make it shorter. If the timeout is not positive, all operations fail with
+// [ErrInvalidRequest].
 func (c *Client) WithTimeout(timeout time.Duration) *Client {
 	sender := *c.sender
-	sender.timeout = timeout
+	sender.timeout = min(timeout, endless)
+	return &Client{writes{sender: &sender, fence: c.fence}}
+}
+
+// WithoutDiscovery returns a client that uses the same connections, and sends requests only to the given endpoints.
+func (c *Client) WithoutDiscovery() *Client {
+	sender := *c.sender
+	sender.servers = newServers(sender.servers.hosts, false)
 	return &Client{writes{sender: &sender, fence: c.fence}}
 }
 
 // WithFence returns a client that uses the same connections, and writes only while another process holds a lock. The fence has the form
-// of [Lock.Fence] and of $ANNULUS_FENCE, which `annulus lock` sets for its command. If it is empty, the store rejects all writes.
+// of [Lock.Fence] and of $ANNULUS_FENCE, which `annulus lock` sets for its command. If it is empty, all writes fail.
 func (c *Client) WithFence(fence string) *Client {
 	return &Client{writes{sender: c.sender, fence: &fence}}
 }
 
-// Close closes connections that are not in use. The client can still be used.
+// Close ends the waits for locks, the watches, the loops of [Client.Follow] and the discovery, and closes unused connections. Other operations
+// in progress have one second to finish. The calls that it ends fail with [context.Canceled]. This includes the calls of all clients that use
+// the same connections.
+//
+// Held locks stay held until their release. The client can still be used for new calls.
 func (c *Client) Close() {
+	c.sender.session.close()
 	c.sender.transport().CloseIdleConnections()
 }
 
 // Get returns a key with its value. It fails with [ErrKeyNotFound] if the key does not exist.
 func (c *Client) Get(ctx context.Context, key string) (*Item, error) {
-	op := keyOperation("get", key)
+	return c.get(ctx, key, "")
+}
+
+func (c *Client) get(ctx context.Context, key, query string) (*Item, error) {
+	op, err := keyOperation("get", key)
+	if err != nil {
+		return nil, err
+	}
 	item := &Item{Key: key}
-	op.effect, op.method = reading, http.MethodGet
+	op.effect, op.method, op.query = reading, http.MethodGet, query
 	op.read = func(answer *response) (err error) {
 		item.Value, item.TTL = answer.body, 0
 		if text := answer.header.Get("Annulus-TTL"); text != "" {
@@ -114,7 +118,7 @@ func (c *Client) Get(ctx context.Context, key string) (*Item, error) {
 		item.Version, err = versionOf(answer)
 		return err
 	}
-	if err := c.do(ctx, op); err != nil {
+	if err := c.sender.do(ctx, op); err != nil {
 		return nil, err
 	}
 	return item, nil
@@ -124,11 +128,11 @@ func (c *Client) Get(ctx context.Context, key string) (*Item, error) {
 // no longer expires. The store does not check fences for this operation.
 func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration) (bool, error) {
 	title := fmt.Sprintf("touch %q", key)
+	if err := cmp.Or(checkName(title, "key", key), checkPositive(title, "ttl", ttl)); err != nil {
+		return false, err
+	}
 	touched := object{"ttl_ms": nil}.with("key", key)
 	if ttl != Forever {
-		if ttl <= 0 {
-			return false, invalid(title, "the ttl %v is not positive", ttl)
-		}
 		touched["ttl_ms"] = milliseconds(ttl)
 	}
 	op := jsonOperation(title, "/v1/touch", object{"keys": []object{touched}})
@@ -150,6 +154,6 @@ func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration) (bool
 		}
 		return nil
 	}
-	err := c.do(ctx, op)
+	err := c.sender.do(ctx, op)
 	return exists && err == nil, err
 }

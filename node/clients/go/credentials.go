@@ -117,7 +117,7 @@ func (c Credentials) readToken() (string, error) {
 		return "", fmt.Errorf("cannot read the token file: %w", withoutPath(err))
 	}
 	token := strings.TrimSpace(string(content))
-	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r < '!' || r > '~' }) {
+	if !isHeaderText(token) {
 		return "", fmt.Errorf("the token file %s must contain one line of ASCII characters without spaces", c.TokenFile)
 	}
 	return token, nil
@@ -126,7 +126,7 @@ func (c Credentials) readToken() (string, error) {
 func (c Credentials) readTransport() (*http.Transport, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CA != "" {
-		bundle, err := os.ReadFile(c.CA)
+		bundle, err := readPEM(c.CA)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the CA file: %w", err)
 		}
@@ -136,7 +136,7 @@ func (c Credentials) readTransport() (*http.Transport, error) {
 		}
 	}
 	if c.Cert != "" {
-		pair, err := tls.LoadX509KeyPair(c.Cert, c.CertKey)
+		pair, err := readKeyPair(c.Cert, c.CertKey)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the client certificate %s and its key: %w", c.Cert, withoutPath(err))
 		}

@@ -1,6 +1,7 @@
 package annulus
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,7 +9,7 @@ import (
 	"strings"
 )
 
-// Every error of this package is an [*Error]. With [errors.Is], it matches one of these, or [context.Canceled].
+// Every error of this package is an [*Error]. With [errors.Is], it matches one of these, [context.Canceled] or [context.DeadlineExceeded].
 var (
 	// ErrKeyNotFound means that the key does not exist.
 	ErrKeyNotFound = errors.New("the key does not exist")
@@ -18,7 +19,7 @@ var (
 	ErrLockHeld = errors.New("another client holds the lock")
 	// ErrLockLost means that the lock is no longer held. Another client may hold it.
 	ErrLockLost = errors.New("the lock is lost")
-	// ErrInvalidRequest means that the store rejects the request. Retrying does not help.
+	// ErrInvalidRequest means that an argument is wrong, or that the store rejects the request. Retrying does not help.
 	ErrInvalidRequest = errors.New("the request is invalid")
 	// ErrAccessDenied means that the credentials are invalid, a right is missing, the store requires TLS, or a certificate was rejected.
 	// Nothing was changed.
@@ -26,6 +27,7 @@ var (
 	// ErrOutcomeUnknown means that the write may or may not have been applied.
 	ErrOutcomeUnknown = errors.New("the outcome is unknown")
 	// ErrUnavailable means that the store could not handle the request in time, or not before its update is finished. Nothing was changed.
+	// An error of the kind [context.DeadlineExceeded] also matches it if the store had failed, or had not responded for 250 ms.
 	ErrUnavailable = errors.New("the store is unavailable")
 )
 
@@ -33,7 +35,7 @@ var (
 type Error struct {
 	// Operation identifies the call, such as `put "greeting"`.
 	Operation string
-	// Kind is one of the Err… values of this package, or [context.Canceled] if that ended the operation and nothing was changed.
+	// Kind is one of the Err… values of this package, or the error of the context if that ended the operation and nothing was changed.
 	Kind error
 	// Problem is the name of the problem that the store reported, such as "lock-held", or empty.
 	Problem string
@@ -44,7 +46,7 @@ type Error struct {
 	// Holder is the client that holds the lock, if the kind is [ErrLockHeld]. It is nil without the right `inspect`.
 	Holder *Holder
 
-	// causes are the errors of the context, if that ended the operation.
+	// causes are the other errors that this one matches, such as that of the context.
 	causes []error
 }
 
@@ -72,6 +74,39 @@ func (e *Error) reason() string {
 // Unwrap returns the kind, and the error of the context if that ended the operation.
 func (e *Error) Unwrap() []error {
 	return append([]error{e.Kind}, e.causes...)
+}
+
+// after turns the rejection of a retry into an unknown outcome, if doubt is set because an earlier request may have been applied.
+func (e *Error) after(doubt error) *Error {
+	if doubt == nil {
+		return e
+	}
+	detail := fmt.Sprintf("%v; a retry was rejected: %s", doubt, e.Detail)
+	failed := &Error{Operation: e.Operation, Kind: ErrOutcomeUnknown, Problem: e.Problem, Detail: detail}
+	if e.Kind == ErrLockLost {
+		failed.causes = []error{ErrLockLost}
+	}
+	return failed
+}
+
+// interruption is the error of an operation whose context has ended.
+func interruption(ctx context.Context, operation string) *Error {
+	failed := &Error{Operation: operation, Kind: ctx.Err(), causes: []error{ctx.Err()}}
+	cause := context.Cause(ctx)
+	if cause != ctx.Err() {
+		failed.Detail = cause.Error()
+	}
+	var other *Error
+	switch {
+	case !errors.As(cause, &other):
+	case other.Kind == ErrLockLost:
+		failed.Kind, failed.Detail = ErrLockLost, other.Detail
+	default:
+		// The program has cancelled this operation with the error of another one, whose kind does not apply here.
+		return failed
+	}
+	failed.causes = append(failed.causes, cause)
+	return failed
 }
 
 // problem is the body of an error response (RFC 9457).

@@ -1,8 +1,11 @@
 package annulus
 
 import (
+	"cmp"
 	"math"
+	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // Forever is an unlimited ttl or wait.
@@ -34,12 +37,17 @@ type expiry struct {
 	hasTTL bool
 	ttl    time.Duration
 	keep   bool
+	// hasChoice is whether the option TTL was used, also with Forever.
+	hasChoice bool
 }
 
 // check rejects a ttl that is not positive, because its meaning would differ between operations.
 func (e *expiry) check(title string) error {
-	if e.hasTTL && e.ttl <= 0 {
-		return invalid(title, "the ttl %v is not positive", e.ttl)
+	if e.keep && e.hasChoice {
+		return invalid(title, "TTL and KeepTTL contradict each other; use only one of them")
+	}
+	if e.hasTTL {
+		return checkPositive(title, "ttl", e.ttl)
 	}
 	return nil
 }
@@ -48,6 +56,15 @@ func (e *expiry) check(title string) error {
 type condition struct {
 	isSet   bool
 	version uint64
+	// isContradictory is whether the options require different versions.
+	isContradictory bool
+}
+
+func (c *condition) check(title string) error {
+	if c.isContradictory {
+		return invalid(title, "the conditions contradict each other; use only one IfVersion or IfAbsent")
+	}
+	return nil
 }
 
 type putOptions struct {
@@ -61,10 +78,25 @@ type lockOptions struct {
 	isShared           bool
 }
 
+func (o *lockOptions) check(title string) error {
+	if !utf8.ValidString(o.owner) || !utf8.ValidString(o.description) {
+		return invalid(title, "the owner or the description is not UTF-8; pass text")
+	}
+	return cmp.Or(checkName(title, "owner", o.owner), checkPositive(title, "ttl", o.ttl), checkNotNegative(title, "wait", o.wait))
+}
+
 type scanOptions struct {
 	start string
-	// id receives the id of the first page, unless it is nil.
-	id *string
+	// id receives the id of the first page, if wantsID is set.
+	id      *string
+	wantsID bool
+}
+
+func (o *scanOptions) check(title string) error {
+	if o.wantsID && o.id == nil {
+		return invalid(title, "the argument of ListingID is nil; pass the address of a string")
+	}
+	return nil
 }
 
 type watchOptions struct {
@@ -72,25 +104,40 @@ type watchOptions struct {
 	targets                  []string
 	values, current, hasFrom bool
 	from                     string
+	// hasEmptyName is whether the option Key or LockName has an empty argument.
+	hasEmptyName bool
+}
+
+func (o *watchOptions) check(title string) error {
+	if o.hasEmptyName {
+		return invalid(title, "the argument of Key or LockName is empty; use Prefix or LockPrefix to watch all keys or locks")
+	}
+	if o.hasFrom && !isHeaderText(o.from) && (o.from != "" || !o.current) {
+		return invalid(title, "the id %q is not from an event or a listing; use Current to start without an id", o.from)
+	}
+	return nil
 }
 
 type ttlOption time.Duration
 
 func (o ttlOption) setExpiry(e *expiry) {
-	*e = expiry{hasTTL: o != ttlOption(Forever), ttl: time.Duration(o)}
+	e.hasChoice, e.hasTTL, e.ttl = true, o != ttlOption(Forever), time.Duration(o)
 }
 func (o ttlOption) setPut(p *putOptions)    { o.setExpiry(&p.expiry) }
 func (o ttlOption) setLock(lo *lockOptions) { lo.ttl = time.Duration(o) }
 
 type keepTTL struct{}
 
-func (o keepTTL) setExpiry(e *expiry)  { *e = expiry{keep: true} }
+func (o keepTTL) setExpiry(e *expiry)  { e.keep = true }
 func (o keepTTL) setPut(p *putOptions) { o.setExpiry(&p.expiry) }
 
 type versionOption uint64
 
-func (o versionOption) setDelete(c *condition) { *c = condition{isSet: true, version: uint64(o)} }
-func (o versionOption) setPut(p *putOptions)   { o.setDelete(&p.condition) }
+func (o versionOption) setDelete(c *condition) {
+	c.isContradictory = c.isContradictory || c.isSet && c.version != uint64(o)
+	c.isSet, c.version = true, uint64(o)
+}
+func (o versionOption) setPut(p *putOptions) { o.setDelete(&p.condition) }
 
 type lockOption func(*lockOptions)
 
@@ -102,14 +149,17 @@ func (o startOption) setScan(so *scanOptions) { so.start = string(o) }
 
 type listingIDOption struct{ id *string }
 
-func (o listingIDOption) setScan(so *scanOptions) { so.id = o.id }
+func (o listingIDOption) setScan(so *scanOptions) { so.id, so.wantsID = o.id, true }
 
 type watchOption func(*watchOptions)
 
 func (o watchOption) setWatch(wo *watchOptions) { o(wo) }
 
 func watchTarget(parameter, name string) WatchOption {
-	return watchOption(func(o *watchOptions) { o.targets = append(o.targets, parameter+"="+escape(name, "/")) })
+	return watchOption(func(o *watchOptions) {
+		o.targets = append(o.targets, parameter+"="+escape(name, "/"))
+		o.hasEmptyName = o.hasEmptyName || name == "" && !strings.HasSuffix(parameter, "prefix")
+	})
 }
 
 // TTL makes a key expire after this time, which is at least 1 ms. Without it, a key that is written does not expire.

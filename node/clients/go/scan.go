@@ -1,17 +1,35 @@
 package annulus
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"net/http"
-	"time"
 )
 
 // pageKeys is the number of keys that one request returns at most.
 const pageKeys = 1000
+
+// selection is what all pages of a listing have in common.
+type selection struct {
+	prefix string
+	values bool
+	// moment is the id of the snapshot, or empty for the current state.
+	moment string
+}
+
+func (s selection) title() string { return fmt.Sprintf("scan %q", s.prefix) }
+
+func (s selection) query() string {
+	query := fmt.Sprintf("prefix=%s&limit=%d&values=%t", escape(s.prefix, "/"), pageKeys, s.values)
+	if s.moment != "" {
+		query += "&moment=" + s.moment
+	}
+	return query
+}
 
 // page is a part of a listing.
 type page struct {
@@ -29,13 +47,17 @@ type page struct {
 //
 //	for item, err := range store.Scan(ctx, "session/") {
 func (c *Client) Scan(ctx context.Context, prefix string, options ...ScanOption) iter.Seq2[Item, error] {
-	return c.items(ctx, prefix, true, options)
+	return c.items(ctx, selection{prefix: prefix, values: true}, options)
 }
 
 // Keys returns the keys that begin with the prefix without their values. Otherwise it is like [Client.Scan].
 func (c *Client) Keys(ctx context.Context, prefix string, options ...ScanOption) iter.Seq2[string, error] {
+	return keysOf(c.items(ctx, selection{prefix: prefix}, options))
+}
+
+func keysOf(items iter.Seq2[Item, error]) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		for item, err := range c.items(ctx, prefix, false, options) {
+		for item, err := range items {
 			if !yield(item.Key, err) {
 				return
 			}
@@ -43,99 +65,25 @@ func (c *Client) Keys(ctx context.Context, prefix string, options ...ScanOption)
 	}
 }
 
-// Follow returns all keys that begin with the prefix: first as they are now, then after each change.
-//
-// It polls the store after each interval, and the store sends the keys only if something was changed. If several changes happen between two
-// requests, it returns the last state. After the first state, it waits while the store is unavailable. It ends with an error, which is that of
-// the context if that has ended. [Client.Watch] returns every change, without polling.
-//
-//	for items, err := range store.Follow(ctx, "settings/", time.Second) {
-func (c *Client) Follow(ctx context.Context, prefix string, interval time.Duration) iter.Seq2[map[string]Item, error] {
-	return func(yield func(map[string]Item, error) bool) {
-		var known listing
-		for {
-			fresh, err := c.refresh(ctx, prefix, known)
-			switch isFirst := known == nil; {
-			case err == nil:
-				if (isFirst || fresh.differs(known)) && !yield(fresh.items(), nil) {
-					return
-				}
-				known = fresh
-			case isFirst || ctx.Err() != nil || !errors.Is(err, ErrUnavailable):
-				yield(nil, err)
-				return
-			}
-			// If the context ends now, the next request reports that.
-			_ = sleep(ctx, interval)
-		}
-	}
-}
-
-// listing has all pages of a prefix.
-type listing []*page
-
-func (l listing) items() map[string]Item {
-	items := make(map[string]Item)
-	for _, page := range l {
-		for _, item := range page.items {
-			items[item.Key] = item
-		}
-	}
-	return items
-}
-
-// differs reports whether a key was added, changed or removed.
-func (l listing) differs(other listing) bool {
-	items, others := l.items(), other.items()
-	for key, item := range items {
-		if old, found := others[key]; !found || old.Version != item.Version {
-			return true
-		}
-	}
-	return len(items) != len(others)
-}
-
-// refresh requests the pages that have changed.
-func (c *Client) refresh(ctx context.Context, prefix string, known listing) (listing, error) {
-	byCursor, cursor := make(map[string]*page), ""
-	for _, page := range known {
-		byCursor[cursor], cursor = page, page.cursor
-	}
-	fresh := listing{}
-	for cursor = ""; ; {
-		query := ""
-		if cursor != "" {
-			query = "&cursor=" + escape(cursor, "")
-		}
-		next, err := c.page(ctx, prefix, true, query, byCursor[cursor])
-		if err != nil {
-			return nil, err
-		}
-		fresh = append(fresh, next)
-		if next.cursor == "" {
-			return fresh, nil
-		}
-		cursor = next.cursor
-	}
-}
-
-func (c *Client) items(ctx context.Context, prefix string, values bool, options []ScanOption) iter.Seq2[Item, error] {
+func (c *Client) items(ctx context.Context, selected selection, options []ScanOption) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		var chosen scanOptions
-		for _, option := range options {
-			option.setScan(&chosen)
+		err := applyOptions(selected.title(), options, ScanOption.setScan, &chosen)
+		if err := cmp.Or(err, chosen.check(selected.title())); err != nil {
+			yield(Item{}, err)
+			return
 		}
 		query := ""
 		if chosen.start != "" {
 			query = "&start=" + escape(chosen.start, "/")
 		}
 		for isFirst := true; ; isFirst = false {
-			page, err := c.page(ctx, prefix, values, query, nil)
+			page, err := c.page(ctx, selected, query, nil)
 			if err != nil {
 				yield(Item{}, err)
 				return
 			}
-			if isFirst && chosen.id != nil {
+			if isFirst && chosen.wantsID {
 				*chosen.id = page.id
 			}
 			for _, item := range page.items {
@@ -152,9 +100,8 @@ func (c *Client) items(ctx context.Context, prefix string, values bool, options 
 }
 
 // page requests a page. It returns the known one, if there is one, when nothing has changed.
-func (c *Client) page(ctx context.Context, prefix string, values bool, query string, known *page) (*page, error) {
-	op := &operation{title: fmt.Sprintf("scan %q", prefix), method: http.MethodGet, path: "/v1/kv"}
-	op.query = fmt.Sprintf("prefix=%s&limit=%d&values=%t%s", escape(prefix, "/"), pageKeys, values, query)
+func (c *Client) page(ctx context.Context, selected selection, query string, known *page) (*page, error) {
+	op := &operation{title: selected.title(), method: http.MethodGet, path: "/v1/kv", query: selected.query() + query}
 	if known != nil && known.tag != "" {
 		op.header = map[string]string{"If-None-Match": known.tag}
 	}
@@ -167,7 +114,7 @@ func (c *Client) page(ctx context.Context, prefix string, values bool, query str
 		read, err = readPage(answer)
 		return err
 	}
-	err := c.do(ctx, op)
+	err := c.sender.do(ctx, op)
 	return read, err
 }
 

@@ -1,12 +1,17 @@
 package annulus
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 )
+
+// transactionTitle names a transaction in errors, unless its id is relevant.
+const transactionTitle = "transaction"
 
 // Transaction builds a transaction. Each method returns the transaction itself, and [Transaction.Run] sends it.
 //
@@ -16,11 +21,20 @@ type Transaction struct {
 	store      *writes
 	id         string
 	hasID      bool
-	conditions []object
+	conditions []requirement
 	then       []step
 	otherwise  []step
 	isElse     bool
-	err        error
+	// err is the first wrong argument.
+	err error
+}
+
+// requirement is a condition of a transaction.
+type requirement struct {
+	key string
+	// lock is set for a condition on a lock. This reference keeps the lock renewed.
+	lock   *Lock
+	fields object
 }
 
 // step is an operation of a transaction.
@@ -38,6 +52,17 @@ type Outcome struct {
 	title   string
 	isLost  bool
 	results []Result
+	failed  []FailedCondition
+}
+
+// FailedCondition is a condition of a transaction that did not hold.
+type FailedCondition struct {
+	// Index is the position among the conditions of the transaction, from 0.
+	Index int
+	// Key is empty for a condition on a lock.
+	Key string
+	// Lock is the name of the lock, for a condition of [Transaction.IfLock].
+	Lock string
 }
 
 // Result is the result of one operation of a transaction.
@@ -57,12 +82,12 @@ type Result struct {
 // minutes. Choose a name if a restarted program must be able to repeat the transaction.
 func (t *Transaction) ID(id string) *Transaction {
 	t.id, t.hasID = id, true
-	return t
+	return t.check(checkName(transactionTitle, "id", id))
 }
 
 // IfValue requires that the key has this value.
 func (t *Transaction) IfValue(key string, value []byte) *Transaction {
-	return t.require(object{}.with("key", key).with("value", string(value)))
+	return t.requireKey(key, object{}.with("value", string(value)))
 }
 
 // IfVersion requires that the key has this version. Version 0 means that it does not exist.
@@ -70,38 +95,39 @@ func (t *Transaction) IfVersion(key string, version uint64) *Transaction {
 	if version == 0 {
 		return t.IfAbsent(key)
 	}
-	return t.require(object{"version": version}.with("key", key))
+	return t.requireKey(key, object{"version": version})
 }
 
 // IfExists requires that the key exists.
 func (t *Transaction) IfExists(key string) *Transaction {
-	return t.require(object{"exists": true}.with("key", key))
+	return t.requireKey(key, object{"exists": true})
 }
 
 // IfAbsent requires that the key does not exist.
 func (t *Transaction) IfAbsent(key string) *Transaction {
-	return t.require(object{"exists": false}.with("key", key))
+	return t.requireKey(key, object{"exists": false})
 }
 
 // IfLock requires that the lock is held at the moment of the transaction.
 func (t *Transaction) IfLock(lock *Lock) *Transaction {
-	return t.require(object{"token": lock.token}.with("lock", lock.name))
+	if lock == nil {
+		return t.check(invalid(transactionTitle, "the argument of IfLock is nil; pass a lock that Client.Lock has returned"))
+	}
+	t.conditions = append(t.conditions, requirement{lock: lock, fields: object{"token": lock.token}.with("lock", lock.name)})
+	return t
 }
 
 // Put writes a key, as [Client.Put].
 func (t *Transaction) Put(key string, value []byte, options ...ExpiryOption) *Transaction {
 	var expiry expiry
-	for _, option := range options {
-		option.setExpiry(&expiry)
-	}
+	title := fmt.Sprintf("transaction %s: put %q", t.id, key)
+	t.check(applyOptions(title, options, ExpiryOption.setExpiry, &expiry))
+	t.check(expiry.check(title))
 	fields := object{}.with("value", string(value))
 	if expiry.keep {
 		fields["ttl"] = "keep"
 	} else if expiry.hasTTL {
 		fields["ttl_ms"] = milliseconds(expiry.ttl)
-	}
-	if t.err == nil {
-		t.err = expiry.check(fmt.Sprintf("transaction %s: put %q", t.id, key))
 	}
 	return t.add("put", key, fields)
 }
@@ -123,13 +149,22 @@ func (t *Transaction) Increment(key string, by int64) *Transaction {
 
 // OrElse starts the operations that run if a condition does not hold.
 func (t *Transaction) OrElse() *Transaction {
+	if t.isElse {
+		t.check(invalid(transactionTitle, "OrElse is used twice; a transaction has only two branches"))
+	}
 	t.isElse = true
 	return t
 }
 
-func (t *Transaction) require(condition object) *Transaction {
-	t.conditions = append(t.conditions, condition)
+// check keeps the first error for [Transaction.Run].
+func (t *Transaction) check(err error) *Transaction {
+	t.err = cmp.Or(t.err, err)
 	return t
+}
+
+func (t *Transaction) requireKey(key string, fields object) *Transaction {
+	t.conditions = append(t.conditions, requirement{key: key, fields: fields.with("key", key)})
+	return t.check(checkName(transactionTitle, "key of a condition", key))
 }
 
 func (t *Transaction) add(name, key string, fields object) *Transaction {
@@ -138,7 +173,7 @@ func (t *Transaction) add(name, key string, fields object) *Transaction {
 		branch = &t.otherwise
 	}
 	*branch = append(*branch, step{name: name, key: key, fields: fields.with("key", key)})
-	return t
+	return t.check(checkName(transactionTitle, "key of the "+name, key))
 }
 
 // Run sends the transaction. One that writes is applied once, however often it is run, so it can be run again after [ErrOutcomeUnknown].
@@ -146,8 +181,9 @@ func (t *Transaction) Run(ctx context.Context) (*Outcome, error) {
 	if t.err != nil {
 		return nil, t.err
 	}
-	body, title, effect := object{}, "transaction", reading
-	for _, step := range append(t.then[:len(t.then):len(t.then)], t.otherwise...) {
+	body, title, effect := object{}, transactionTitle, reading
+	steps := slices.Concat(t.then, t.otherwise)
+	for _, step := range steps {
 		if step.name != "get" {
 			effect = transactional
 		}
@@ -156,7 +192,7 @@ func (t *Transaction) Run(ctx context.Context) (*Outcome, error) {
 		body["id"], title = t.id, "transaction "+t.id
 	}
 	if len(t.conditions) > 0 {
-		body["if"] = t.conditions
+		body["if"] = wireConditions(t.conditions)
 	}
 	if len(t.then) > 0 {
 		body["then"] = wireSteps(t.then)
@@ -166,10 +202,12 @@ func (t *Transaction) Run(ctx context.Context) (*Outcome, error) {
 	}
 	op := jsonOperation(title, "/v1/txn", body)
 	op.effect = effect
-	t.store.setFence(op)
+	if len(steps) > 0 {
+		op.key = steps[0].key
+	}
 	outcome := &Outcome{title: title}
 	op.read = func(answer *response) error { return t.read(answer, outcome) }
-	if err := t.store.do(ctx, op); err != nil {
+	if err := t.store.write(ctx, op); err != nil {
 		return nil, err
 	}
 	return outcome, nil
@@ -187,6 +225,18 @@ func (o *Outcome) Results() ([]Result, error) {
 	return o.results, nil
 }
 
+// FailedConditions returns the conditions that did not hold, in their order. There are none if the transaction has committed. The list can
+// also be empty after a retry, or if the members run an older release.
+func (o *Outcome) FailedConditions() []FailedCondition { return o.failed }
+
+func wireConditions(conditions []requirement) []object {
+	wire := make([]object, len(conditions))
+	for i, condition := range conditions {
+		wire[i] = condition.fields
+	}
+	return wire
+}
+
 func wireSteps(steps []step) []object {
 	wire := make([]object, len(steps))
 	for i, step := range steps {
@@ -195,11 +245,32 @@ func wireSteps(steps []step) []object {
 	return wire
 }
 
+// wireFailure is a failed condition in a response.
+type wireFailure struct {
+	Index int `json:"index"`
+}
+
+// failedConditions adds the names to the indexes of a response.
+func (t *Transaction) failedConditions(wire []wireFailure) (failed []FailedCondition) {
+	for index, condition := range t.conditions {
+		if !slices.Contains(wire, wireFailure{Index: index}) {
+			continue
+		}
+		entry := FailedCondition{Index: index, Key: condition.key}
+		if condition.lock != nil {
+			entry.Lock = condition.lock.name
+		}
+		failed = append(failed, entry)
+	}
+	return failed
+}
+
 // read reads the response to a transaction.
 func (t *Transaction) read(answer *response, outcome *Outcome) error {
 	var done struct {
-		Committed *bool      `json:"committed"`
-		Results   []wireItem `json:"results"`
+		Committed *bool         `json:"committed"`
+		Results   []wireItem    `json:"results"`
+		Failed    []wireFailure `json:"failed_conditions"`
 	}
 	if err := json.Unmarshal(answer.body, &done); err != nil {
 		return err
@@ -211,6 +282,7 @@ func (t *Transaction) read(answer *response, outcome *Outcome) error {
 	if !*done.Committed {
 		steps = t.otherwise
 	}
+	outcome.failed = t.failedConditions(done.Failed)
 	outcome.Committed, outcome.isLost = *done.Committed, done.Results == nil && len(steps) > 0
 	if outcome.isLost {
 		return nil

@@ -1,6 +1,7 @@
 package annulus
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -8,8 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // writes are the operations that clients and locks have in common.
@@ -17,23 +20,24 @@ type writes struct {
 	sender *sender
 	// fence makes the store reject writes after a lock is lost, if there is one.
 	fence *string
-	// lock must be held, if there is one.
-	lock *Lock
+	// claim is the lock that must be held, if there is one.
+	claim *claim
 }
 
 // Put writes a value of up to 1 MiB and returns the new version of the key. It fails with [ErrConditionFailed] if [IfVersion] or
 // [IfAbsent] does not hold.
 func (w *writes) Put(ctx context.Context, key string, value []byte, options ...PutOption) (uint64, error) {
-	var chosen putOptions
-	for _, option := range options {
-		option.setPut(&chosen)
+	op, err := keyOperation("put", key)
+	if err != nil {
+		return 0, err
 	}
-	op := keyOperation("put", key)
-	if err := chosen.check(op.title); err != nil {
+	var chosen putOptions
+	err = applyOptions(op.title, options, PutOption.setPut, &chosen)
+	if err := cmp.Or(err, chosen.expiry.check(op.title), chosen.condition.check(op.title)); err != nil {
 		return 0, err
 	}
 	op.method, op.body = http.MethodPut, value
-	w.name(op, chosen.condition)
+	makeRepeatable(op, chosen.condition)
 	if chosen.keep {
 		op.query = "ttl=keep"
 	} else if chosen.hasTTL {
@@ -44,20 +48,24 @@ func (w *writes) Put(ctx context.Context, key string, value []byte, options ...P
 		version, err = versionOf(answer)
 		return err
 	}
-	err := w.do(ctx, op)
+	err = w.write(ctx, op)
 	return version, err
 }
 
 // Delete deletes a key, and reports whether it existed. It fails with [ErrConditionFailed] if [IfVersion] does not hold.
 func (w *writes) Delete(ctx context.Context, key string, options ...DeleteOption) (bool, error) {
-	var condition condition
-	for _, option := range options {
-		option.setDelete(&condition)
+	op, err := keyOperation("delete", key)
+	if err != nil {
+		return false, err
 	}
-	op := keyOperation("delete", key)
+	var condition condition
+	err = applyOptions(op.title, options, DeleteOption.setDelete, &condition)
+	if err := cmp.Or(err, condition.check(op.title)); err != nil {
+		return false, err
+	}
 	op.method, op.read = http.MethodDelete, noContent
-	w.name(op, condition)
-	err := w.do(ctx, op)
+	makeRepeatable(op, condition)
+	err = w.write(ctx, op)
 	if errors.Is(err, ErrKeyNotFound) {
 		return false, nil
 	}
@@ -68,13 +76,12 @@ func (w *writes) Delete(ctx context.Context, key string, options ...DeleteOption
 // timeout applies to each. After an error, some of the keys can be deleted. The number is too low if a request was repeated.
 func (w *writes) DeletePrefix(ctx context.Context, prefix string) (int, error) {
 	title := fmt.Sprintf("delete prefix %q", prefix)
-	if prefix == "" {
-		return 0, invalid(title, "the prefix is empty")
+	if err := checkName(title, "prefix", prefix); err != nil {
+		return 0, err
 	}
 	for deleted := 0; ; {
 		op := &operation{title: title, effect: repeatable, method: http.MethodDelete, path: "/v1/kv", query: "prefix=" + escape(prefix, "/")}
 		op.header = map[string]string{}
-		w.setFence(op)
 		var page struct {
 			Deleted *int  `json:"deleted"`
 			More    *bool `json:"more"`
@@ -86,7 +93,7 @@ func (w *writes) DeletePrefix(ctx context.Context, prefix string) (int, error) {
 			}
 			return err
 		}
-		if err := w.do(ctx, op); err != nil {
+		if err := w.write(ctx, op); err != nil {
 			return deleted, err
 		}
 		deleted += *page.Deleted
@@ -115,25 +122,35 @@ func (w *writes) Transaction() *Transaction {
 	return &Transaction{store: w, id: "txn-" + randomName()}
 }
 
-// do sends an operation. Under a lock, it sends nothing after the lock is lost.
-func (w *writes) do(ctx context.Context, op *operation) error {
-	if w.lock == nil {
+// write sends an operation with the fence. Under a lock, it sends nothing after the lock is lost.
+func (w *writes) write(ctx context.Context, op *operation) error {
+	if w.fence != nil {
+		if !strings.Contains(*w.fence, "=") || strings.ContainsFunc(strings.TrimSpace(*w.fence), unicode.IsControl) {
+			return invalid(op.title, "the fence %q is not NAME=TOKEN; pass the result of Lock.Fence to WithFence", *w.fence)
+		}
+		op.header["Annulus-Fence"] = *w.fence
+	}
+	if w.claim == nil {
 		return w.sender.do(ctx, op)
 	}
-	guarded, stop := w.lock.guard(ctx)
+	if err := checkContext(ctx, op.title); err != nil {
+		return err
+	}
+	defer runtime.KeepAlive(ctx)
+	defer runtime.KeepAlive(w.claim)
+	guarded, stop := w.claim.guard(withoutPin(ctx))
 	defer stop()
 	err := w.sender.do(guarded, op)
 	if failed := (*Error)(nil); errors.As(err, &failed) && failed.Problem == "stale-token" {
-		w.lock.lose(failed.Detail)
+		w.claim.lose(failed.Detail)
 	}
 	return err
 }
 
-// name adds a random idempotency key, the condition and the fence to a write.
-func (w *writes) name(op *operation, condition condition) {
+// makeRepeatable adds a random idempotency key and the condition to a write.
+func makeRepeatable(op *operation, condition condition) {
 	op.effect = repeatable
 	op.header = map[string]string{idempotencyKey: randomName()}
-	w.setFence(op)
 	if condition.isSet && condition.version == 0 {
 		op.header["If-None-Match"] = "*"
 	} else if condition.isSet {
@@ -141,16 +158,10 @@ func (w *writes) name(op *operation, condition condition) {
 	}
 }
 
-// setFence makes the store reject the operation after the lock is lost.
-func (w *writes) setFence(op *operation) {
-	if w.fence != nil {
-		op.header["Annulus-Fence"] = *w.fence
-	}
-}
-
 // keyOperation is an operation for one key.
-func keyOperation(verb, key string) *operation {
-	return &operation{title: fmt.Sprintf("%s %q", verb, key), path: "/v1/kv/" + escape(key, "/")}
+func keyOperation(verb, key string) (*operation, error) {
+	op := &operation{title: fmt.Sprintf("%s %q", verb, key), key: key, path: "/v1/kv/" + escape(key, "/")}
+	return op, checkName(op.title, "key", key)
 }
 
 // jsonOperation is a POST that is safe to retry.
