@@ -7,12 +7,19 @@ store = Client("127.0.0.1:7070", "127.0.0.1:7071")
 store.put("greeting", "hello", ttl=30)
 print(store.get("greeting"))
 ```
+
+`AsyncClient` has the same operations for asyncio.
 """
 
-from ._client import Client
+from ._async.client import AsyncClient
+from ._async.lock import AsyncLock
+from ._async.reads import AsyncMoment
+from ._async.watch import AsyncFollower, AsyncWatch
+from ._async.writes import AsyncTransaction
 from ._errors import (
     AccessDenied,
     AnnulusError,
+    Cancelled,
     ConditionFailed,
     Holder,
     InvalidRequest,
@@ -22,18 +29,30 @@ from ._errors import (
     Unavailable,
 )
 from ._events import DeleteEvent, Event, LockEvent, LockHolder, ProgressEvent, PutEvent, ResetEvent
-from ._lock import Lock
-from ._transaction import Outcome, Transaction
-from ._watch import Watch
+from ._sync.client import Client
+from ._sync.lock import Lock
+from ._sync.reads import Moment
+from ._sync.watch import Follower, Watch
+from ._sync.writes import Transaction
+from ._transaction import FailedCondition, Outcome
 from ._wire import Item, Listing
 
 __all__ = [
     "AccessDenied",
     "AnnulusError",
+    "AsyncClient",
+    "AsyncFollower",
+    "AsyncLock",
+    "AsyncMoment",
+    "AsyncTransaction",
+    "AsyncWatch",
+    "Cancelled",
     "Client",
     "ConditionFailed",
     "DeleteEvent",
     "Event",
+    "FailedCondition",
+    "Follower",
     "Holder",
     "InvalidRequest",
     "Item",
@@ -43,6 +62,7 @@ __all__ = [
     "LockHeld",
     "LockHolder",
     "LockLost",
+    "Moment",
     "Outcome",
     "OutcomeUnknown",
     "ProgressEvent",

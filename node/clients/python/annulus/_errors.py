@@ -61,3 +61,7 @@ class Unavailable(AnnulusError):
 
 class OutcomeUnknown(AnnulusError):
     """The write may or may not have been applied, because the response was lost and the store did not respond again in time."""
+
+
+class Cancelled(AnnulusError):
+    """The program has ended a wait: it has closed the client, or cancelled the wait for a lock. Nothing was changed."""

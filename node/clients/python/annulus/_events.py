@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Union
 
 from ._errors import AnnulusError, Holder
+from ._signals import raise_if_from_handler
 from ._wire import read_item, to_text, unpack
 
 MAX_EVENT_BYTES = 32 * 1024 * 1024
@@ -137,6 +138,7 @@ def read_event(message: Message) -> Event | None:
             raise ValueError("the id is missing or invalid")
         return _read_fields(message, json.loads(message.data)) if is_known else None
     except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise_if_from_handler(error)
         raise AnnulusError(f"the watch received an invalid event ({error}); check that the endpoint is an Annulus member") from error
 
 

@@ -1,298 +1,266 @@
-"""Locks: a lease that a background thread renews.
+"""Acquires and releases a lock.
 
 ```text
- acquire ──▶ held ──release──▶ free for the next client
-              │ renewed at a third of the lease
-              └──the lease is over, or the store reports that it is not held──▶ lost, permanently
+ idle ──acquire──▶ waiting ──granted──▶ acquired ──release──▶ idle
+                      └──rejected, cancelled or interrupted──▶ idle
 ```
 
-The lease counts from the moment when the request was sent, which is before the store starts to count. A hundredth of it is left out, for
-clocks that run at different rates. So the lock counts as lost here before another client can get it.
+A lock object has one wait or one lease at a time, and rejects a second `acquire`. So its token never changes while a holder uses it, and
+any thread or task can use or release it. A lost lease stays with the object until its release.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import socket
 import threading
 from collections.abc import Callable
-from types import TracebackType
-from typing import Any, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
-from . import _clock
-from ._calls import Again, Calls, Effect, Request, random_name
-from ._errors import AnnulusError, LockHeld, LockLost, OutcomeUnknown, Unavailable
-from ._transport import Response
-from ._wire import Data, segment, to_bytes, to_ms, to_text
-from ._writes import Writes
+from . import _arguments, _clock
+from ._calls import Calls
+from ._errors import AnnulusError, Cancelled, LockHeld, LockLost, OutcomeUnknown, Unavailable
+from ._http import Response
+from ._lease import Keeper, Lease, LossEvent, OnLost, end_of_lease, lock_path
+from ._responses import FailedAttempt, Reader
+from ._retry import Effect, Request, random_name
+from ._runtime import Flag
+from ._wire import Data, segment, to_text
+from ._writes import Writer
 
 T = TypeVar("T")
+E = TypeVar("E", bound=LossEvent)
 
 LONGEST_WAIT_MS = 86_400_000
 LEAVE_TIMEOUT = 2.0
-"""Time in seconds for leaving the queue of a lock after the program interrupts the wait."""
-LONGEST_SLEEP = 1.0
-"""The timers of threads stop while the machine is suspended, so the lease is checked at least this often."""
+"""Time in seconds for leaving the queue of a lock after the program has ended the wait."""
+LEAVE_PATIENCE = 0.5
+"""Time in seconds that a cancelled task spends on leaving the queue. The rest happens in the background."""
+IN_USE = "the lock was acquired already, or is being acquired; call `lock(…)` of the client for each thread or task that needs the lock"
 
 
-class _Lease:
-    """The lease of a lock. Once expired, it never becomes valid again."""
-
-    def __init__(self, token: int, ends: float) -> None:
-        self.token = token
-        self.lost = _Lost(self)
-        self.changed = threading.Condition()
-        self.released = False
-        self._process = os.getpid()
-        self._ends = ends
-        self._loss = ""
-        self._last_error = ""
-
-    def loss(self) -> str:
-        """Returns why the lock is lost, or an empty string."""
-        # Another thread may have owned the condition at the moment of the fork.
-        if self.is_inherited():
-            return "the lock belongs to the parent process"
-        with self.changed:
-            if not self._loss and not self.released and self.left() <= 0:
-                self._lose(f"its lease has expired{self._last_error}")
-            return self._loss
-
-    def is_inherited(self) -> bool:
-        """Returns whether this is a forked process, which has no threads that renew the lease."""
-        return os.getpid() != self._process
-
-    def left(self) -> float:
-        """Returns the remaining time in seconds."""
-        return self._ends - _clock.now()
-
-    def lose(self, reason: str) -> None:
-        """The store reports that the lock is not held."""
-        with self.changed:
-            if not self._loss and not self.released:
-                self._lose(reason)
-
-    def extend(self, ends: float) -> None:
-        """A renewal succeeded."""
-        if not self.loss():
-            with self.changed:
-                self._ends, self._last_error = max(self._ends, ends), ""
-
-    def note(self, last_error: str) -> None:
-        """A renewal failed, which may explain the loss later."""
-        self._last_error = f": {last_error}"
-
-    def release(self) -> None:
-        """Ends the renewals."""
-        with self.changed:
-            self.released = True
-            self.changed.notify_all()
-
-    def _lose(self, reason: str) -> None:
-        self._loss = reason
-        self.lost.set()
-        self.changed.notify_all()
-
-
-class _Lost(threading.Event):
-    """Is set at the end of the lease, even if the process was paused and no thread has noticed the end yet."""
-
-    def __init__(self, lease: _Lease) -> None:
-        super().__init__()
-        self._lease = lease
-
-    def is_set(self) -> bool:
-        return bool(self._lease.loss()) or super().is_set()
-
-
-class Lock(Writes):
-    """A lock that one client holds at a time. `Client.lock` creates one.
-
-    Use it with `with`, or call `acquire` and `release`. While it is held, a thread renews it, and its methods `put`, `delete`,
-    `delete_prefix`, `increment` and `transaction` write only if the lock is still held.
-    """
+class LockOptions:
+    """The checked arguments of `Client.lock`."""
 
     def __init__(
-        self,
-        calls: Calls,
-        name: Data,
-        *,
-        ttl: float,
-        wait: float,
-        shared: bool,
-        owner: str | None,
-        description: str,
-        on_lost: Callable[[LockLost], object] | None,
-        timeout: float | None,
+        self, name: Data, ttl: float, wait: float, shared: bool, owner: str | None, description: str, on_lost: OnLost | None
     ) -> None:
-        self.name = to_text(to_bytes(name))
+        if on_lost is not None and not callable(on_lost):
+            raise _arguments.wrong_type("on_lost", on_lost, "a function")
+        self.name = _arguments.filled("name", name)
+        self.ttl_ms = _arguments.milliseconds("ttl", ttl)
+        self.wait = _arguments.seconds("wait", wait, can_be_infinite=True)
+        self.mode = "shared" if _arguments.flag("shared", shared) else "exclusive"
+        self.owner = None if owner is None else _arguments.text("owner", owner)
+        self.description = _arguments.text("description", description)
+        self.on_lost = on_lost
+
+
+class _Wait(NamedTuple):
+    """One wait for the lock. The idempotency key identifies its place in the queue."""
+
+    idempotency_key: str
+    stop: Flag
+
+
+class Grant(Writer, Generic[E]):
+    """One acquisition of a lock. It writes with its own token only."""
+
+    def __init__(self, calls: Calls, name: bytes, lease: Lease, lost: E) -> None:
+        super().__init__(calls, f"{segment(name)}={lease.token}")
+        self.lease = lease
+        self.lost = lost
+        lease.report_to(lost)
+
+    async def call(self, request: Request, read: Reader[T], timeout: float | None) -> T:
+        """Sends a request if the lock is still held."""
+        loss = self.lease.loss() or ("it was released" if self.lease.ended.is_set else "")
+        if loss:
+            raise LockLost(f"the lock is lost: {loss}; nothing was changed")
+        try:
+            return await super().call(request, read, timeout)
+        except LockLost as error:
+            self.lease.lose(str(error))
+            raise
+
+
+class LockState(Generic[E]):
+    """The state of one lock object. `new_event` creates the event `lost` for each lease."""
+
+    def __init__(self, calls: Calls, options: LockOptions, timeout: float | None, new_event: Callable[[Lease], E]) -> None:
+        self.name = to_text(options.name)
         self._calls = calls
-        self._timeout = timeout
-        self._ttl = ttl
-        self._wait = wait
-        self._mode = "shared" if shared else "exclusive"
-        self._owner = owner
-        self._description = description
-        self._on_lost = on_lost
-        self._path = f"/v1/locks/{segment(to_bytes(name))}"
-        self._lease: _Lease | None = None
+        self._options = options
+        self._timeout = calls.time_limit(timeout)
+        self._new_event = new_event
+        self._guard = threading.RLock()
+        self._wait: _Wait | None = None
+        self._grant: Grant[E] | None = None
+        self._is_in_block = False
 
-    @property
-    def token(self) -> int:
-        """The number of this lease. A later holder of the lock has a higher one."""
-        return self._held().token
+    def grant(self) -> Grant[E]:
+        """Returns the current acquisition."""
+        grant = self._grant
+        if grant is None:
+            raise RuntimeError("the lock is not acquired")
+        return grant
 
-    @property
-    def fence(self) -> str:
-        """The lock and its token, as `Client(fence=…)` and `annulus put --fence` take it."""
-        return f"{segment(to_bytes(self.name))}={self.token}"
+    def bound_grant(self) -> Callable[[], Grant[E]]:
+        """Returns a function for a later write, which must not get the token of a later acquisition than the current one."""
+        first = self._grant
 
-    @property
-    def lost(self) -> threading.Event:
-        """An event that is set when the lock is lost."""
-        return self._held().lost
+        def grant() -> Grant[E]:
+            current = self.grant()
+            return first or current
 
-    @property
-    def held(self) -> bool:
+        return grant
+
+    def is_held(self) -> bool:
         """Returns whether the lock is held now."""
-        return self._lease is not None and not self._lease.loss()
+        grant = self._grant
+        return grant is not None and not grant.lease.loss()
 
-    def acquire(self) -> Lock:
-        """Waits until the lock is held.
+    async def acquire(self, *, for_block: bool = False) -> None:
+        """Waits until the lock is held."""
+        wait = _Wait(random_name(), self._calls.runtime.flag())
+        with self._guard:
+            if self._wait or self._grant or (for_block and self._is_in_block):
+                raise RuntimeError(IN_USE)
+            self._wait = wait
+        try:
+            self._calls.waits.add(self)
+            self._accept(wait, await self._wait_for_lease(wait), for_block)
+        except BaseException as error:
+            self._end_wait(wait)
+            if isinstance(error, Cancelled) or not isinstance(error, (AnnulusError, GeneratorExit)):
+                await self._calls.runtime.finish(functools.partial(self._leave, wait), LEAVE_PATIENCE)
+            raise
 
-        Raises `LockHeld` if another client still holds it when the wait is over.
-        """
-        if self._lease is not None:
-            raise RuntimeError("the lock was acquired already")
-        headers = {"Idempotency-Key": random_name()}
-        until = _clock.now() + self._wait
-        while self._lease is None:
-            try:
-                lease = self._calls.call(self._acquire_request(headers, until), self._read_grant, self._timeout)
-            except LockHeld:
-                # The store limits a wait to a day.
-                if until - _clock.now() <= 0:
-                    raise
-            except AnnulusError:
-                raise
-            except BaseException:
-                with contextlib.suppress(AnnulusError):
-                    self._leave(headers)
-                raise
-            else:
-                self._lease = lease
-        for work in (self._renew, self._watch):
-            threading.Thread(target=work, args=(self._lease,), name=f"annulus-lock{work.__name__}", daemon=True).start()
-        return self
+    def cancel(self) -> bool:
+        """Ends the current wait. Returns whether there was one."""
+        wait = self._wait
+        return wait is not None and self._end_wait(wait)
 
-    def release(self) -> None:
-        """Releases the lock, so that the next client can get it at once.
+    def close(self) -> None:
+        """Ends the current wait, because the client is closed."""
+        self.cancel()
 
-        If the store does not respond, the lock is free when its lease has expired. Raises `LockLost` if the lock was lost before.
-        """
-        lease = self._held()
-        self._lease = None
+    async def release(self) -> None:
+        """Releases the lock, or ends the wait for it."""
+        if self.cancel():
+            return
+        with self._guard:
+            lease, self._grant = self.grant().lease, None
         if lease.is_inherited():
             return
-        loss = lease.loss()
-        lease.release()
+        loss = lease.release()
         if loss:
             raise LockLost(f"the lock was lost before its release: {loss}")
-        with contextlib.suppress(Unavailable, OutcomeUnknown):
-            self._free(lease.token, max(min(lease.left(), self._calls.timeout), 0.1))
+        await self._calls.runtime.finish(functools.partial(self._free, lease, max(min(lease.left(), self._calls.timeout), 0.1)))
 
-    def __enter__(self) -> Lock:
-        return self.acquire()
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
+    async def end_block(self, error: BaseException | None) -> None:
+        """Releases the lock at the end of a `with` block."""
+        self._is_in_block = False
         try:
-            self.release()
+            await self.release()
         except LockLost:
             # The error that ended the block is more important.
             if error is None:
                 raise
 
-    def _held(self) -> _Lease:
-        if self._lease is None:
-            raise RuntimeError("the lock is not acquired")
-        return self._lease
+    def _end_wait(self, wait: _Wait) -> bool:
+        with self._guard:
+            if self._wait is not wait:
+                return False
+            self._wait = None
+        wait.stop.set()
+        return True
 
-    def _call(self, request: Request, read: Callable[[Response], T], timeout: float | None) -> T:
-        lease = self._held()
-        loss = lease.loss()
-        if loss:
-            raise LockLost(f"the lock is lost: {loss}; nothing was changed")
-        if request.effect is not Effect.READ:
-            request.headers["Annulus-Fence"] = self.fence
+    def _accept(self, wait: _Wait, lease: Lease, for_block: bool) -> None:
+        options, grant = self._options, Grant(self._calls, self._options.name, lease, self._new_event(lease))
         try:
-            return self._calls.call(request, read, timeout)
-        except LockLost as error:
-            lease.lose(str(error))
+            Keeper(self._calls, options.name, lease, options.ttl_ms, options.on_lost).start()
+            with self._guard:
+                if self._wait is not wait:
+                    raise Cancelled("the wait was cancelled, or the client was closed")
+                self._wait, self._grant, self._is_in_block = None, grant, self._is_in_block or for_block
+        except BaseException:
+            lease.release()
             raise
 
-    def _acquire_request(self, headers: dict[str, str], until: float) -> Request:
-        params: dict[str, Any] = {
-            "owner": self._owner or f"{socket.gethostname()}/{os.getpid()}",
-            "description": self._description,
-            "mode": self._mode,
-            "ttl_ms": to_ms(self._ttl),
-        }
+    async def _wait_for_lease(self, wait: _Wait) -> Lease:
+        until = _clock.now() + self._options.wait
+        while True:
+            try:
+                return await self._calls.call(self._request(wait, until), self._read_lease, self._timeout)
+            except LockHeld:
+                # The store limits a wait to a day.
+                if until <= _clock.now():
+                    raise
+
+    def _request(self, wait: _Wait, until: float) -> Request:
+        options = self._options
+        owner = options.owner or f"{socket.gethostname()}/{os.getpid()}"
+        fields = {"owner": owner, "description": options.description, "mode": options.mode, "ttl_ms": options.ttl_ms}
 
         def waiting() -> tuple[bytes, float]:
-            wait = max(until - _clock.now(), 0)
-            return json.dumps({**params, "wait_ms": int(min(wait * 1000, LONGEST_WAIT_MS))}).encode(), wait
+            left = max(until - _clock.now(), 0)
+            return json.dumps({**fields, "wait_ms": int(min(left * 1000, LONGEST_WAIT_MS))}).encode(), left
 
-        return Request("POST", self._path, Effect.WRITE, headers=headers, waiting=waiting)
+        headers = {"Idempotency-Key": wait.idempotency_key}
+        return Request("POST", lock_path(options.name), Effect.WRITE, headers=headers, key=options.name, waiting=waiting, stop=wait.stop)
 
-    def _read_grant(self, response: Response) -> _Lease:
-        granted = json.loads(response.body)
-        lease = _Lease(int(granted["token"]), _ends(response, granted))
+    def _read_lease(self, response: Response) -> Lease:
+        lease = Lease(int(json.loads(response.body)["token"]), end_of_lease(response), self._calls.runtime.flag())
         if lease.left() <= 0:
-            raise Again("the response came after the end of the lease")
+            raise FailedAttempt("the response came after the end of the lease", pause=0)
         return lease
 
-    def _leave(self, headers: dict[str, str]) -> None:
+    async def _leave(self, wait: _Wait) -> None:
         """Gives up the place in the queue, or the lock if it was already granted."""
-        with contextlib.suppress(LockHeld):
-            lease = self._calls.call(self._acquire_request(headers, 0), self._read_grant, LEAVE_TIMEOUT)
-            self._free(lease.token, LEAVE_TIMEOUT)
+        request = self._request(wait._replace(stop=self._calls.runtime.flag()), 0)
+        with contextlib.suppress(AnnulusError):
+            await self._free(await self._calls.call(request, self._read_lease, LEAVE_TIMEOUT), LEAVE_TIMEOUT)
 
-    def _free(self, token: int, timeout: float) -> None:
+    async def _free(self, lease: Lease, timeout: float) -> None:
+        """Frees the lock, also while the client is being closed. Without a response, the lease expires."""
+        name, never = self._options.name, self._calls.runtime.flag()
         # A retry succeeds for two minutes, but members of older releases reject it. So if it is rejected, the lock was not lost.
-        request = Request("DELETE", self._path, Effect.TRANSACTION, f"token={token}")
-        self._calls.call(request, lambda _: None, timeout)
-
-    def _renew(self, lease: _Lease) -> None:
-        """Renews the lease until it is over. One call retries the request until then."""
-        body = json.dumps({"token": lease.token, "ttl_ms": to_ms(self._ttl)}).encode()
-        pause = self._ttl / 3
-        while not _ended(lease, pause):
-            request = Request("POST", f"{self._path}/renew", Effect.WRITE, body=body)
-            try:
-                lease.extend(self._calls.call(request, lambda it: _ends(it, json.loads(it.body)), max(lease.left(), 0.01)))
-                pause = self._ttl / 3
-            except LockLost as error:
-                lease.lose(str(error))
-            except AnnulusError as error:
-                lease.note(str(error))
-                pause = self._ttl / 50
-
-    def _watch(self, lease: _Lease) -> None:
-        """Reports the loss of the lock at once, even while a renewal waits for its response."""
-        while not _ended(lease, min(lease.left(), LONGEST_SLEEP)):
-            pass
-        if lease.loss() and self._on_lost is not None:
-            self._on_lost(LockLost(f"the lock is lost: {lease.loss()}"))
+        request = Request("DELETE", lock_path(name), Effect.TRANSACTION, f"token={lease.token}", key=name, stop=never)
+        with contextlib.suppress(Unavailable, OutcomeUnknown):
+            await self._calls.call(request, lambda _: None, timeout)
 
 
-def _ended(lease: _Lease, after: float) -> bool:
-    """Waits, and returns whether the lock was released or lost by then."""
-    with lease.changed:
-        lease.changed.wait_for(lambda: lease.released or lease.loss(), max(after, 0))
-    return lease.released or bool(lease.loss())
+class LockView(Generic[E]):
+    """The properties that `Lock` and `AsyncLock` share."""
 
+    def __init__(self, state: LockState[E]) -> None:
+        self.name = state.name
+        self._state = state
 
-def _ends(response: Response, granted: dict[str, Any]) -> float:
-    return response.sent + int(granted["valid_ms"]) / 1000 * 0.99
+    @property
+    def token(self) -> int:
+        """The number of this lease. A later holder of the lock has a higher one."""
+        return self._state.grant().lease.token
+
+    @property
+    def fence(self) -> str:
+        """The lock and its token, as `Client(fence=…)` and `annulus put --fence` take it."""
+        return str(self._state.grant().fence)
+
+    @property
+    def lost(self) -> E:
+        """An event that is set when the lock is lost. The lock is renewed while the program has this event."""
+        return self._state.grant().lost
+
+    @property
+    def held(self) -> bool:
+        """Returns whether the lock is held now."""
+        return self._state.is_held()
+
+    def cancel(self) -> bool:
+        """Ends the wait of `acquire`, which then raises `Cancelled`. Returns whether there was a wait. A lock that is held stays held."""
+        return self._state.cancel()

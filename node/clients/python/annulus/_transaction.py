@@ -4,17 +4,36 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from dataclasses import dataclass, field
+from typing import Any, Protocol, TypeVar
 
-from ._calls import Effect, Request, random_name
+from . import _arguments
+from ._arguments import Ttl
 from ._errors import OutcomeUnknown
-from ._transport import Response
-from ._wire import Data, Item, pack, to_bytes, to_key, to_ms, to_text, unpack
+from ._http import Response
+from ._retry import Effect, Request, random_name
+from ._wire import Data, Item, pack, to_text, unpack
 
-if TYPE_CHECKING:
-    from ._lock import Lock
-    from ._writes import Writes
+Self = TypeVar("Self", bound="TransactionBuilder")
+
+
+class HeldLock(Protocol):
+    """A `Lock` or an `AsyncLock`."""
+
+    name: str
+
+    @property
+    def token(self) -> int:
+        """The number of the lease."""
+
+
+@dataclass(frozen=True)
+class FailedCondition:
+    """A condition that did not hold. `index` counts the conditions of the transaction from 0. It has either a `key` or a `lock`."""
+
+    index: int
+    key: str | None = None
+    lock: str | None = None
 
 
 @dataclass(frozen=True)
@@ -24,6 +43,8 @@ class Outcome:
     committed: bool
     """Result of the conditions: whether all of them held, so that the operations ran. Otherwise those after `or_else` ran."""
     _results: list[Any] | None
+    failed_conditions: tuple[FailedCondition, ...] = field(default=(), compare=False)
+    """The conditions that did not hold. It is empty if the store did not name them, as in older releases and after some retries."""
 
     @property
     def results(self) -> list[Any]:
@@ -40,84 +61,87 @@ class Outcome:
         return self._results
 
 
-class Transaction:
-    """Builds a transaction. Each method returns the transaction itself, and `run` sends it.
+class TransactionBuilder:
+    """Builds a transaction. Each method returns the transaction itself.
 
     The keys can be in different partitions. A key can be in one operation before and one after `or_else`.
     """
 
-    def __init__(self, store: Writes, id: str | None) -> None:
-        self._store = store
-        self._id = id
+    def __init__(self, id: str | None) -> None:
+        self._id = id if id is None else _arguments.matching("id", id, r"[0-9A-Za-z._-]{1,64}", "1 to 64 letters, digits and `._-`")
+        self._first_key: bytes | None = None
         self._new_id = f"txn-{random_name()}"
         self._conditions: list[dict[str, Any]] = []
         self._then: list[dict[str, dict[str, Any]]] = []
         self._else: list[dict[str, dict[str, Any]]] = []
         self._branch = self._then
 
-    def if_value(self, key: Data, value: Data) -> Transaction:
+    def if_value(self: Self, key: Data, value: Data) -> Self:
         """Requires that the key has this value."""
-        return self._if(key, pack("value", value))
+        return self._if(key, pack("value", _arguments.data("value", value)))
 
-    def if_version(self, key: Data, version: int) -> Transaction:
+    def if_version(self: Self, key: Data, version: int) -> Self:
         """Requires that the key has this version. 0 means that it does not exist."""
-        return self._if(key, {"version": version} if version else {"exists": False})
+        number = _arguments.version("version", version)
+        return self._if(key, {"version": number} if number else {"exists": False})
 
-    def if_exists(self, key: Data) -> Transaction:
+    def if_exists(self: Self, key: Data) -> Self:
         """Requires that the key exists."""
         return self._if(key, {"exists": True})
 
-    def if_absent(self, key: Data) -> Transaction:
+    def if_absent(self: Self, key: Data) -> Self:
         """Requires that the key does not exist."""
         return self._if(key, {"exists": False})
 
-    def if_lock(self, lock: Lock) -> Transaction:
+    def if_lock(self: Self, lock: HeldLock) -> Self:
         """Requires that this lock is held at the moment of the transaction."""
-        self._conditions.append({**pack("lock", lock.name), "token": lock.token})
+        if not hasattr(lock, "name") or not hasattr(lock, "token"):
+            raise _arguments.wrong_type("lock", lock, "an acquired lock")
+        self._conditions.append({**pack("lock", _arguments.filled("lock", lock.name)), "token": lock.token})
         return self
 
-    def put(self, key: Data, value: Data, *, ttl: float | Literal["keep"] | None = None) -> Transaction:
+    def put(self: Self, key: Data, value: Data, *, ttl: Ttl = None) -> Self:
         """Writes a key, as `Client.put`."""
-        time = {} if ttl is None else {"ttl": "keep"} if ttl == "keep" else {"ttl_ms": to_ms(ttl)}
-        return self._do("put", key, {**pack("value", value), **time})
+        time = {} if ttl is None else {"ttl": "keep"} if ttl == "keep" else {"ttl_ms": _arguments.milliseconds("ttl", ttl)}
+        return self._do("put", key, {**pack("value", _arguments.data("value", value)), **time})
 
-    def delete(self, key: Data) -> Transaction:
+    def delete(self: Self, key: Data) -> Self:
         """Deletes a key, as `Client.delete`."""
         return self._do("delete", key, {})
 
-    def get(self, key: Data) -> Transaction:
+    def get(self: Self, key: Data) -> Self:
         """Reads a key as it was before the transaction."""
         return self._do("get", key, {})
 
-    def increment(self, key: Data, by: int = 1) -> Transaction:
+    def increment(self: Self, key: Data, by: int = 1) -> Self:
         """Adds to a number, as `Client.increment`."""
-        return self._do("increment", key, {"by": by})
+        return self._do("increment", key, {"by": _arguments.integer("by", by)})
 
-    def or_else(self) -> Transaction:
+    def or_else(self: Self) -> Self:
         """Starts the operations that run if a condition does not hold."""
         self._branch = self._else
         return self
 
-    def run(self, *, timeout: float | None = None) -> Outcome:
-        """Sends the transaction.
-
-        A transaction that writes is applied once, however often it is run. So it can be run again after `OutcomeUnknown`.
-        """
+    def _request(self) -> Request:
         writes = any("get" not in operation for operation in self._then + self._else)
         body: dict[str, Any] = {"if": self._conditions, "then": self._then, "else": self._else}
         body = {name: part for name, part in body.items() if part}
         if self._id is not None or writes:
             body["id"] = self._id or self._new_id
         effect = Effect.TRANSACTION if writes else Effect.READ
-        request = Request("POST", "/v1/txn", effect, body=json.dumps(body).encode())
-        return self._store._call(request, self._read, timeout)
+        return Request("POST", "/v1/txn", effect, body=json.dumps(body).encode(), key=self._first_key)
 
-    def _if(self, key: Data, condition: dict[str, Any]) -> Transaction:
-        self._conditions.append({**pack("key", to_key(key)), **condition})
+    def _key_field(self, key: Data) -> dict[str, Any]:
+        raw = _arguments.filled("key", key)
+        self._first_key = self._first_key or raw
+        return pack("key", raw)
+
+    def _if(self: Self, key: Data, condition: dict[str, Any]) -> Self:
+        self._conditions.append({**self._key_field(key), **condition})
         return self
 
-    def _do(self, name: str, key: Data, fields: dict[str, Any]) -> Transaction:
-        self._branch.append({name: {**pack("key", to_key(key)), **fields}})
+    def _do(self: Self, name: str, key: Data, fields: dict[str, Any]) -> Self:
+        self._branch.append({name: {**self._key_field(key), **fields}})
         return self
 
     def _read(self, response: Response) -> Outcome:
@@ -125,19 +149,25 @@ class Transaction:
         if not isinstance(done["committed"], bool):
             raise ValueError("`committed` is neither true nor false")
         operations = self._then if done["committed"] else self._else
+        failed = tuple(map(_read_failed_condition, done.get("failed_conditions") or ()))
         if done["results"] is None:
-            return Outcome(done["committed"], None if operations else [])
+            return Outcome(done["committed"], None if operations else [], failed)
         if len(done["results"]) != len(operations):
             raise ValueError("the number of results is not that of the operations")
         results = [_result(*next(iter(each.items())), result) for each, result in zip(operations, done["results"])]
-        return Outcome(done["committed"], results)
+        return Outcome(done["committed"], results, failed)
+
+
+def _read_failed_condition(fields: dict[str, Any]) -> FailedCondition:
+    names = (unpack("key", fields), unpack("lock", fields))
+    return FailedCondition(int(fields["index"]), *(None if name is None else to_text(name) for name in names))
 
 
 def _get_result(fields: dict[str, Any], result: dict[str, Any]) -> Item | None:
     if result["version"] is None:
         return None
     # A retry returns the results without the keys.
-    key = to_bytes(unpack("key", fields) or b"")
+    key = unpack("key", fields) or b""
     return Item(to_text(key), unpack("value", result) or b"", int(result["version"]))
 
 

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import base64
-import math
 from dataclasses import dataclass
 from typing import Any, Union
 from urllib.parse import quote
-
-from ._errors import InvalidRequest
 
 Data = Union[str, bytes, bytearray, memoryview]
 """Keys and values: text is sent as UTF-8."""
@@ -21,7 +18,7 @@ class Item:
     `ttl` is the remaining time in seconds. It is `None` if the key does not expire, and for keys that a transaction has read.
 
     A key that is not UTF-8 has its other bytes as surrogate escapes, as file names in Python. So `key` can always be used in
-    further calls.
+    other calls.
     """
 
     key: str
@@ -43,33 +40,9 @@ class Listing:
     id: str
 
 
-def to_bytes(data: Data) -> bytes:
-    """Returns the bytes of a key or value."""
-    if isinstance(data, str):
-        return data.encode("utf-8", "surrogateescape")
-    if isinstance(data, (bytes, bytearray, memoryview)):
-        return bytes(data)
-    raise TypeError(f"keys and values are str or bytes, not {type(data).__name__}")
-
-
-def to_key(data: Data) -> bytes:
-    """Returns the bytes of a key, which is not empty."""
-    key = to_bytes(data)
-    if not key:
-        raise InvalidRequest("the key is empty; nothing was changed")
-    return key
-
-
 def to_text(data: bytes) -> str:
     """Returns the text form of a key."""
     return data.decode("utf-8", "surrogateescape")
-
-
-def to_ms(seconds: float) -> int:
-    """Returns a time in milliseconds, rounded up."""
-    if not math.isfinite(seconds):
-        raise InvalidRequest(f"a time is a finite number of seconds, not {seconds}; nothing was changed")
-    return math.ceil(round(seconds * 1000, 6))
 
 
 def segment(data: bytes) -> str:
@@ -77,18 +50,17 @@ def segment(data: bytes) -> str:
     return quote(data, safe="")
 
 
-def key_path(key: Data) -> str:
+def key_path(key: bytes) -> str:
     """Returns the path of a key. Its slashes stay, for readable logs."""
-    return "/v1/kv/" + quote(to_key(key), safe="/")
+    return "/v1/kv/" + quote(key, safe="/")
 
 
-def pack(name: str, data: Data) -> dict[str, Any]:
+def pack(name: str, data: bytes) -> dict[str, Any]:
     """Returns a JSON field: `name` with text, or `name_base64` if the data is not UTF-8."""
-    raw = to_bytes(data)
     try:
-        return {name: raw.decode()}
+        return {name: data.decode()}
     except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(raw).decode()}
+        return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
 def unpack(name: str, fields: dict[str, Any]) -> bytes | None:

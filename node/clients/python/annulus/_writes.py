@@ -1,113 +1,107 @@
-"""Write operations, shared by clients and locks. A lock adds its fence."""
+"""Write operations, shared by clients and locks."""
 
 from __future__ import annotations
 
 import json
-from abc import ABC, abstractmethod
-from collections.abc import Callable
-from typing import Literal, TypeVar
+from typing import Any, TypeVar
 
-from ._calls import Effect, Request, random_name
-from ._errors import AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable
-from ._transaction import Transaction
-from ._transport import Response
-from ._wire import Data, key_path, segment, to_bytes, to_ms
+from . import _arguments
+from ._arguments import Ttl
+from ._calls import Calls
+from ._errors import AccessDenied, Cancelled, OutcomeUnknown, Unavailable
+from ._http import Response
+from ._responses import FailedAttempt, Reader, problem_error, version_of
+from ._retry import Effect, Request, random_name
+from ._transaction import Outcome, TransactionBuilder
+from ._wire import Data, key_path, pack, segment
 
 T = TypeVar("T")
 
 
-class Writes(ABC):
-    """Operations that write.
+class Writer:
+    """Sends writes, with a fence if it has one. The public classes document the operations."""
 
-    Each retries after member failures and lost responses, and writes only once. `timeout` is the time in seconds for all of that.
-    """
+    def __init__(self, calls: Calls, fence: str | None) -> None:
+        self._calls = calls
+        self.fence = fence if fence is None else _arguments.matching("fence", fence, r"[ -~]+", "`NAME=TOKEN`, as `Lock.fence` returns it")
 
-    @abstractmethod
-    def _call(self, request: Request, read: Callable[[Response], T], timeout: float | None) -> T:
+    async def call(self, request: Request, read: Reader[T], timeout: float | None) -> T:
         """Sends a request."""
+        if self.fence is not None and request.effect is not Effect.READ:
+            request.headers["Annulus-Fence"] = self.fence
+        return await self._calls.call(request, read, timeout)
 
-    def put(
-        self,
-        key: Data,
-        value: Data,
-        *,
-        ttl: float | Literal["keep"] | None = None,
-        if_version: int | None = None,
-        if_absent: bool = False,
-        timeout: float | None = None,
-    ) -> int:
-        """Writes a key and returns its new version.
+    async def put(self, key: Data, value: Data, ttl: Ttl, if_version: int | None, if_absent: bool, timeout: float | None) -> int:
+        """Writes a key."""
+        raw, headers = _arguments.filled("key", key), _headers(if_version, if_absent)
+        query = "" if ttl is None else "ttl=keep" if ttl == "keep" else f"ttl={_arguments.milliseconds('ttl', ttl)}ms"
+        request = Request("PUT", key_path(raw), Effect.WRITE, query, headers, _arguments.data("value", value), raw)
+        return await self.call(request, version_of, timeout)
 
-        `ttl` is the time in seconds after which the key expires. Without it, the key does not expire. With `"keep"`, its expiry time stays.
+    async def delete(self, key: Data, if_version: int | None, timeout: float | None) -> bool:
+        """Deletes a key."""
+        raw = _arguments.filled("key", key)
+        request = Request("DELETE", key_path(raw), Effect.WRITE, headers=_headers(if_version, False), key=raw)
+        return await self.call(request, lambda response: response.status != 404, timeout)
 
-        Raises `ConditionFailed` if the key has a different version than `if_version`, or exists despite `if_absent`. Version 0 means that
-        the key does not exist.
-        """
-        query = "" if ttl is None else "ttl=keep" if ttl == "keep" else f"ttl={to_ms(ttl)}ms"
-        headers = _headers(if_version, if_absent)
-        request = Request("PUT", key_path(key), Effect.WRITE, query, headers, to_bytes(value))
-        return self._call(request, version_of, timeout)
-
-    def delete(self, key: Data, *, if_version: int | None = None, timeout: float | None = None) -> bool:
-        """Deletes a key and returns whether it existed.
-
-        Raises `ConditionFailed` if the key has a different version than `if_version`.
-        """
-        request = Request("DELETE", key_path(key), Effect.WRITE, headers=_headers(if_version, False))
-        return self._call(request, lambda response: response.status != 404, timeout)
-
-    def delete_prefix(self, prefix: Data, *, timeout: float | None = None) -> int:
-        """Deletes all keys that begin with `prefix`, and returns how many there were.
-
-        It deletes up to 1000 keys with each request, and `timeout` applies to each. After an error, some of the keys can be deleted. The
-        number is too low if a response was lost.
-        """
-        if not to_bytes(prefix):
-            raise InvalidRequest("the prefix is empty; nothing was changed")
+    async def delete_prefix(self, prefix: Data, timeout: float | None) -> int:
+        """Deletes keys until none with the prefix is left."""
+        query = f"prefix={segment(_arguments.filled('prefix', prefix))}"
         deleted, more = 0, True
         while more:
-            request = Request("DELETE", "/v1/kv", Effect.WRITE, f"prefix={segment(to_bytes(prefix))}")
             try:
-                count, more = self._call(request, _read_deleted, timeout)
-            except (AccessDenied, Unavailable) as error:
+                count, more = await self.call(Request("DELETE", "/v1/kv", Effect.WRITE, query), _read_deleted, timeout)
+            except (AccessDenied, Cancelled, Unavailable) as error:
                 if not deleted:
                     raise
                 raise OutcomeUnknown(f"{deleted} keys were deleted, and others may be left: {error}") from error
             deleted += count
         return deleted
 
-    def increment(self, key: Data, by: int = 1, *, timeout: float | None = None) -> int:
-        """Adds `by` to a number and returns the sum. `by` can be negative.
+    async def increment(self, key: Data, by: int, timeout: float | None) -> int:
+        """Adds to a number."""
+        return int((await self.run(TransactionBuilder(None).increment(key, by), timeout)).results[0])
 
-        The value is a decimal number as text. A key that does not exist counts as 0. The expiry time stays. Raises `InvalidRequest` if the
-        value is not a whole number, or if the sum does not fit into 64 bits.
-        """
-        return int(self.transaction().increment(key, by).run(timeout=timeout).results[0])
+    async def touch(self, key: Data, ttl: float | None, timeout: float | None) -> bool:
+        """Sets the remaining time of a key."""
+        raw = _arguments.filled("key", key)
+        fields = {**pack("key", raw), "ttl_ms": None if ttl is None else _arguments.milliseconds("ttl", ttl)}
+        request = Request("POST", "/v1/touch", Effect.WRITE, body=json.dumps({"keys": [fields]}).encode(), key=raw)
+        return await self.call(request, _read_touched, timeout)
 
-    def transaction(self, id: str | None = None) -> Transaction:
-        """Starts a transaction: operations that are applied atomically.
-
-        The store runs transactions with the same `id` only once, within ten minutes. Choose one if a restarted program must be able to
-        repeat the transaction. It has 1 to 64 letters, digits and `._-`.
-        """
-        return Transaction(self, id)
-
-
-def version_of(response: Response) -> int:
-    """Returns the version in the `ETag`."""
-    return int(response.headers["ETag"].strip('"'))
+    async def run(self, transaction: TransactionBuilder, timeout: float | None) -> Outcome:
+        """Sends a transaction."""
+        return await self.call(transaction._request(), transaction._read, timeout)
 
 
 def _headers(if_version: int | None, if_absent: bool) -> dict[str, str]:
     """Returns the condition of a write and a random idempotency key."""
+    version = None if if_version is None else _arguments.version("if_version", if_version)
+    is_absent = _arguments.flag("if_absent", if_absent)
+    if version and is_absent:
+        raise _arguments.invalid("if_version", "a key cannot have a version and be absent, so pass only one of it and `if_absent`")
     headers = {"Idempotency-Key": random_name()}
-    if if_absent or if_version == 0:
+    if is_absent or version == 0:
         headers["If-None-Match"] = "*"
-    elif if_version is not None:
-        headers["If-Match"] = f'"{if_version}"'
+    elif version is not None:
+        headers["If-Match"] = f'"{version}"'
     return headers
 
 
 def _read_deleted(response: Response) -> tuple[int, bool]:
     result = json.loads(response.body)
     return int(result["deleted"]), bool(result["more"])
+
+
+def _read_touched(response: Response) -> bool:
+    (touched,) = json.loads(response.body)["keys"]
+    problem: dict[str, Any] | None = touched.get("problem")
+    if problem is None:
+        return True
+    status = int(problem["status"])
+    error = problem_error(status, problem)
+    if error.problem == "key-not-found":
+        return False
+    if status in (408, 429) or status >= 500:
+        raise FailedAttempt(str(error), unknown=error.problem in ("outcome-unknown", "internal"), pause=0)
+    raise error

@@ -6,13 +6,17 @@ import contextlib
 import json
 import queue
 import ssl
+import sys
 import threading
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qs, urlsplit
+
+Self = TypeVar("Self", bound="Fake")
 
 TEST_TIMEOUT = 20.0
 """Longest time in seconds that a test waits for something that must happen."""
@@ -37,6 +41,18 @@ HANG = Reply(None, hang=True)
 
 def ok(version: int = 1) -> Reply:
     return Reply(204, headers={"ETag": f'"{version}"'})
+
+
+def granted(valid_ms: int = 60_000, token: int = 7) -> Reply:
+    return Reply(200, {"token": token, "owner": "a", "mode": "exclusive", "ttl_ms": 10_000, "valid_ms": valid_ms})
+
+
+def wait_for(condition: Callable[[], object]) -> None:
+    """Waits until the condition holds."""
+    until = time.monotonic() + TEST_TIMEOUT
+    while not condition():
+        assert time.monotonic() < until, "the condition has not become true in time"
+        time.sleep(0.01)
 
 
 def events(*parts: bytes, hang: bool = False) -> Reply:
@@ -70,7 +86,7 @@ class Received:
 
 
 class Fake:
-    """The server. It gives the replies in turn, and repeats the last one."""
+    """The server. It gives the replies in turn, and repeats the last one. A subclass can choose them in `reply_to`."""
 
     def __init__(self, *replies: Reply, tls: ssl.SSLContext | None = None) -> None:
         self.requests: queue.Queue[Received] = queue.Queue()
@@ -88,11 +104,16 @@ class Fake:
             def _answer(self) -> None:
                 fake._answer(self)
 
-            do_GET = do_PUT = do_POST = do_DELETE = _answer
+            do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _answer
 
         class Server(ThreadingHTTPServer):
             request_queue_size = 128
             daemon_threads = True
+
+            def handle_error(self, request: Any, client_address: Any) -> None:
+                # A client can close its connection at any time.
+                if not isinstance(sys.exc_info()[1], OSError):
+                    super().handle_error(request, client_address)
 
         self._server = Server(("127.0.0.1", 0), Handler)
         if tls:
@@ -108,7 +129,12 @@ class Fake:
         """Returns the number of requests that `next` has not returned yet."""
         return self.requests.qsize()
 
-    def __enter__(self) -> Fake:
+    def reply_to(self, received: Received) -> Reply:
+        with self._turn:
+            self.requests.put(received)
+            return self._replies.pop(0) if len(self._replies) > 1 else self._replies[0]
+
+    def __enter__(self: Self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
@@ -122,11 +148,9 @@ class Fake:
         query = {name: values[0] for name, values in parse_qs(parts.query, keep_blank_values=True).items()}
         headers = {name.lower(): value for name, value in handler.headers.items()}
         received = Received(handler.command, parts.path, query, headers, body, handler.client_address, handler.path)
-        with self._turn:
-            reply = self._replies.pop(0) if len(self._replies) > 1 else self._replies[0]
-            self.requests.put(received)
+        reply = self.reply_to(received)
         if reply.parts is not None:
-            _send_events(handler, reply.parts)
+            _send_events(handler, reply.parts, reply.headers or {})
         if reply.hang:
             self._closed.wait(TEST_TIMEOUT)
         if reply.status is None or reply.parts is not None:
@@ -139,12 +163,14 @@ class Fake:
         if reply.status not in (204, 304):
             handler.send_header("Content-Length", str(len(content)))
         handler.end_headers()
-        if reply.status not in (204, 304):
+        if reply.status not in (204, 304) and handler.command != "HEAD":
             handler.wfile.write(content)
 
 
-def _send_events(handler: BaseHTTPRequestHandler, parts: Iterable[bytes]) -> None:
+def _send_events(handler: BaseHTTPRequestHandler, parts: Iterable[bytes], headers: dict[str, str]) -> None:
     handler.send_response(200)
+    for name, value in headers.items():
+        handler.send_header(name, value)
     handler.send_header("Content-Type", "text/event-stream")
     handler.send_header("Transfer-Encoding", "chunked")
     # The client can close a watch at any time.

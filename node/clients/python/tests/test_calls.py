@@ -20,6 +20,7 @@ from annulus import (
     OutcomeUnknown,
     Unavailable,
 )
+from annulus._sync.runtime import SocketConnection
 
 from .fake import HANG, LOST, Fake, Reply, ok, problem
 
@@ -171,6 +172,7 @@ class Connections(unittest.TestCase):
             idle = store._calls.transport._idle
             for connections in idle.values():
                 for connection in connections:
+                    assert isinstance(connection, SocketConnection)
                     connection.sock.shutdown(socket.SHUT_RD)
             store.put("a", "1")
             first, second = fake.next(), fake.next()

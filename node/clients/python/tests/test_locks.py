@@ -11,13 +11,9 @@ import unittest
 
 from annulus import Client, Holder, LockHeld, LockLost, OutcomeUnknown
 
-from .fake import HANG, LOST, TEST_TIMEOUT, Fake, Reply, ok, problem
+from .fake import HANG, LOST, TEST_TIMEOUT, Fake, Reply, granted, ok, problem
 
 NOT_HELD = problem(409, "lock-not-held")
-
-
-def granted(valid_ms: int = 60_000, token: int = 7) -> Reply:
-    return Reply(200, {"token": token, "owner": "a", "mode": "exclusive", "ttl_ms": 10_000, "valid_ms": valid_ms})
 
 
 class Acquiring(unittest.TestCase):

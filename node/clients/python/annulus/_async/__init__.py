@@ -1,0 +1,1 @@
+"""The client for asyncio: its public classes, and I/O with streams and tasks."""
