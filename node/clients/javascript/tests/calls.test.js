@@ -1,37 +1,16 @@
 /** Retries, errors and connections, against a server that gives prepared responses. */
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
-import net from 'node:net';
 import { performance } from 'node:perf_hooks';
 import test from 'node:test';
 
-import { Client, ConditionFailed, InvalidRequest, Item, LockLost, OutcomeUnknown, Unavailable } from 'annulus-client';
+import { Client, ConditionFailed, InvalidRequest, Item, LockLost, Outcome, OutcomeUnknown, Unavailable } from 'annulus-client';
 
-import { Fake, HANG, LOST, ok, problem } from './fake.js';
+import { Fake, HANG, LOST, ok, problem, refusing } from './fake.js';
+import { all } from './waiting.js';
 
 const NO_LEADER = problem(503, 'no-leader');
 const HTML = { status: 200, body: Buffer.from('<html>') };
-
-/** Returns an endpoint that refuses connections. */
-async function refusing() {
-  const server = net.createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = /** @type {net.AddressInfo} */ (server.address());
-  server.close();
-  await once(server, 'close');
-  return `127.0.0.1:${port}`;
-}
-
-/**
- * @template T
- * @param {AsyncIterable<T>} items
- */
-async function all(items) {
-  const found = [];
-  for await (const item of items) found.push(item);
-  return found;
-}
 
 test('a write without a response is retried with the same idempotency key', async (t) => {
   const fake = await Fake.start(t, LOST, problem(504, 'outcome-unknown'), ok(7));
@@ -235,7 +214,7 @@ test('touch repeats only what can succeed later', async (t) => {
   await assert.rejects(new Client(failing.endpoint, { timeoutMs: 300 }).touch('a', { ttlMs: 1000 }), OutcomeUnknown);
 });
 
-test('a follower gets only changes', async (t) => {
+test('a follower polls a store without watches', async (t) => {
   /**
    * @param {string} etag
    * @param {number} version
@@ -298,6 +277,16 @@ test('a transaction returns what each operation returns', async (t) => {
     ],
     else: [{ get: { key: 'a' } }],
   });
+});
+
+test('an outcome names the failed conditions', async (t) => {
+  const conditions = [{ index: 0, key: 'a' }, { index: 1, key_base64: '/w==' }, { index: 3, lock: 'job' }];
+  const bodies = [{ committed: false, results: [], failed_conditions: conditions }, { committed: false, results: null }];
+  const store = new Client((await Fake.start(t, ...bodies.map((body) => ({ status: 200, body })))).endpoint);
+  const outcome = await store.transaction().ifExists('a').run();
+  assert.deepEqual(outcome.failedConditions, [{ index: 0, key: 'a' }, { index: 1, key: '\udcff' }, { index: 3, lock: 'job' }]);
+  assert.deepEqual(outcome, new Outcome(false, []));
+  assert.deepEqual((await store.transaction().ifExists('a').run()).failedConditions, []);
 });
 
 test('a sum that no number can represent needs a BigInt', async (t) => {

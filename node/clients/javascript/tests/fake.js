@@ -3,11 +3,17 @@
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
+import net from 'node:net';
 
 /**
  * A response. Without a status, the connection is closed instead, or with `hang` stays open without a response.
  * With `write`, that function sends the body.
  * @typedef {{ status?: number, body?: unknown, headers?: Record<string, string>, hang?: boolean, write?: Writer }} Reply
+ */
+
+/**
+ * A reply, or a function that chooses one.
+ * @typedef {Reply | ((request: Received) => Reply | Promise<Reply>)} Answer
  */
 
 /**
@@ -48,6 +54,21 @@ export function problem(status, name, { headers, ...fields } = {}) {
   return { status, headers, body: { type: `https://annulus.dev/problems/${name}`, title: '', status, detail: `it is ${name}`, ...fields } };
 }
 
+/** @returns {Reply} */
+export function granted({ validMs = 60_000, token = 7 } = {}) {
+  return { status: 200, body: { token, owner: 'a', mode: 'exclusive', ttl_ms: 10_000, valid_ms: validMs } };
+}
+
+/** Returns an endpoint that refuses connections. */
+export async function refusing() {
+  const server = net.createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const { port } = /** @type {net.AddressInfo} */ (server.address());
+  server.close();
+  await once(server, 'close');
+  return `127.0.0.1:${port}`;
+}
+
 /**
  * Returns the text of a server-sent event.
  * @param {string} type
@@ -78,7 +99,7 @@ export class Fake {
   #server;
 
   /**
-   * @param {Reply[]} replies
+   * @param {Answer[]} replies
    * @param {https.ServerOptions} [tls]
    */
   constructor(replies, tls) {
@@ -90,7 +111,7 @@ export class Fake {
   /**
    * Starts a server, which ends with the test.
    * @param {{ after: (work: () => void) => void }} test
-   * @param {...Reply} replies
+   * @param {...Answer} replies
    */
   static async start(test, ...replies) {
     return new Fake(replies).listen(test);
@@ -131,7 +152,8 @@ export class Fake {
     for await (const part of request) parts.push(part);
     const url = new URL(request.url ?? '', 'http://localhost');
     const body = Buffer.concat(parts);
-    this.received.push({
+    /** @type {Received} */
+    const received = {
       method: request.method ?? '',
       path: (request.url ?? '').split('?')[0],
       url: request.url ?? '',
@@ -142,9 +164,11 @@ export class Fake {
         return JSON.parse(body.toString());
       },
       port: request.socket.remotePort,
-    });
+    };
+    this.received.push(received);
     this.#server.emit('received');
-    const reply = this.#replies.length > 1 ? this.#replies.shift() : this.#replies[0];
+    const answer = this.#replies.length > 1 ? this.#replies.shift() : this.#replies[0];
+    const reply = typeof answer === 'function' ? await answer(received) : answer;
     if (reply?.hang) return;
     if (reply?.status === undefined) {
       request.socket.destroy();

@@ -7,13 +7,9 @@ import test from 'node:test';
 
 import { Client, LockHeld, LockLost, OutcomeUnknown } from 'annulus-client';
 
-import { Fake, HANG, LOST, ok, problem } from './fake.js';
+import { Fake, HANG, LOST, granted, ok, problem } from './fake.js';
 
 const NOT_HELD = problem(409, 'lock-not-held');
-
-function granted({ validMs = 60_000, token = 7 } = {}) {
-  return { status: 200, body: { token, owner: 'a', mode: 'exclusive', ttl_ms: 10_000, valid_ms: validMs } };
-}
 
 test('a lock is held during the work and released after it', async (t) => {
   const fake = await Fake.start(t, granted(), ok(3), ok());

@@ -12,6 +12,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Client } from 'annulus-client';
 
+import { until } from './waiting.js';
+
 export const binary = process.env.ANNULUS_BIN ?? '';
 /** Options of a test that needs a real store. */
 export const live = { skip: binary ? false : 'ANNULUS_BIN does not name the program `annulus`', timeout: 60_000 };
@@ -56,7 +58,7 @@ export class Store {
     try {
       const dev = join(store.#folder, 'dev.json');
       // Until then, `annulus dev` ends if a member is killed.
-      await waitFor(async () => (await readFile(join(store.#folder, 'output'), 'utf8')).includes('Annulus is up'));
+      await until(async () => (await readFile(join(store.#folder, 'output'), 'utf8')).includes('Annulus is up'));
       const { ca = '', token_file: tokenFile = '' } = JSON.parse(await readFile(dev, 'utf8'));
       store.credentials = { ca, tokenFile };
       await new Client(...store.endpoints, { ...store.credentials, timeoutMs: TEST_TIMEOUT_MS }).get('a');
@@ -74,7 +76,7 @@ export class Store {
   async kill(place) {
     const killed = (await this.#pids())[place];
     process.kill(killed, 'SIGKILL');
-    await waitFor(async () => (await this.#pids())[place] !== killed);
+    await until(async () => (await this.#pids())[place] !== killed);
   }
 
   /**
@@ -94,8 +96,8 @@ export class Store {
    * @param {number} ms
    */
   async disturb(ms) {
-    const until = performance.now() + ms;
-    for (let place = 0; performance.now() < until; place += 1) {
+    const end = performance.now() + ms;
+    for (let place = 0; performance.now() < end; place += 1) {
       await this.kill(place % MEMBERS);
       await sleep(500 + 1000 * Math.random());
       await this.freeze((place + 1) % MEMBERS, 1000 + 2000 * Math.random());
@@ -126,15 +128,6 @@ export async function fill(client, keys) {
     const transaction = client.transaction();
     for (const key of keys.slice(first, first + 100)) transaction.put(key, '1');
     await transaction.run();
-  }
-}
-
-/** @param {() => Promise<boolean>} condition */
-async function waitFor(condition) {
-  const until = performance.now() + TEST_TIMEOUT_MS;
-  while (!(await condition())) {
-    if (performance.now() > until) throw new Error('a member has not started in time');
-    await sleep(20);
   }
 }
 

@@ -6,16 +6,7 @@ import test from 'node:test';
 import { Client, ConditionFailed, InvalidRequest, LockHeld, LockLost } from 'annulus-client';
 
 import { TEST_TIMEOUT_MS, Store, fill, live } from './processes.js';
-
-/**
- * @template T
- * @param {AsyncIterable<T>} items
- */
-async function all(items) {
-  const found = [];
-  for await (const item of items) found.push(item);
-  return found;
-}
+import { all } from './waiting.js';
 
 /** @type {[string, (client: Client, endpoints: string[]) => Promise<void>][]} */
 const OPERATIONS = [
@@ -27,6 +18,7 @@ const OPERATIONS = [
   ['a transaction is applied once and as a whole', transactions],
   ['a lock excludes others and fences writes', locks],
   ['changes are followed', changes],
+  ['a moment keeps its state', moments],
 ];
 
 test('operations with a real store', live, async (t) => {
@@ -105,6 +97,7 @@ async function transactions(client) {
   assert.deepEqual((await transfer.run()).results, [70, 30, false]);
   const late = await client.transaction().ifValue('from', '100').delete('from').orElse().get('from').get('draft').run();
   assert.deepEqual([late.committed, late.results[0].text, late.results[1]], [false, '70', null]);
+  assert.deepEqual(late.failedConditions, [{ index: 0, key: 'from' }]);
 }
 
 /**
@@ -128,6 +121,23 @@ async function locks(client, endpoints) {
   });
   await client.withLock('a lock/1', {}, (lock) => assert.ok(lock.token > token));
   await assert.rejects(new Client(...endpoints, { fence }).put('fenced/1', 'late'), LockLost);
+}
+
+/**
+ * @param {Client} client
+ * @param {string[]} endpoints
+ */
+async function moments(client, endpoints) {
+  await client.put('moment/a', 'before');
+  const created = await client.moment({ keepMs: 600_000 });
+  await client.transaction().put('moment/a', 'after').put('moment/b', 'after').run();
+  const moment = new Client(...endpoints, { timeoutMs: TEST_TIMEOUT_MS, fence: 'unrelated=1' }).openMoment(created.id);
+  assert.deepEqual([(await moment.get('moment/a'))?.text, await moment.get('moment/b')], ['before', null]);
+  assert.deepEqual((await all(moment.scan('moment/'))).map(({ text }) => text), ['before']);
+  assert.deepEqual(await all(moment.keys('moment/', { start: 'moment/b' })), []);
+  await moment.end();
+  await created.end();
+  await assert.rejects(created.get('moment/a'), { name: 'InvalidRequest', problem: 'moment-ended' });
 }
 
 /** @param {Client} client */

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { getEventListeners, once } from 'node:events';
 import { performance } from 'node:perf_hooks';
 import test from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 
 import { Client, InvalidRequest, Unavailable } from 'annulus-client';
 
@@ -144,6 +144,42 @@ test('a watch continues after its last complete event', LIMIT, async (t) => {
   assert.deepEqual(await takeIds(await open(t, fake), 4), ['start', '1', '2', '3']);
   assert.deepEqual(sentIds(fake), [undefined, '1', ...Array(refusals.length + 2).fill('2')]);
   assert.equal(new Set(fake.received.slice(0, 4).map(({ port }) => port)).size, 4);
+});
+
+test('a watch continues after the id of any block', LIMIT, async (t) => {
+  const long = 'x'.repeat(8000);
+  const reset = event('reset', 'r', { reason: 'requested' });
+  const parts = [`${reset}retry: 250\nid: plain\n\n`, event('error', 'failed', NO_LEADER.body), put(long)];
+  const fake = await Fake.start(t, ...parts.map((text) => stream(text, end)), stream(event('progress', 'p')));
+  assert.deepEqual((await take(await open(t, fake, { current: true }), 3)).map(({ type }) => type), ['reset', 'put', 'progress']);
+  assert.deepEqual(sentIds(fake), [undefined, 'plain', 'failed', long]);
+});
+
+test('a stream with Retry-After is a temporary rejection', LIMIT, async (t) => {
+  const rejection = stream(`retry: 250\n\nevent: error\ndata: ${JSON.stringify(NO_LEADER.body)}\n\n`, end);
+  rejection.headers = { ...rejection.headers, 'retry-after': '1' };
+  for (const from of [undefined, 'earlier']) {
+    const fake = await Fake.start(t, { ...rejection, headers: { ...rejection.headers, 'retry-after': '3600' } });
+    await assert.rejects(open(t, fake, { from, timeoutMs: 60_000 }), { name: 'Unavailable', message: /no-leader/ });
+  }
+  const fake = await Fake.start(t, stream(START, end), rejection, stream(put('1')));
+  const began = performance.now();
+  assert.deepEqual(await takeIds(await open(t, fake), 2), ['start', '1']);
+  assert.ok(performance.now() - began >= 1000);
+  assert.deepEqual(sentIds(fake), [undefined, 'start', 'start']);
+});
+
+test('a watch keeps its connection while the program blocks the event loop', LIMIT, async (t) => {
+  /** @type {(response: import('node:http').ServerResponse) => void} */
+  let onResponse = () => {};
+  const responded = new Promise((resolve) => (onResponse = resolve));
+  const fake = await Fake.start(t, stream(START, onResponse));
+  const ids = takeIds(await open(t, fake), 2);
+  const response = await responded;
+  // Timers run next after this phase of the event loop, before the event is read.
+  await nextTurn();
+  response.write(put('1'), () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5200));
+  assert.deepEqual([await ids, fake.received.length], [['start', '1'], 1]);
 });
 
 test('a watch has an id when it is returned', LIMIT, async (t) => {

@@ -1,0 +1,107 @@
+/** Fake members that have a ring, and accept every request. */
+
+import { Fake, HANG, event, granted, ok, problem, stream } from './fake.js';
+import { until } from './waiting.js';
+
+/** @typedef {import('./fake.js').Received} Received */
+/** @typedef {import('./fake.js').Reply} Reply */
+
+/** A key of each of the four partitions. Their SHA-256 hashes begin with 0x3e, 0x62, 0xaa and 0xca. */
+export const KEYS = ['b', 'm', 'h', 'a'];
+export const CLUSTER = '00000000-0000-4000-8000-000000000001';
+export const OTHER_CLUSTER = '00000000-0000-4000-8000-000000000002';
+
+/** A member. Tests change its fields. */
+export class FakeMember {
+  cluster = CLUSTER;
+  /** Its address in the ring. */
+  advertised = '';
+  /** @type {Record<string, string>} */
+  headers = {};
+  /**
+   * Returns a reply that replaces the usual one.
+   * @type {(request: Received) => Reply | undefined | Promise<Reply | undefined>}
+   */
+  override = () => undefined;
+  server = new Fake([async (request) => (await this.override(request)) ?? this.#reply(request)]);
+  #store;
+
+  /** @param {FakeStore} store */
+  constructor(store) {
+    this.#store = store;
+  }
+
+  get endpoint() {
+    return this.server.endpoint;
+  }
+
+  freeze() {
+    this.override = () => HANG;
+  }
+
+  /**
+   * Returns the received requests whose path begins with `path`.
+   * @param {string} path
+   */
+  requests(path) {
+    return this.server.received.filter((request) => request.path.startsWith(path));
+  }
+
+  /** @param {Received} request */
+  #reply(request) {
+    const isMisdirected = (request.headers['annulus-cluster'] ?? this.cluster) !== this.cluster;
+    const reply = isMisdirected ? problem(421, 'wrong-cluster') : this.#result(request);
+    return { ...reply, headers: { ...reply.headers, 'annulus-epoch': String(this.#store.epoch), ...this.headers } };
+  }
+
+  /**
+   * A write returns the member's number as the version.
+   * @param {Received} request
+   * @returns {Reply}
+   */
+  #result({ method, path }) {
+    if (path === '/v1/ring') return { status: 200, body: this.#store.ring(this.cluster) };
+    if (path === '/v1/watch') return stream(event('progress', 'start'));
+    return method === 'POST' ? granted() : ok(this.#store.members.indexOf(this));
+  }
+}
+
+/** Three members with the ids `0` to `2`. */
+export class FakeStore {
+  epoch = 1;
+  /** The leader of each partition. */
+  leaders = [0, 1, 2, 1];
+  /** @type {FakeMember[]} */
+  members = [new FakeMember(this), new FakeMember(this), new FakeMember(this)];
+
+  /** @param {{ after: (work: () => void) => void }} test */
+  static async start(test) {
+    const store = new FakeStore();
+    for (const member of store.members) member.advertised = (await member.server.listen(test)).endpoint;
+    return store;
+  }
+
+  /** @param {string} cluster */
+  ring(cluster) {
+    const members = this.members.map(({ advertised }, id) => ({ id: String(id), client_address: advertised }));
+    const assignments = this.leaders.map((leader, partition) => ({ partition, leader: String(leader), replicas: members.map(({ id }) => id) }));
+    return { cluster, epoch: this.epoch, partitions: assignments.length, members, assignments };
+  }
+
+  /**
+   * Writes until each key goes to its leader.
+   * @param {import('annulus-client').Client} client
+   */
+  async untilRouted(client) {
+    await until(async () => String(await writeEachKey(client)) === String(this.leaders));
+    return client;
+  }
+}
+
+/**
+ * Returns the number of the member that got each write.
+ * @param {import('annulus-client').Client} client
+ */
+export function writeEachKey(client) {
+  return Promise.all(KEYS.map((key) => client.put(key, '1')));
+}
