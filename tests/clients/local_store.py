@@ -1,5 +1,6 @@
 """A store of local processes. Each member advertises the address of its proxy, and the test itself bypasses the proxies."""
 
+import atexit
 import hashlib
 import http.client
 import itertools
@@ -125,6 +126,8 @@ class Store:
         self.members = [Member(f"node-{number + 1}", self.folder, settings or {}) for number in range(members)]
 
     def __enter__(self) -> "Store":
+        # After Ctrl-C, unittest runs no cleanups, and a frozen member does not exit.
+        atexit.register(self.__exit__)
         try:
             self.bootstrap()
         except BaseException:
@@ -133,6 +136,7 @@ class Store:
         return self
 
     def __exit__(self, *_: object) -> None:
+        atexit.unregister(self.__exit__)
         for member in self.members:
             member.close()
         shutil.rmtree(self.folder)

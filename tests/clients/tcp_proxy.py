@@ -107,10 +107,12 @@ class Proxy:
     def refuse(self) -> None:
         """Ends all connections, and stops listening."""
         for open_socket in self._sockets:
-            with open_socket, suppress(OSError):
+            with suppress(OSError):
                 open_socket.shutdown(socket.SHUT_RDWR)
         if self._acceptor:
             self._acceptor.join()
+        for open_socket in self._sockets:
+            open_socket.close()
         self._sockets, self._acceptor = [], None
         self.sever()
 

@@ -3,7 +3,7 @@
 from handles import Client, Lock
 from scenario import Scenarios, User, scenario
 from tcp_proxy import Proxy
-from waiting import PROMPT_SECONDS, until
+from waiting import PROMPT_SECONDS, throughout, until
 
 SHORT_LEASE_MS = 3000
 
@@ -45,6 +45,13 @@ class Locks(Scenarios):
         self.assertEqual(self.store.tokens(name), [])
 
     @scenario
+    def test_a_wait_can_be_longer_than_the_timeout_of_the_client(self, user: User) -> None:
+        lock, token = self.wait_behind_the_test(user.connect(timeout_ms=3000), user.prefix)
+        throughout("the client waits", lambda: not lock.acquisition.future.done(), 4)
+        self.store.release(user.prefix, token)
+        self.assertEqual([lock.token()], self.store.tokens(user.prefix))
+
+    @scenario
     def test_a_write_is_rejected_after_an_administrator_has_freed_the_lock(self, user: User) -> None:
         lock = user.connect().lock(user.prefix)
         self.store.release(user.prefix, lock.token())
@@ -52,7 +59,7 @@ class Locks(Scenarios):
         self.assertIsNone(self.store.get(user.prefix))
 
     @scenario
-    def test_a_renewal_notices_that_an_administrator_has_freed_the_lock(self, user: User) -> None:
+    def test_a_client_notices_that_an_administrator_has_freed_the_lock(self, user: User) -> None:
         lock = user.connect().lock(user.prefix, ttl_ms=2 * SHORT_LEASE_MS)
         self.store.release(user.prefix, lock.token())
         until("the client reports the loss", lambda: not lock.call("held"))
@@ -95,6 +102,13 @@ class Locks(Scenarios):
         else:
             lock.acquisition.fails_with("cancelled")
         self.until_free(user.prefix)
+
+    @scenario
+    def test_a_wait_can_be_cancelled_while_the_store_is_unreachable(self, user: User) -> None:
+        lock, _ = self.wait_behind_the_test(user.connect(), user.prefix)
+        user.together_for(self.store.proxies, Proxy.stay_silent)
+        user.driver.cancel(lock.acquisition)
+        lock.acquisition.fails_with("cancelled", seconds=PROMPT_SECONDS)
 
     @scenario
     def test_closing_the_client_ends_a_wait(self, user: User) -> None:

@@ -1,7 +1,10 @@
 """Operations on a store without faults."""
 
+import threading
+
 from local_store import Store, send
 from scenario import Scenarios, User, scenario
+from waiting import until
 
 
 class Operations(Scenarios):
@@ -66,12 +69,13 @@ class Operations(Scenarios):
         self.assertEqual(moment.call("scan", prefix=user.prefix), {changed: "old", deleted: "old"})
         self.assertEqual(client.call("scan", prefix=user.prefix), {changed: "new", added: "new"})
 
-        before = user.together(lambda: count_moments(self.store))
-        moment.call("end")
-        self.assertLess(count_moments(self.store), before)
+        # The clients take turns, because the protocol does not show which moment belongs to which client.
+        with user.together(threading.Lock):
+            before = count_moments(self.store)
+            moment.call("end")
+            until("the moment has ended", lambda: count_moments(self.store) == before - 1)
 
 
 def count_moments(store: Store) -> int:
-    response = send(store.members[0].admin_port, "GET", "/admin/v1/moments")
-    assert response
+    response = until("the store lists its moments", lambda: send(store.members[0].admin_port, "GET", "/admin/v1/moments"))
     return len(response.json()["moments"])

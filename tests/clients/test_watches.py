@@ -61,6 +61,16 @@ class Watches(Scenarios):
         until("a wait is cancelled", is_cancelled)
 
     @scenario
+    def test_the_wait_for_a_state_of_follow_can_be_cancelled(self, user: User) -> None:
+        client = user.connect()
+        states = client.follow(user.prefix)
+        self.assertEqual(states.call("next"), {})
+        call = states.start("next")
+        client.call("get", key=user.prefix)
+        user.driver.cancel(call)
+        call.fails_with("cancelled", seconds=PROMPT_SECONDS)
+
+    @scenario
     def test_a_watch_has_no_gap_after_it_has_reconnected_during_an_outage(self, user: User) -> None:
         member, *others = self.store.members
         user.together(self.store.disconnect)
