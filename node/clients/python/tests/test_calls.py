@@ -14,9 +14,11 @@ from annulus import (
     AnnulusError,
     Client,
     ConditionFailed,
+    FailedCondition,
     InvalidRequest,
     Item,
     LockLost,
+    Outcome,
     OutcomeUnknown,
     Unavailable,
 )
@@ -314,6 +316,14 @@ class Operations(unittest.TestCase):
                     "else": [{"get": {"key": "a"}}],
                 },
             )
+
+    def test_an_outcome_names_the_conditions_that_failed(self) -> None:
+        failed = [{"index": 0, "key": "a"}, {"index": 1, "key_base64": "/w=="}, {"index": 3, "lock": "job"}]
+        older = {"committed": False, "results": []}
+        with Fake(Reply(200, {**older, "failed_conditions": failed}), Reply(200, older)) as fake, Client(fake.endpoint) as store:
+            named, unnamed = (store.transaction().if_exists("a").run() for _ in range(2))
+        self.assertEqual(named.failed_conditions, (FailedCondition(0, "a"), FailedCondition(1, "\udcff"), FailedCondition(3, lock="job")))
+        self.assertEqual((unnamed.failed_conditions, named), ((), Outcome(False, [])))
 
     def test_a_transaction_that_only_reads_has_no_id(self) -> None:
         done = Reply(200, {"id": "~x", "committed": True, "results": [{"version": None, "value": None}]})

@@ -15,7 +15,7 @@ from pathlib import Path
 from annulus import Client, LockEvent, PutEvent
 
 from .processes import TEST_TIMEOUT, Store, needs_binary
-from .test_store_watches import changes
+from .test_store_watches import changes, puts
 
 FOLDER = Path(__file__).parents[1]
 JOBS = 40
@@ -61,6 +61,20 @@ class Examples(unittest.TestCase):
                 finally:
                     idle.kill()
                     idle.wait()
+
+    def test_another_candidate_leads_after_the_leader_was_killed(self) -> None:
+        with Store() as store, Client(*store.endpoints, timeout=TEST_TIMEOUT) as client, client.watch("scheduler/", values=True) as watch:
+            environment = {**os.environ, "ANNULUS_ENDPOINT": store.endpoints[0], "PYTHONPATH": str(FOLDER)}
+            command = [sys.executable, str(FOLDER / "examples" / "leader.py")]
+            candidates = {name: subprocess.Popen([*command, name], env=environment, stdout=subprocess.DEVNULL) for name in ("a", "b")}
+            try:
+                first = puts(changes(watch, 1))[0].text
+                candidates[first].kill()
+                self.assertNotEqual(puts(changes(watch, 1))[0].text, first)
+            finally:
+                for candidate in candidates.values():
+                    candidate.kill()
+                    candidate.wait()
 
     def _work(self, store: Store, environment: dict[str, str]) -> None:
         """Runs workers until no job is left. Freezes and kills one after the other, and starts a new one for it."""

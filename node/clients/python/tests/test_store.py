@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from annulus import Client, ConditionFailed, InvalidRequest, LockHeld, LockLost
 
+from .both import User, both
 from .processes import TEST_TIMEOUT, Store, fill, needs_binary
 
 
@@ -119,3 +120,28 @@ class Operations(unittest.TestCase):
         self.assertEqual([(item.text, item.version) for item in next(changes).values()], [("1", version)])
         self.client.delete("followed/1")
         self.assertEqual(next(changes), {})
+
+    @both
+    async def test_a_moment_keeps_the_state_until_its_end(self, user: User) -> None:
+        client = user.connect(self.endpoints[0], timeout=TEST_TIMEOUT)
+        await user.call(client.put, "moment/a", "before")
+        moment = await user.call(client.moment, keep=600)
+        await user.call(client.transaction().put("moment/a", "after").put("moment/b", "after").run)
+        self.assertEqual([item.text for item in await user.all(moment.scan("moment/"))], ["before"])
+        self.assertEqual(await user.all(moment.keys("moment/", start="moment/b")), [])
+        self.assertEqual((await user.call(client.open_moment(moment.id).get, "moment/a")).text, "before")
+        self.assertIsNone(await user.call(moment.get, "moment/b"))
+        await user.call(moment.end)
+        with self.assertRaises(InvalidRequest) as caught:
+            await user.call(moment.get, "moment/a")
+        self.assertEqual(caught.exception.problem, "moment-ended")
+        self.assertEqual(await user.call(client.delete_prefix, "moment/"), 2)
+
+    @both
+    async def test_the_largest_value_is_written_and_a_larger_one_is_rejected(self, user: User) -> None:
+        client, value = user.connect(*self.endpoints, timeout=TEST_TIMEOUT), bytes(range(256)) * 4096
+        await user.call(client.put, "large", value)
+        self.assertTrue((await user.call(client.get, "large")).value == value)
+        for factor in (2, 30):
+            with self.assertRaises(InvalidRequest):
+                await user.call(client.put, "large", value * factor)

@@ -16,6 +16,7 @@ from unittest import mock
 
 from annulus import AccessDenied, Client, LockHeld, OutcomeUnknown
 
+from .both import User, both
 from .fake import LOST, Fake, Reply, event, events
 from .processes import BINARY, TEST_TIMEOUT, Store, needs_binary
 from .test_watches import ids, take
@@ -82,6 +83,18 @@ class Tls(unittest.TestCase):
                 self.assertIn(expected, f"{caught.exception.problem} {caught.exception}")
                 self.assertRaises(AccessDenied, client.touch, "alice/a", ttl=1)
                 self.assertRaises(AccessDenied, client.lock("alice-a", wait=TEST_TIMEOUT).acquire)
+
+    @both
+    async def test_both_clients_use_tokens_and_certificates(self, user: User) -> None:
+        def connect(name: str) -> Any:
+            files = {"cert": self.files / f"{name}.crt", "cert_key": self.files / f"{name}.key"}
+            return user.connect(*self.store.endpoints, ca=self.store.ca, timeout=TEST_TIMEOUT, **files)
+
+        admin = user.connect(*self.store.endpoints, ca=self.store.ca, token_file=self.store.token_file, timeout=TEST_TIMEOUT)
+        await user.call(admin.put, "alice/large", "x" * 500_000)
+        self.assertEqual(len((await user.call(connect("user-alice").get, "alice/large")).value), 500_000)
+        with self.assertRaisesRegex(AccessDenied, "rejected the client certificate"):
+            await user.call(connect("foreign/user-alice").put, "alice/a", "1")
 
     def test_locks_need_only_the_right_hold(self) -> None:
         alice = self.certified("user-alice")
