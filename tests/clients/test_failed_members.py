@@ -9,8 +9,6 @@ from tcp_proxy import Proxy
 from waiting import PATIENCE_SECONDS, PROMPT_SECONDS, in_background, throughout, until
 
 LEASE_SECONDS = 9
-# A client can choose its first member by chance.
-NEW_CLIENTS = 6
 
 
 class FailedMembers(Scenarios):
@@ -81,10 +79,11 @@ class FailedMembers(Scenarios):
     def test_new_clients_get_a_free_lock_and_a_watch_despite_a_frozen_member(self, user: User) -> None:
         user.together(self.store.members[0].freeze)
         user.together(self.store.until_available)
-        calls = []
-        for partition in range(NEW_CLIENTS):
-            calls.append(user.connect().lock(user.name_in(partition)).acquisition)
-            calls.append(user.connect().start("watch", **Watch(user.driver).field, prefix=user.prefix))
+        calls, endpoints = [], self.store.endpoints[:2]
+        # A client can choose its first endpoint by chance.
+        for partition in range(self.store.partitions):
+            calls.append(user.connect(*endpoints).lock(user.name_in(partition)).acquisition)
+            calls.append(user.connect(*endpoints).start("watch", **Watch(user.driver).field, prefix=user.prefix))
         until("all calls have ended", lambda: all(call.future.done() for call in calls), PROMPT_SECONDS)
         for call in calls:
             call.result()
