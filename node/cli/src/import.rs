@@ -19,6 +19,7 @@ use annulus_command::connect::Connect;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::keys;
+use annulus_files::{Mistake, json};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc::{Receiver, channel};
@@ -202,13 +203,9 @@ type Parsed = (Vec<u8>, Vec<u8>, Option<Duration>);
 
 /// Parses a line. The error text is meant to follow the line number.
 fn parse(text: &[u8]) -> Result<Parsed, String> {
-    if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        return Err(": the file is UTF-16; save it as UTF-8".to_owned());
-    }
     let line: Line = serde_json::from_slice(text).map_err(|error| {
-        let (column, reason) = (error.column(), error.to_string());
-        let place = format!(" at line {} column {column}", error.line());
-        format!(", column {column}: not a line of an export ({})", reason.strip_suffix(&place).unwrap_or(&reason))
+        let Mistake { column, reason, .. } = json::explain_object(text, &error.to_string());
+        format!(", column {column}: not a line of an export ({reason})")
     })?;
     let key = line.key().ok_or(": it must have exactly one of `key` and `key_base64`")?;
     let value = line.value().ok_or(": it must have exactly one of `value` and `value_base64`")?;
@@ -224,8 +221,7 @@ async fn write(
     ttl: Option<Duration>,
     condition: Condition,
 ) -> (u64, Result<bool, Failure>) {
-    let name = format!("{:032x}", rand::random::<u128>());
-    let options = PutOptions { ttl, condition, idempotency_key: Some(name), ..PutOptions::default() };
+    let options = PutOptions { ttl, condition, ..PutOptions::default() };
     let result = match client.put_with(&key, value, &options).await.map_err(Failure::from) {
         Ok(_) => Ok(true),
         Err(Failure::Conflict(_)) if condition == Condition::Absent => Ok(false),
@@ -243,7 +239,13 @@ mod tests {
         let ttl = Some(Duration::from_secs(5));
         assert_eq!(parse(br#"{"key":"a","value":"x","ttl_ms":5000}"#), Ok((b"a".to_vec(), b"x".to_vec(), ttl)));
         for (wrong, reason) in [
-            ("{", ", column 1: not a line of an export (EOF while parsing an object)"),
+            ("{", ", column 2: not a line of an export (the text ends inside an object; `}` is missing)"),
+            (
+                r#"{"ttl_ms":"5"}"#,
+                ", column 13: not a line of an export (a whole number from 0 is expected, not the text \"5\")",
+            ),
+            (r#"{"key":"a","value":5}"#, ", column 20: not a line of an export (text is expected, not `5`)"),
+            ("[{}]", ", column 1: not a line of an export (an object is expected, not a list)"),
             (r#"{"key":"a"}"#, ": it must have exactly one of `value` and `value_base64`"),
             (r#"{"key":"a","key_base64":"","value":""}"#, ": it must have exactly one of `key` and `key_base64`"),
             (r#"{"key_base64":"!","value":""}"#, ": it must have exactly one of `key` and `key_base64`"),

@@ -96,7 +96,7 @@ type FieldError = (&'static [&'static str], String);
 /// Parses the StorageCluster in a file, which may also contain objects of other kinds.
 fn read(text: &str) -> Result<DesiredStore, Mistake> {
     let documents = Documents::parse(text)?;
-    let mut clusters = manifest::objects(&documents);
+    let mut clusters = manifest::objects(&documents)?;
     clusters.retain(|object| manifest::kind(*object) == Some(KIND));
     let cluster = match clusters[..] {
         [cluster] => cluster,
@@ -178,6 +178,7 @@ fn field(variable: &str) -> &'static [&'static str] {
         "ANNULUS_LOG_LEVEL" => &["spec", "settings", "logLevel"],
         "ANNULUS_MAX_VALUE_BYTES" => &["spec", "settings", "maxValueBytes"],
         "ANNULUS_MAX_CONNECTIONS" => &["spec", "settings", "maxConnections"],
+        "ANNULUS_ALLOWED_ORIGINS" => &["spec", "settings", "allowedOrigins"],
         "ANNULUS_CACHE_BYTES" => &["spec", "settings", "cacheBytes"],
         "ANNULUS_MAX_MOVE_RATE" => &["spec", "settings", "maxMoveRate"],
         "ANNULUS_ELECTION_TIMEOUT" => &["spec", "settings", "electionTimeout"],

@@ -1,7 +1,21 @@
 //! Mistakes in JSON, from the messages of serde_json.
 
 use crate::mistake::Mistake;
-use crate::wording;
+use crate::{invisible, text, wording};
+
+/// Converts a serde_json message about bytes that should be an object. A wrong encoding takes precedence.
+pub fn explain_object(bytes: &[u8], message: &str) -> Mistake {
+    let text = match text::decode_utf8(bytes) {
+        Ok(text) => text,
+        Err(mistake) => return mistake,
+    };
+    let begin = text.len() - text.trim_ascii_start().len();
+    // serde would read the items of a list as the fields of the object.
+    match text[begin..].starts_with('[') {
+        true => Mistake::at(text, begin, "an object is expected, not a list"),
+        false => explain(text, message),
+    }
+}
 
 /// Converts a serde_json message such as `expected value at line 1 column 7` into a [`Mistake`].
 pub fn explain(text: &str, message: &str) -> Mistake {
@@ -11,8 +25,13 @@ pub fn explain(text: &str, message: &str) -> Mistake {
     let line_start = text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum::<usize>();
     // serde_json counts bytes from 1, and a line break as the beginning of the next line.
     let at = if message.starts_with("EOF ") { text.len() } else { (line_start + column).saturating_sub(1) };
-    let found = text[text.floor_char_boundary(at)..].chars().next();
-    let hint = match found.filter(|_| message.starts_with("expected ") || message.starts_with("key must")) {
+    let at = text.floor_char_boundary(at);
+    let is_syntax = ["expected ", "key must", "trailing characters"].iter().any(|start| message.starts_with(start));
+    if let Some(mistake) = invisible::at(text, at).filter(|_| is_syntax) {
+        return mistake;
+    }
+    let found = text[at..].chars().next();
+    let hint = match found.filter(|_| is_syntax) {
         Some('“' | '”' | '„' | '‘' | '’' | '«' | '»') => {
             "; typographic quotation marks don't work: write `\"`"
         }
@@ -76,6 +95,20 @@ mod tests {
     }
 
     #[test]
+    fn a_wrong_encoding_is_named() {
+        for (bytes, reason) in [
+            (&b"\xff\xfe{\0}\0"[..], "the text is UTF-16"),
+            (b"\0{\0}", "the text is UTF-16"),
+            (b"\xff\xfe\0\0{\0\0\0", "the text is UTF-32"),
+            (b"{\"key\": \"Gr\xf6\xdfe\"}", "the byte 0xF6 is not part of UTF-8 text"),
+            (b"\x1f\x8b\x08\0", "compressed with gzip"),
+        ] {
+            let mistake = explain_object(bytes, "expected value at line 1 column 1");
+            assert!(mistake.reason.contains(reason), "{mistake}");
+        }
+    }
+
+    #[test]
     fn errors_have_a_position_and_a_remedy() {
         #[derive(Debug, Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -92,6 +125,8 @@ mod tests {
             ("{\"kye\": \"a\"}", 1, 6, "unknown field `kye`, expected `key`"),
             ("{\"key\": \"a\",}", 1, 13, "the last entry must not end with a comma"),
             ("{\"key\": \"a\n\"}", 1, 11, "a line break or tab in a text is written as"),
+            ("{\"key\":\u{a0}\"a\"}", 1, 8, "this is a no-break space (U+00A0); replace it with a normal space"),
+            ("{\"key\":\"a\"}\u{200b}", 1, 12, "this is an invisible character (U+200B); remove it"),
             ("[]", 1, 2, "an object is expected, not a list"),
             ("", 1, 1, "the text ends where a value is expected"),
             ("{\"key\": \"a\"\n", 2, 1, "`}` is missing"),

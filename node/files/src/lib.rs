@@ -9,6 +9,7 @@
 //!
 //! It never guesses an encoding, and never changes a file.
 
+mod invisible;
 pub mod json;
 mod mistake;
 mod source;

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use crate::mistake::Mistake;
 
 const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
+const IS_UTF16: &str = "the text is UTF-16; save it as UTF-8";
 
 /// Decodes text, without its byte order mark.
 ///
@@ -13,10 +14,9 @@ const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
 /// The text is not UTF-8 and has no mark of UTF-16, or it contains NUL.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
     let units = match bytes {
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
-            return Err(Mistake::first("the text is UTF-32; save it as UTF-8"));
+        [0xFF, 0xFE, rest @ ..] if !rest.starts_with(&[0, 0]) => {
+            rest.chunks(2).map(|pair| unit(pair, u16::from_le_bytes)).collect::<Vec<_>>()
         }
-        [0xFF, 0xFE, rest @ ..] => rest.chunks(2).map(|pair| unit(pair, u16::from_le_bytes)).collect::<Vec<_>>(),
         [0xFE, 0xFF, rest @ ..] => rest.chunks(2).map(|pair| unit(pair, u16::from_be_bytes)).collect(),
         _ => return decode_utf8(bytes).map(Cow::Borrowed),
     };
@@ -31,17 +31,22 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
 }
 
 /// Decodes UTF-8, with or without its byte order mark.
-fn decode_utf8(bytes: &[u8]) -> Result<&str, Mistake> {
+pub(crate) fn decode_utf8(bytes: &[u8]) -> Result<&str, Mistake> {
+    match bytes {
+        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
+            return Err(Mistake::first("the text is UTF-32; save it as UTF-8"));
+        }
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => return Err(Mistake::first(IS_UTF16)),
+        [0x1F, 0x8B, ..] => return Err(Mistake::first("the text is compressed with gzip; decompress it")),
+        _ => {}
+    }
     let bytes = bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes);
     let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     if let Some(nul) = bytes.iter().position(|byte| *byte == 0) {
         // Latin letters are a byte and a zero each in UTF-16.
         let zeros = bytes.iter().filter(|byte| **byte == 0).count();
-        let reason = if zeros > bytes.len() / 4 {
-            "the text is UTF-16; save it as UTF-8"
-        } else {
-            "the text must have no NUL bytes; is this the right file?"
-        };
+        let reason =
+            if zeros > bytes.len() / 4 { IS_UTF16 } else { "the text must have no NUL bytes; is this the right file?" };
         return Err(Mistake::at(valid, nul, reason));
     }
     match bytes.get(valid.len()) {

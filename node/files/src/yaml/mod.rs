@@ -9,6 +9,7 @@ mod tree;
 
 use serde::de::DeserializeOwned;
 
+use crate::invisible;
 use crate::mistake::Mistake;
 use tree::{Content, Node};
 
@@ -33,7 +34,10 @@ impl<'t> Documents<'t> {
     ///
     /// It is not YAML, a field is set twice, or aliases make it too large.
     pub fn parse(text: &'t str) -> Result<Self, Mistake> {
-        Ok(Self { text, roots: tree::parse(text)? })
+        let cause = |mistake: Mistake| {
+            invisible::cause(text, mistake.line, |text| tree::parse(text).is_ok()).unwrap_or(mistake)
+        };
+        Ok(Self { text, roots: tree::parse(text).map_err(cause)? })
     }
 
     /// Iterates over the documents that are not empty.
@@ -77,7 +81,11 @@ impl<'t> Value<'t> {
     }
 
     fn mistake_at(self, at: usize, reason: impl Into<String>) -> Mistake {
-        Mistake::at(self.text, at, reason)
+        let mut mistake = Mistake::at(self.text, at, reason);
+        if let Some(Mistake { column, reason, .. }) = invisible::in_line(self.text, mistake.line) {
+            mistake.reason.push_str(&format!(". In column {column}, {reason}"));
+        }
+        mistake
     }
 }
 

@@ -158,3 +158,22 @@ fn aliases_do_not_exhaust_memory() {
         assert!(mistake.reason.contains(reason), "{mistake}");
     }
 }
+
+#[test]
+fn a_character_that_looks_like_a_space_is_named() {
+    for (text, line, column, reason) in [
+        ("replicas:\u{a0}3\npaused: true\n", 1, 10, "this is a no-break space (U+00A0); replace it"),
+        ("settings:\n  level: a\n\u{a0}\u{a0}size: b\n", 3, 1, "this is a no-break space"),
+        ("zones:\n  - a\n  -\u{2003}b\n  - c\n", 3, 4, "this is a special space (U+2003)"),
+        ("replicas: 3\u{200b}\n", 1, 11, "In column 12, this is an invisible character (U+200B); remove it"),
+        // The character is not the cause here.
+        ("image: a\u{a0}b\nreplicas: [\n", 3, 1, "a value is expected"),
+    ] {
+        let mistake = read::<Spec>(text).unwrap_err();
+        assert!(
+            (mistake.line, mistake.column) == (line, column) && mistake.reason.contains(reason),
+            "{text:?}: {mistake}"
+        );
+    }
+    assert_eq!(read::<Spec>("image: a\u{a0}b # \u{a0}\n").unwrap().image.unwrap(), "a\u{a0}b");
+}

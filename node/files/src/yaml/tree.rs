@@ -13,6 +13,7 @@ use serde::de::{
 };
 
 use super::scalar::Scalar;
+use crate::invisible;
 use crate::mistake::Mistake;
 use crate::wording::{plain, shown};
 
@@ -296,6 +297,10 @@ struct Object {
 
 impl Object {
     fn set(&mut self, field: Field, text: &str) -> Result<(), (usize, String)> {
+        // As indentation, such a character would move the field to another object.
+        if let Some(mistake) = invisible::at(&field.name, 0) {
+            return Err((field.at, mistake.reason));
+        }
         match self.places.get(&field.name) {
             Some((place, false)) => {
                 let first = Mistake::at(text, self.fields[*place].at, "").line;

@@ -10,7 +10,7 @@ use annulus_files::yaml::{Documents, Value};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::manifest::{kind, objects};
+use crate::manifest::{is_like_rule, kind, objects};
 
 const KIND: &str = "StorageAccess";
 
@@ -48,10 +48,7 @@ struct Spec {
 /// Parses a file that must contain at least one rule. A document without a kind is read as a StorageAccess.
 pub(super) fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>) -> Result<Rules, Mistake> {
     let documents = Documents::parse(text)?;
-    let mut found = objects(&documents);
-    if let Some(misspelled) = found.iter().find(|object| has_unknown_kind(**object)) {
-        return Err(misspelled.mistake(format!("kind: annulus.dev has only {KIND} and StorageCluster")));
-    }
+    let mut found = objects(&documents)?;
     found.retain(|object| kind(*object).is_none_or(|kind| kind == KIND));
     found.retain(|object| cluster.is_none_or(|cluster| is_for(*object, cluster)));
     if found.is_empty() {
@@ -69,14 +66,12 @@ pub(super) fn read(text: &str, default_name: Option<&str>, cluster: Option<&str>
 
 /// Returns the rules in `documents` that apply to `cluster`.
 pub fn of_cluster(documents: &Documents<'_>, cluster: &str) -> Result<Rules, Mistake> {
-    let mut found = objects(documents);
+    let mut found = objects(documents)?;
+    if let Some(unnamed) = found.iter().find(|object| kind(**object).is_none() && is_like_rule(**object)) {
+        return Err(unnamed.mistake(format!("the rule has no kind; add `kind: {KIND}`")));
+    }
     found.retain(|object| kind(*object) == Some(KIND) && is_for(*object, cluster));
     rules(found, Some(cluster))
-}
-
-fn has_unknown_kind(object: Value<'_>) -> bool {
-    let version = object.field("apiVersion").and_then(|version| version.as_str()).unwrap_or_default();
-    version.starts_with("annulus.dev/") && !matches!(kind(object), None | Some(KIND | "StorageCluster"))
 }
 
 /// `spec.cluster` without its namespace.
@@ -121,7 +116,10 @@ mod tests {
     fn rules_are_named_after_their_metadata_or_the_file() {
         let named =
             format!("kind: StorageAccess\nmetadata: {{name: a, namespace: shop}}\n{}", SPEC.replace("demo", "demo.db"));
-        let text = format!("kind: Secret\n---\n{SPEC}---\n{named}---\n{}", SPEC.replace("demo", "other"));
+        let text = format!(
+            "kind: Secret\n---\napiVersion: annulus.dev/v1alpha1\nkind: StorageBackup\n---\n{SPEC}---\n{named}---\n{}",
+            SPEC.replace("demo", "other")
+        );
         let rules = read(&text, Some("file"), Some("demo")).unwrap();
         let subjects: Vec<String> = rules.iter().map(|(name, rule)| format!("{name} {}", rule.subjects[0])).collect();
         assert_eq!(subjects, ["file system:serviceaccount:default:orders", "shop/a system:serviceaccount:shop:orders"]);
@@ -137,7 +135,11 @@ mod tests {
             (SPEC.replace("orders/", ""), 5, "allow[0]"),
             (format!("{SPEC}---\n{SPEC}"), 7, "two rules have the name `file`"),
             (format!("{SPEC}---\n{}", SPEC.replace("demo", "other")), 7, "--cluster"),
-            (format!("{SPEC}---\napiVersion: annulus.dev/v1alpha1\nkind: StorageAcess"), 7, "has only StorageAccess"),
+            (format!("{SPEC}---\napiVersion: annulus.dev/v1alpha1\nkind: StorageAcess"), 8, "has only StorageAccess"),
+            (format!("{SPEC}---\nkind: storageaccess\n{SPEC}"), 7, "write `StorageAccess`"),
+            (format!("{SPEC}---\nkind: Storage-Access\n{SPEC}"), 7, "write `StorageAccess`"),
+            (format!("{SPEC}---\nkind: AccessRule\n{SPEC}"), 7, "has only StorageAccess"),
+            (format!("{SPEC}---\napiVersion: v1\nkind: list\nitems: []"), 8, "write `List`"),
             ("kind: Secret".to_owned(), 1, "no object of kind StorageAccess"),
         ] {
             let mistake = read(&text, Some("file"), None).unwrap_err();

@@ -1,6 +1,5 @@
 //! Reads and writes JSON bodies.
 
-use annulus_files::{self as files, Mistake};
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
@@ -10,13 +9,7 @@ use serde::{Deserialize, Serialize};
 pub(super) fn from_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Problem> {
     let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
     serde_json::from_slice(body).map_err(|error| {
-        let text = String::from_utf8_lossy(body);
-        let begin = text.len() - text.trim_start().len();
-        // serde would read the items of a list as the fields of the request.
-        let mistake = match text[begin..].starts_with('[') {
-            true => Mistake::at(&text, begin, "an object is expected, not a list"),
-            false => files::json::explain(&text, &error.to_string()),
-        };
+        let mistake = annulus_files::json::explain_object(body, &error.to_string());
         Problem::new(Kind::InvalidJson, mistake.to_string()).with("line", mistake.line).with("column", mistake.column)
     })
 }
