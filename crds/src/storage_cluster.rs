@@ -311,6 +311,13 @@ pub struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_connections: Option<i32>,
+    /// Origins whose pages may read watches in a browser, or * for all. Default: none. Example: `https://app.example.com`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(max = 32),
+        inner(length(max = 256), pattern(r"^(\*|https?://([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?)$"))
+    )]
+    pub allowed_origins: Option<Vec<String>>,
     /// Memory for the storage cache, per lane. A lane is a worker that stores some of a member's replicas. Default:
     /// 1/32 of the container's memory limit, between 4MiB and 64MiB. Example: 32MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -348,6 +355,7 @@ impl Settings {
         let Self {
             max_value_bytes,
             max_connections,
+            allowed_origins,
             cache_bytes,
             max_move_rate,
             election_timeout,
@@ -360,6 +368,7 @@ impl Settings {
             ("ANNULUS_LOG_LEVEL", log_level.clone()),
             ("ANNULUS_MAX_VALUE_BYTES", size(max_value_bytes)),
             ("ANNULUS_MAX_CONNECTIONS", max_connections.map(|number| number.to_string())),
+            ("ANNULUS_ALLOWED_ORIGINS", allowed_origins.as_ref().map(|origins| origins.join(","))),
             ("ANNULUS_CACHE_BYTES", size(cache_bytes)),
             ("ANNULUS_MAX_MOVE_RATE", size(max_move_rate)),
             ("ANNULUS_ELECTION_TIMEOUT", election_timeout.clone()),

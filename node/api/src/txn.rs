@@ -157,6 +157,26 @@ pub struct TxnDone<'a> {
     /// One result for each operation of the applied branch, in order. Null if this is a retry and the results were too large
     /// to keep (over 4 KiB), or if another member finished the transaction after a failure.
     pub results: Option<Vec<TxnResult<'a>>>,
+    /// The conditions that were false, in their order. Absent if `committed` is true, and if they are not known: for a retry,
+    /// or while members of an older release run. Without an `id` and an `else`, it can have only the first that were found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_conditions: Vec<FailedCondition<'a>>,
+}
+
+/// A condition that was false, with its key or its lock.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct FailedCondition<'a> {
+    /// Its position in `if`, from 0.
+    pub index: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lock: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lock_base64: Option<String>,
 }
 
 /// A put returns `version`. An increment returns `version` and the new `value`. A delete returns `deleted`. A get returns the

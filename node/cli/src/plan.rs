@@ -10,6 +10,7 @@ use annulus_command::output::{self, Format};
 use annulus_command::plan::{LISTED, summary, text};
 use annulus_command::progress::POLL_INTERVAL;
 use annulus_command::ring;
+use annulus_command::stdout;
 use tokio::time::sleep;
 
 use crate::args;
@@ -21,7 +22,7 @@ const LISTED_BELOW: usize = 6;
 pub(crate) async fn run(arguments: args::Plan) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     if arguments.watch {
-        return watch(&arguments, &client).await;
+        return stdout::unless_closed(watch(&arguments, &client)).await;
     }
     let plan = client.admin().await?.plan().await?;
     let mut out = BufWriter::new(io::stdout().lock());

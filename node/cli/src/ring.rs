@@ -8,6 +8,7 @@ use annulus_command::exit::Failure;
 use annulus_command::live::Live;
 use annulus_command::output::{self, Format};
 use annulus_command::ring::text;
+use annulus_command::stdout;
 use tokio::time::sleep;
 
 use crate::args;
@@ -19,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn run(arguments: args::Ring) -> Result<(), Failure> {
     let client = arguments.connect.client()?;
     if arguments.watch {
-        return watch(&arguments, &client).await;
+        return stdout::unless_closed(watch(&arguments, &client)).await;
     }
     let ring = client.ring().await?;
     show(&ring, arguments.output, arguments.picture)

@@ -60,6 +60,9 @@ pub(crate) struct Arguments {
     /// Owner name for locks if the application sets none [default: the host name]
     #[arg(long, env = "ANNULUS_SIDECAR_OWNER", value_name = "NAME", value_parser = owner)]
     owner: Option<String>,
+    /// If a new store replaces the old one at the endpoints, drop all locks and continue with it, instead of exiting
+    #[arg(long, env = "ANNULUS_SIDECAR_FOLLOW_REPLACED_STORE")]
+    follow_replaced_store: bool,
     /// Log format
     #[arg(long, env = "ANNULUS_LOG_FORMAT", value_enum, default_value = "text", value_name = "FORMAT")]
     log_format: Format,
@@ -109,7 +112,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         )));
     }
     // Only the timeout of a request limits its attempts.
-    let client = arguments.credentials.builder(&arguments.endpoint).max_attempts(u32::MAX).build()?;
+    let builder = arguments.credentials.builder(&arguments.endpoint).max_attempts(u32::MAX);
+    let client = builder.follow_replaced_store(arguments.follow_replaced_store).build()?;
     let files = arguments.metrics_tls_cert.zip(arguments.metrics_tls_key);
     let tls = files.map(|(certificate, key)| ServerTls::new(Pem::File(certificate), Pem::File(key)));
     let tls = tls.transpose().map_err(|error| Failure::Usage(error.to_string()))?;

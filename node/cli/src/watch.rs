@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io::{self, Write};
+use std::pin::pin;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use annulus_client::{Entry, Error};
 use annulus_command::connect::Connect;
 use annulus_command::exit::Failure;
 use annulus_command::output::{self, Format, escape_line, insert_bytes};
-use annulus_command::{eprintln, input};
+use annulus_command::{eprintln, input, stdout};
 use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -34,15 +35,13 @@ pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
     let until = arguments.until.as_deref().map(input::name);
     let mut watch = request(&arguments)?.start().await.map_err(start_failure)?;
     print_status(&arguments.write, "watching; press Ctrl-C to stop");
-    let (mut is_first, mut reset, mut is_done, mut last_id) = (true, None, false, None);
+    let (mut is_first, mut reset, mut is_done) = (true, None, false);
+    let mut closed = pin!(stdout::closed());
     loop {
-        let event = match (next(&mut watch).await, &last_id) {
-            // A client never changes its store. A new one gets the reset `other-store`.
-            (Err(Error::TwoClusters { .. }), Some(id)) => {
-                watch = request(&arguments)?.after(id).start().await?;
-                continue;
-            }
-            (event, _) => event?,
+        let event = tokio::select! {
+            biased;
+            event = next(&mut watch) => event?,
+            failure = &mut closed => return Err(failure),
         };
         let (_, key) = name_and_key(&event.kind);
         let is_progress = event.kind == Kind::Progress;
@@ -66,7 +65,6 @@ pub(crate) async fn run(arguments: Watch) -> Result<(), Failure> {
         if is_done && reset.is_none() {
             return Ok(());
         }
-        last_id = Some(event.id);
     }
 }
 
@@ -81,7 +79,9 @@ async fn next(watch: &mut annulus_client::watch::Watch) -> Result<Event, Error> 
 
 fn request(arguments: &Watch) -> Result<Request, Failure> {
     let values = arguments.values || arguments.exec.is_some();
-    let mut request = arguments.connect.client()?.watch().values(values).current(arguments.current);
+    let client = arguments.connect.builder().follow_replaced_store(true).build()?;
+    arguments.connect.watch(&client);
+    let mut request = client.watch().values(values).current(arguments.current);
     request = arguments.prefixes.iter().fold(request, |request, prefix| request.prefix(input::name(prefix)));
     request = arguments.keys.iter().chain(&arguments.until).fold(request, |request, key| request.key(input::name(key)));
     request = arguments.locks.iter().fold(request, |request, name| request.lock(input::name(name)));

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use annulus_api::header::FENCE;
 use annulus_api::key::{self, KeyTtl, KeysDeleted, Touch};
 use annulus_api::problem::Kind;
 use annulus_api::route::Route;
@@ -16,7 +15,7 @@ use percent_encoding::percent_encode;
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Error, Result};
-use crate::fence::{Fence, fence_header};
+use crate::fence::Fence;
 use crate::options::millis;
 use crate::problem::Problem;
 use crate::rejection::{unexpected_write, write_refusal};
@@ -106,8 +105,8 @@ async fn touch(client: &Client, keys: &[Bytes], ttl: Option<Duration>) -> Result
 /// Deletes up to 1000 keys under a prefix. Returns how many were deleted, and whether there are more.
 async fn delete_some(client: &Client, prefix: &[u8], fence: Option<&Fence>) -> Result<(u64, bool)> {
     let path = path_of(format!("{}?prefix={}", Route::List.path(), percent_encode(prefix, PLAIN)))?;
-    let fence = fence.map(|fence| (FENCE, fence_header(fence)));
-    let headers = HeaderMap::from_iter(fence);
+    let mut headers = HeaderMap::new();
+    fence.inspect(|fence| fence.add_to(&mut headers));
     let message = Message { method: Method::DELETE, path, headers, body: Bytes::new() };
     let reply = client.run(Target::AnyMember, message, Safety::Idempotent, None).await?;
     if reply.status != StatusCode::OK {

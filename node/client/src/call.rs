@@ -1,5 +1,6 @@
 //! The retry loop. Retries a call while that is safe, up to its deadline and attempt limit.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use annulus_api::header::{CLUSTER, IDEMPOTENCY_AGE, IDEMPOTENCY_KEY};
@@ -170,12 +171,12 @@ impl Call<'_> {
             retry.leader = self.leader(&table);
             let until = self.attempt_deadline(retry.deadline);
             let age = retry.first_unknown.as_ref().map(|_| retry.began.elapsed());
-            let sent = self.attempt(transport, &table, &address, until, age).await;
+            let sent = self.attempt((transport, directory), &table, &address, until, age).await;
             if sent.is_ok() {
                 // The attempt can overrun its deadline only while a body makes progress.
                 retry.extend(Instant::now().saturating_duration_since(until));
             }
-            let next = match self.classify(sent) {
+            let next = match self.classify(&table, sent) {
                 Verdict::Answered(reply) => {
                     self.learn(directory, &table, &address, &reply);
                     return self.finish(retry, reply);
@@ -242,11 +243,12 @@ impl Call<'_> {
         }
     }
 
-    fn classify(&self, sent: Result<Reply, Failure>) -> Verdict {
+    fn classify(&self, table: &Table, sent: Result<Reply, Failure>) -> Verdict {
         match sent {
             // The request's own header names a different store.
             Ok(reply)
-                if reply.status == StatusCode::MISDIRECTED_REQUEST && self.message.headers.contains_key(CLUSTER) =>
+                if reply.status == StatusCode::MISDIRECTED_REQUEST
+                    && self.message.headers.get_all(CLUSTER).iter().any(|named| *named != table.cluster) =>
             {
                 Verdict::Answered(reply)
             }
@@ -260,24 +262,21 @@ impl Call<'_> {
 
     async fn attempt(
         &self,
-        transport: &Transport,
+        (transport, directory): (&Transport, &Directory),
         table: &Table,
         to: &Authority,
         deadline: Instant,
         age: Option<Duration>,
     ) -> Result<Reply, Failure> {
-        let age = age.filter(|_| self.message.headers.contains_key(IDEMPOTENCY_KEY));
-        if self.complete.is_none() && age.is_none() {
-            return transport.send_with(to, &self.message, Some(&table.cluster), deadline, &self.response_memory).await;
-        }
-        let mut message = self.message.clone();
+        let mut message = Cow::Borrowed(&self.message);
         if let Some(complete) = self.complete {
-            complete(&mut message, deadline.saturating_duration_since(Instant::now()));
+            complete(message.to_mut(), deadline.saturating_duration_since(Instant::now()));
         }
-        if let Some(age) = age {
-            add_age(&mut message, age);
+        if let Some(age) = age.filter(|_| self.message.headers.contains_key(IDEMPOTENCY_KEY)) {
+            add_age(message.to_mut(), age);
         }
-        transport.send_with(to, &message, Some(&table.cluster), deadline, &self.response_memory).await
+        let frozen = directory.frozen(table, to, self.max_attempts > 1);
+        transport.send_with(to, &message, Some(&table.cluster), (deadline, frozen), &self.response_memory).await
     }
 
     /// Refreshes the ring after a member failed to respond, so that the next attempt can use another member.

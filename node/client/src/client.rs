@@ -29,6 +29,7 @@ struct Shared {
     directory: Directory,
     deadline: Duration,
     max_attempts: u32,
+    has_idempotent_writes: bool,
 }
 
 /// Configures and creates a [`Client`].
@@ -37,6 +38,8 @@ pub struct Builder {
     endpoints: Vec<String>,
     deadline: Duration,
     max_attempts: u32,
+    has_idempotent_writes: bool,
+    follows_replaced_store: bool,
     #[cfg(feature = "tls")]
     tls: tls::Settings,
 }
@@ -54,6 +57,24 @@ impl Builder {
         self
     }
 
+    /// Gives each put and delete a random idempotency key, unless it has one. It is then retried after a lost response or a
+    /// frozen member, instead of failing with [`Error::OutcomeUnknown`]. This is off by default, because the store writes one more
+    /// record for each key.
+    pub fn idempotent_writes(mut self, is_on: bool) -> Self {
+        self.has_idempotent_writes = is_on;
+        self
+    }
+
+    /// Continues with a new store that has replaced the first one at the endpoints. By default, calls then fail with
+    /// [`Error::TwoClusters`].
+    ///
+    /// Watches get the reset `other-store`. Locks of the old store are lost, and their fences are rejected. Versions of the old store
+    /// can match other values in the new one.
+    pub fn follow_replaced_store(mut self, is_on: bool) -> Self {
+        self.follows_replaced_store = is_on;
+        self
+    }
+
     /// Creates the client. It does not connect until the first call.
     ///
     /// # Errors
@@ -66,8 +87,9 @@ impl Builder {
         if seeds.is_empty() {
             return Err(invalid("endpoints", "", "specify at least one node, such as 127.0.0.1:7070"));
         }
-        let directory = Directory::new(transport.clone(), seeds);
-        let shared = Shared { transport, directory, deadline: self.deadline, max_attempts: self.max_attempts };
+        let directory = Directory::new(transport.clone(), seeds, self.follows_replaced_store);
+        let Self { deadline, max_attempts, has_idempotent_writes, .. } = self;
+        let shared = Shared { transport, directory, deadline, max_attempts, has_idempotent_writes };
         Ok(Client { shared: Arc::new(shared) })
     }
 
@@ -132,6 +154,8 @@ impl Client {
             endpoints,
             deadline: Duration::from_secs(10),
             max_attempts: 64,
+            has_idempotent_writes: false,
+            follows_replaced_store: false,
             #[cfg(feature = "tls")]
             tls: tls::Settings::default(),
         }
@@ -175,6 +199,10 @@ impl Client {
 
     pub(crate) fn max_attempts(&self) -> u32 {
         self.shared.max_attempts
+    }
+
+    pub(crate) fn has_idempotent_writes(&self) -> bool {
+        self.shared.has_idempotent_writes
     }
 
     pub(crate) async fn run(

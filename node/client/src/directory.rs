@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::error::Error;
 use crate::fetch::{Failures, Fetched, NoRing, fetch};
+use crate::liveness::Liveness;
 use crate::reach::Reach;
 use crate::ring::Ring;
 use crate::transport::Transport;
@@ -73,11 +74,14 @@ pub(crate) struct Directory {
     /// Address that reported this epoch, and so has that ring.
     epoch_source: Mutex<Option<Authority>>,
     pub(crate) reach: Reach,
+    liveness: Liveness,
     turn: AtomicUsize,
     /// Number of attempts other than the first of each call.
     retries: AtomicU64,
     /// Whether an endpoint now belongs to a different store.
     is_replaced: watch::Sender<bool>,
+    /// Whether that store replaces the first one, instead of being an error.
+    follows: bool,
 }
 
 /// The member that a call should be sent to.
@@ -93,8 +97,10 @@ pub(crate) enum Target<'a> {
 }
 
 impl Directory {
-    pub(crate) fn new(transport: Transport, seeds: Vec<Authority>) -> Self {
+    pub(crate) fn new(transport: Transport, seeds: Vec<Authority>, follows: bool) -> Self {
+        let reach = Reach::default();
         Self {
+            liveness: Liveness::new(transport.clone(), reach.clone()),
             transport,
             seeds,
             sidecar: OnceLock::new(),
@@ -102,10 +108,11 @@ impl Directory {
             fetching: tokio::sync::Mutex::new(None),
             newest_epoch: AtomicU64::new(0),
             epoch_source: Mutex::new(None),
-            reach: Reach::default(),
+            reach,
             turn: AtomicUsize::new(0),
             retries: AtomicU64::new(0),
             is_replaced: watch::Sender::new(false),
+            follows,
         }
     }
 
@@ -169,14 +176,14 @@ impl Directory {
         deadline: Instant,
         last: &mut Option<Instant>,
     ) -> Result<Option<Arc<Table>>, Error> {
-        let (mut tried, mut denial) = (Vec::new(), None);
+        let (mut tried, mut denial, mut successor) = (Vec::new(), None, None);
         let mut epoch_source = self.epoch_source.lock().unwrap_or_else(PoisonError::into_inner).take();
         loop {
             let address = match epoch_source.take() {
                 Some(epoch_source) => Some(epoch_source),
                 None => self.choose(old, Target::AnyMember, &tried).await,
             };
-            let Some(address) = address else { return denial.map_or(Ok(None), Err) };
+            let Some(address) = address else { break };
             let limit = deadline.min(Instant::now() + FETCH_TIMEOUT);
             let fetched = fetch(&self.transport, &address, limit).await;
             *last = Some(Instant::now());
@@ -185,6 +192,8 @@ impl Directory {
                 Ok(ring) if ring.cluster != old.ring.cluster && !self.seeds.contains(&address) => {
                     self.reach.mark_down(&address);
                 }
+                // The old store stays in use while one of its members responds.
+                Ok(ring) if ring.cluster != old.ring.cluster && self.follows => successor = Some(ring),
                 Ok(ring) if ring.cluster != old.ring.cluster => {
                     self.is_replaced.send_replace(true);
                     let known = (self.seeds[0].to_string(), old.ring.cluster);
@@ -197,10 +206,17 @@ impl Directory {
                 }
                 // Another member may have a newer policy.
                 Err(NoRing::Denied(problem)) => denial = Some(Error::Refused(problem)),
-                Err(_) if Instant::now() >= deadline => return Ok(None),
+                Err(_) if Instant::now() >= deadline && successor.is_none() => return Ok(None),
                 Err(_) => self.reach.mark_down(&address),
             }
             tried.push(address);
+        }
+        match successor {
+            Some(ring) => {
+                tracing::warn!(old = %old.ring.cluster, new = %ring.cluster, "the store was replaced; using the new one");
+                Ok(Some(self.install(ring)))
+            }
+            None => denial.map_or(Ok(None), Err),
         }
     }
 
@@ -291,6 +307,21 @@ impl Directory {
         Some(best.clone())
     }
 
+    /// Waits until the member at `address` is found to be frozen while another one responds. Without `may_leave`, waits forever.
+    pub(crate) async fn frozen(&self, table: &Table, address: &Authority, may_leave: bool) {
+        let other = || {
+            let others = candidates(table, Target::AnyMember, 0).chain(&self.seeds).filter(|other| *other != address);
+            let best = self.reach.best(others, false).filter(|_| may_leave && !self.uses_sidecar());
+            best.map(|(other, _)| other.clone())
+        };
+        self.liveness.frozen(address, other).await;
+    }
+
+    /// Returns the current store, if it can change. Tokens are valid only in the store that has issued them.
+    pub(crate) fn changeable_store(&self) -> Option<ClusterId> {
+        self.follows.then(|| self.current())?.map(|table| table.ring.cluster)
+    }
+
     pub(crate) fn count_retry(&self) {
         self.retries.fetch_add(1, Ordering::Relaxed);
     }
@@ -308,7 +339,8 @@ impl Directory {
     /// Caches a ring unless it is older than the current one. The member that sent it may lag behind.
     fn install(&self, ring: Ring) -> Arc<Table> {
         let mut current = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        let ring = match current.as_ref() {
+        let same_store = current.as_ref().filter(|table| table.ring.cluster == ring.cluster);
+        let ring = match same_store {
             Some(table) if table.ring.epoch > ring.epoch => Arc::clone(&table.ring),
             _ => Arc::new(ring),
         };
@@ -316,7 +348,7 @@ impl Directory {
         // A response may report an epoch whose ring no reachable member has. Do not keep fetching it forever.
         self.newest_epoch.store(ring.epoch, Ordering::Relaxed);
         let table = Table::new(ring, generation);
-        if let Some(old) = current.as_ref().filter(|old| old.ring.epoch == table.ring.epoch) {
+        if let Some(old) = same_store.filter(|old| old.ring.epoch == table.ring.epoch) {
             table.keep_known_leaders(old);
         }
         let table = Arc::new(table);

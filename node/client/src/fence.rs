@@ -3,9 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use annulus_api::header::{CLUSTER, FENCE};
+use annulus_types::id::ClusterId;
 use annulus_types::lock::Name;
 use bytes::Bytes;
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 use percent_encoding::{percent_decode_str, percent_encode};
 
 use crate::request::SEGMENT;
@@ -21,6 +23,8 @@ use crate::request::SEGMENT;
 pub struct Fence {
     name: Name,
     token: u64,
+    /// The store that has issued the token, if the client can change its store.
+    store: Option<ClusterId>,
 }
 
 /// The error for a string that is not a valid [`Fence`].
@@ -30,7 +34,21 @@ pub struct ParseFenceError(String);
 
 impl Fence {
     pub(crate) fn new(name: Name, token: u64) -> Self {
-        Self { name, token }
+        Self { name, token, store: None }
+    }
+
+    pub(crate) fn of_store(self, store: Option<ClusterId>) -> Self {
+        Self { store, ..self }
+    }
+
+    pub(crate) fn store(&self) -> Option<ClusterId> {
+        self.store
+    }
+
+    /// Adds the headers of a fenced write.
+    pub(crate) fn add_to(&self, headers: &mut HeaderMap) {
+        headers.insert(FENCE, HeaderValue::try_from(self.to_string()).expect("a percent-encoded name and a number"));
+        require_store(headers, self.store);
     }
 
     /// Returns the name of the lock.
@@ -61,12 +79,15 @@ impl FromStr for Fence {
         if !token.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(error());
         }
-        token.parse().map(|token| Self { name, token }).map_err(|_| error())
+        token.parse().map(|token| Self::new(name, token)).map_err(|_| error())
     }
 }
 
-pub(crate) fn fence_header(fence: &Fence) -> HeaderValue {
-    HeaderValue::try_from(fence.to_string()).expect("a percent-encoded name and a number")
+/// Makes other stores reject a request. They issue the same tokens for other holders.
+pub(crate) fn require_store(headers: &mut HeaderMap, store: Option<ClusterId>) {
+    if let Some(store) = store {
+        headers.entry(CLUSTER).or_insert_with(|| HeaderValue::try_from(store.to_string()).expect("digits and hyphens"));
+    }
 }
 
 #[cfg(test)]

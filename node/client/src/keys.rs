@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_api::header::{FENCE, IDEMPOTENCY_AGE, TTL};
+use annulus_api::header::{IDEMPOTENCY_AGE, IDEMPOTENCY_KEY, TTL};
 use annulus_api::route::Route;
 use annulus_types::id::MomentId;
 use annulus_types::key::{Consistency, Key, MAX_VALUE_BYTES};
@@ -14,7 +14,7 @@ use percent_encoding::percent_encode;
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Result, invalid, unexpected_read};
-use crate::fence::{Fence, fence_header};
+use crate::fence::Fence;
 use crate::options::{
     Condition, DeleteOptions, GetOptions, Item, PutOptions, Written, consistency_text, millis, ttl_text,
 };
@@ -53,9 +53,9 @@ impl Client {
         };
         let mut headers = write_headers(options.condition, options.fence.as_ref())?;
         add_idempotency_headers(&mut headers, options.idempotency_key.as_deref(), options.idempotency_age)?;
+        let safety = safety(options.condition, self.ensure_idempotency_key(&mut headers)?);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         let message = Message { method: Method::PUT, path: key_path(&key, &query)?, headers, body: value };
-        let safety = safety(options.condition, options.idempotency_key.is_some());
         let reply = self.run(Target::Leader(key.bytes()), message, safety, options.deadline).await?;
         let created = match reply.status {
             StatusCode::CREATED => true,
@@ -117,14 +117,22 @@ impl Client {
         let key = key_of(key.as_ref())?;
         let mut headers = write_headers(options.condition, options.fence.as_ref())?;
         add_idempotency_headers(&mut headers, options.idempotency_key.as_deref(), options.idempotency_age)?;
+        let safety = safety(options.condition, self.ensure_idempotency_key(&mut headers)?);
         let message = Message { method: Method::DELETE, path: key_path(&key, "")?, headers, body: Bytes::new() };
-        let safety = safety(options.condition, options.idempotency_key.is_some());
         let reply = self.run(Target::Leader(key.bytes()), message, safety, options.deadline).await?;
         match reply.status {
             StatusCode::NO_CONTENT | StatusCode::OK => Ok(true),
             StatusCode::NOT_FOUND => Ok(false),
             _ => Err(write_refusal(&reply)),
         }
+    }
+
+    /// Adds a random idempotency key if the client is configured for that. Returns whether the write has a key.
+    fn ensure_idempotency_key(&self, headers: &mut HeaderMap) -> Result<bool> {
+        if self.has_idempotent_writes() && !headers.contains_key(IDEMPOTENCY_KEY) {
+            add_idempotency_key(headers, &format!("{:032x}", rand::random::<u128>()))?;
+        }
+        Ok(headers.contains_key(IDEMPOTENCY_KEY))
     }
 }
 
@@ -150,7 +158,7 @@ fn write_headers(condition: Condition, fence: Option<&Fence>) -> Result<HeaderMa
         }
     }
     if let Some(fence) = fence {
-        headers.insert(FENCE, fence_header(fence));
+        fence.add_to(&mut headers);
     }
     Ok(headers)
 }

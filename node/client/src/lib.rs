@@ -61,6 +61,7 @@ mod fence;
 mod fetch;
 mod holder;
 mod keys;
+mod liveness;
 pub mod lock;
 mod long_body;
 mod missing_leader;

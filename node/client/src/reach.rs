@@ -68,8 +68,14 @@ impl Reach {
         let mut addresses = self.addresses();
         let state = addresses.entry(address.clone()).or_default();
         state.responds = false;
-        state.down_until = Some(Instant::now() + DOWN_INTERVAL * 2_u32.pow(state.failures.min(6)));
+        state.down_until =
+            state.down_until.max(Some(Instant::now() + DOWN_INTERVAL * 2_u32.pow(state.failures.min(6))));
         state.failures += 1;
+    }
+
+    /// Makes calls try an address last for this time.
+    pub(crate) fn keep_down(&self, address: &Authority, time: Duration) {
+        self.addresses().entry(address.clone()).or_default().down_until = Some(Instant::now() + time);
     }
 
     /// Records that an address responded.

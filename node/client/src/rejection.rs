@@ -16,6 +16,8 @@ pub(crate) fn write_refusal(reply: &Reply) -> Error {
             problem if problem.is(Kind::IdempotencyForgotten) => Error::OutcomeUnknown { reason: problem.to_string() },
             problem => Error::Conflict(problem),
         },
+        // Only a request with a token names its store.
+        StatusCode::MISDIRECTED_REQUEST => Error::StaleToken(Box::new(reply.problem())),
         StatusCode::INSUFFICIENT_STORAGE => {
             Error::Unavailable { reason: reply.problem().to_string(), overloaded: true, attempts: 1 }
         }

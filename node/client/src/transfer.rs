@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use tokio::time::{Instant, Sleep, sleep, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
 
 /// A body up to this size is sent as a whole.
 const WHOLE_BYTES: usize = 16 * 1024;
@@ -25,6 +25,9 @@ pub(crate) const SEND_BUFFER_BYTES: usize = 64 * 1024;
 const BUFFERED_BYTES: usize = 16 * PART_BYTES + 2 * SEND_BUFFER_BYTES;
 /// Bytes per second of a slow connection, used to estimate how long the buffers take to drain.
 const SLOW_BYTES_PER_SECOND: usize = 32 * 1024;
+
+/// Time after the expected arrival of a large body at which its upload counts as over.
+const SETTLED_AFTER: Duration = Duration::from_secs(1);
 
 /// The body of a request.
 #[derive(Debug, Clone)]
@@ -65,6 +68,15 @@ impl Progress {
                 return Some(response);
             }
             deadline = self.response_deadline(timeout).filter(|later| *later > Instant::now())?;
+        }
+    }
+
+    /// Waits until the body has probably arrived, or no longer makes progress.
+    pub(crate) async fn settled(&self) {
+        let mut at = (self.length > WHOLE_BYTES).then(|| Instant::now() + SETTLED_AFTER);
+        while let Some(until) = at {
+            sleep_until(until).await;
+            at = self.response_deadline(SETTLED_AFTER).filter(|later| *later > Instant::now());
         }
     }
 

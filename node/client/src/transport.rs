@@ -119,17 +119,18 @@ impl Transport {
     /// Sends a message and reads the whole response. `deadline` covers connecting and the response headers, and is
     /// extended during a slow upload. The response body has no time limit while it makes progress.
     pub(crate) async fn send(&self, to: &Authority, message: &Message, deadline: Instant) -> Result<Reply, Failure> {
-        self.send_with(to, message, None, deadline, &ResponseMemory::uncounted(MAX_RESPONSE_BYTES)).await
+        let memory = ResponseMemory::uncounted(MAX_RESPONSE_BYTES);
+        self.send_with(to, message, None, (deadline, std::future::pending()), &memory).await
     }
 
     /// Like [`Transport::send`], with a cluster id and a memory limit. A response over the limit is returned without
-    /// its body.
+    /// its body. The wait for the response also ends when `frozen` does.
     pub(crate) async fn send_with(
         &self,
         to: &Authority,
         message: &Message,
         cluster: Option<&HeaderValue>,
-        deadline: Instant,
+        (deadline, frozen): (Instant, impl Future<Output = ()>),
         response_memory: &ResponseMemory,
     ) -> Result<Reply, Failure> {
         let body = Upload::new(message.body.clone());
@@ -137,9 +138,17 @@ impl Transport {
         let sent = BootInstant::now();
         let timeout = deadline.saturating_duration_since(Instant::now());
         let progress = body.progress();
-        let response = match progress.wait(self.request(request), timeout).await {
-            Some(response) => response?,
-            None => return Err(Failure::NoReply(format!("no response within {}", ttl_text(timeout)))),
+        let frozen = async {
+            // On a slow line, a probe would wait behind the body.
+            progress.settled().await;
+            frozen.await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = progress.wait(self.request(request), timeout) => {
+                response.ok_or_else(|| Failure::NoReply(format!("no response within {}", ttl_text(timeout))))??
+            }
+            () = frozen => return Err(Failure::NoReply("no response, although other members respond".to_owned())),
         };
         let (parts, body) = response.into_parts();
         let body = Download::new(body, timeout.max(MIN_READ_TIMEOUT));

@@ -50,7 +50,7 @@ impl Connect {
 
     /// Builds a client without that notice, for commands that report their own progress.
     pub fn silent_client(&self) -> Result<Client, Failure> {
-        Ok(self.builder().build()?)
+        Ok(self.builder().idempotent_writes(true).build()?)
     }
 
     /// Makes a child process use the same store and credentials.

@@ -30,4 +30,5 @@ pub mod problem;
 pub mod progress;
 pub mod recovery;
 pub mod ring;
+pub mod stdout;
 pub mod troubleshooting;

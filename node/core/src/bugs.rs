@@ -100,6 +100,8 @@ pub enum Bug {
     ChangeSentBeforeCommit,
     /// A reset does not report the deletion of a key that it has already sent.
     ResetMissesDelete,
+    /// The id of an event in a reset has the position of the end of its page.
+    ResetIdSkipsChanges,
     /// A watch continues from the id of another store.
     IdOfOtherStoreAccepted,
     /// Watches continue when their member has to skip changes.
@@ -125,7 +127,7 @@ pub enum Bug {
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 46] = [
+pub const ALL: [(&str, Bug); 47] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -161,6 +163,7 @@ pub const ALL: [(&str, Bug); 46] = [
     ("change-sent-twice-after-reconnect", Bug::ChangeSentTwiceAfterReconnect),
     ("change-sent-before-commit", Bug::ChangeSentBeforeCommit),
     ("reset-misses-delete", Bug::ResetMissesDelete),
+    ("reset-id-skips-changes", Bug::ResetIdSkipsChanges),
     ("id-of-other-store-accepted", Bug::IdOfOtherStoreAccepted),
     ("skipped-changes-ignored", Bug::SkippedChangesIgnored),
     ("follower-applies-first", Bug::FollowerAppliesFirst),

@@ -11,6 +11,7 @@ use futures_util::{Stream, stream};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::mpsc;
 
+use crate::patience::Patience;
 use crate::unread_parts::{PART_BYTES, UnreadParts};
 
 /// The body of a response.
@@ -25,7 +26,7 @@ enum Inner {
     Whole(Bytes),
     Parts(Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>),
     /// The parts of a [`crate::Sink`].
-    Sink(mpsc::Receiver<Bytes>),
+    Sink(mpsc::Receiver<Bytes>, Patience),
 }
 
 impl Default for Inner {
@@ -45,16 +46,16 @@ impl Body {
         Self { inner: Inner::Parts(Box::pin(parts)), unread: None }
     }
 
-    pub(crate) fn of_sink(parts: mpsc::Receiver<Bytes>) -> Self {
-        Self { inner: Inner::Sink(parts), unread: None }
+    pub(crate) fn of_sink(parts: mpsc::Receiver<Bytes>, patience: Patience) -> Self {
+        Self { inner: Inner::Sink(parts, patience), unread: None }
     }
 
     /// If this is the body of a sink, returns its parts. The body then never sends anything, and never ends.
-    pub(crate) fn take_sink(&mut self) -> Option<mpsc::Receiver<Bytes>> {
+    pub(crate) fn take_sink(&mut self) -> Option<(mpsc::Receiver<Bytes>, Patience)> {
         match std::mem::take(&mut self.inner) {
-            Inner::Sink(parts) => {
+            Inner::Sink(parts, patience) => {
                 *self = Self::stream(stream::pending());
-                Some(parts)
+                Some((parts, patience))
             }
             other => {
                 self.inner = other;
@@ -65,6 +66,9 @@ impl Body {
 
     /// The same body, whose parts count as unread until they are sent.
     pub(crate) fn counted(self, unread: Arc<UnreadParts>) -> Self {
+        if let Inner::Sink(_, patience) = &self.inner {
+            unread.set_patience(patience.clone());
+        }
         Self { unread: Some(unread), ..self }
     }
 }
@@ -79,7 +83,7 @@ impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.inner {
             Inner::Whole(bytes) => write!(f, "Body({} bytes)", bytes.len()),
-            Inner::Parts(_) | Inner::Sink(_) => f.write_str("Body(stream)"),
+            Inner::Parts(_) | Inner::Sink(..) => f.write_str("Body(stream)"),
         }
     }
 }
@@ -95,10 +99,10 @@ impl HttpBody for Body {
             Inner::Whole(bytes) if unread.is_some() => Some(Ok(bytes.split_to(bytes.len().min(PART_BYTES)))),
             Inner::Whole(bytes) => Some(Ok(std::mem::take(bytes))),
             Inner::Parts(parts) => ready!(parts.as_mut().poll_next(cx)),
-            Inner::Sink(parts) => ready!(parts.poll_recv(cx)).map(Ok),
+            Inner::Sink(parts, _) => ready!(parts.poll_recv(cx)).map(Ok),
         };
         let count = |part| match unread {
-            Some(unread) => unread.add(part),
+            Some(unread) => unread.add(part, matches!(inner, Inner::Sink(..))),
             None => part,
         };
         Poll::Ready(part.map(|part| part.map(count).map(Frame::data)))
@@ -111,7 +115,7 @@ impl HttpBody for Body {
     fn size_hint(&self) -> SizeHint {
         match &self.inner {
             Inner::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Inner::Parts(_) | Inner::Sink(_) => SizeHint::default(),
+            Inner::Parts(_) | Inner::Sink(..) => SizeHint::default(),
         }
     }
 }

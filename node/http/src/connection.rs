@@ -4,7 +4,7 @@
 //!   timeout does not distinguish the two, and creates a timer for every request.)
 //! - An HTTP/2 client must send its preface within `header`. After that, hyper sends pings.
 //! - A client that does not read its response for `write` is disconnected. Progress resets this time. With HTTP/2, progress of any
-//!   response counts (see `UnreadParts`).
+//!   response counts (see `UnreadParts`). Watches are an exception (see `Patience`).
 //! - The bytes of HTTP/1 pass through `Framing`, which rejects ambiguous requests.
 //! - hyper responds to a head that it cannot parse without a body. This response is held back, so that the server can send the reason.
 //!
@@ -312,7 +312,13 @@ impl TimedStream {
     fn poll_write_deadline<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         let timeout = self.timeouts.write;
         let timer = self.write_timer.get_or_insert_with(|| Box::pin(sleep_until(Instant::now() + timeout)));
-        timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        loop {
+            ready!(timer.as_mut().poll(cx));
+            if !self.connection.unread.as_ref().is_some_and(|unread| unread.tolerates(timeout)) {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            timer.as_mut().reset(Instant::now() + timeout);
+        }
     }
 }
 

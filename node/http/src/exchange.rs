@@ -54,8 +54,8 @@ impl<'a> Exchange<'a> {
             remove_body(&mut response);
         }
         if self.version < Version::HTTP_2 {
-            if let Some(parts) = response.body_mut().take_sink() {
-                self.connection.hand_over(Handover { parts, is_chunked: self.version == Version::HTTP_11 });
+            if let Some((parts, patience)) = response.body_mut().take_sink() {
+                self.connection.hand_over(Handover { parts, patience, is_chunked: self.version == Version::HTTP_11 });
                 closes = true;
             }
             // HTTP/2 has a frame for this.

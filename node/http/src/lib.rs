@@ -14,6 +14,7 @@
 
 mod body;
 pub mod connection;
+pub mod event_stream;
 mod exchange;
 mod framing;
 mod handover;
@@ -21,6 +22,7 @@ pub mod listener;
 mod malformed;
 mod memory_limit;
 pub mod metrics;
+mod patience;
 #[cfg(feature = "tls")]
 pub mod probes;
 pub mod problem;
@@ -40,6 +42,7 @@ pub use exchange::Exchange;
 pub use framing::Fault;
 pub use listener::Listener;
 pub use memory_limit::MemoryLimit;
+pub use patience::Patience;
 pub use problem::{Kind, Problem};
 pub use quota::{Memory, Quota, Reservation};
 pub use reported::ReportedProblems;

@@ -94,6 +94,11 @@ impl Problem {
         self.0.close
     }
 
+    /// Whether the same request can succeed later.
+    pub fn is_temporary(&self) -> bool {
+        self.0.headers.contains_key(RETRY_AFTER) || self.0.kind.status().is_server_error()
+    }
+
     /// Returns the human-readable explanation.
     pub fn detail(&self) -> &str {
         &self.0.detail

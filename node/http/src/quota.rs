@@ -1,9 +1,12 @@
 //! Quotas: for connections, for requests, and for the memory of bodies.
 
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use prometheus_client::metrics::gauge::Gauge;
+use tokio::time::Instant;
 
 use crate::problem::{Kind, Problem};
 
@@ -12,25 +15,35 @@ const UNCOUNTED_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// A limit and how much of it is used. Clones share the usage. The usage is the metric itself, so the two cannot differ.
 #[derive(Debug, Clone)]
-pub struct Quota {
+pub struct Quota(Arc<Usage>);
+
+#[derive(Debug)]
+struct Usage {
     limit: i64,
     used: Gauge<i64, AtomicI64>,
+    /// Time at which the last reservation failed.
+    exhausted_at: Mutex<Option<Instant>>,
 }
 
 impl Quota {
     /// An unused quota. `used` reports its usage.
     pub fn new(limit: usize, used: Gauge<i64, AtomicI64>) -> Self {
-        Self { limit: i64::try_from(limit).unwrap_or(i64::MAX), used }
+        Self(Arc::new(Usage { limit: i64::try_from(limit).unwrap_or(i64::MAX), used, exhausted_at: Mutex::default() }))
     }
 
     /// Returns the maximum total of all reservations.
     pub fn limit(&self) -> usize {
-        usize::try_from(self.limit).unwrap_or(usize::MAX)
+        usize::try_from(self.0.limit).unwrap_or(usize::MAX)
     }
 
     /// Returns the total of all reservations.
     pub fn used(&self) -> usize {
-        usize::try_from(self.used.get()).unwrap_or(0)
+        usize::try_from(self.0.used.get()).unwrap_or(0)
+    }
+
+    /// Whether a reservation has failed within this time.
+    pub(crate) fn was_exhausted_within(&self, time: Duration) -> bool {
+        self.0.exhausted_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Reserves `amount`; `None` if that would exceed the limit.
@@ -51,13 +64,14 @@ impl Reservation {
     /// Reserves `more`. Returns `false` and changes nothing if that would exceed the limit.
     pub fn grow(&mut self, more: usize) -> bool {
         let Ok(more) = i64::try_from(more) else { return false };
-        let used = self.quota.used.inner();
+        let used = self.quota.0.used.inner();
         let before = used.fetch_add(more, Ordering::Relaxed);
-        let fits = before.checked_add(more).is_some_and(|after| after <= self.quota.limit);
+        let fits = before.checked_add(more).is_some_and(|after| after <= self.quota.0.limit);
         if fits {
             self.amount += more;
         } else {
             used.fetch_sub(more, Ordering::Relaxed);
+            *self.quota.0.exhausted_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
         fits
     }
@@ -70,7 +84,7 @@ impl Reservation {
     /// Releases everything above `amount`.
     pub fn shrink_to(&mut self, amount: usize) {
         let kept = i64::try_from(amount).unwrap_or(i64::MAX).min(self.amount);
-        self.quota.used.inner().fetch_sub(self.amount - kept, Ordering::Relaxed);
+        self.quota.0.used.inner().fetch_sub(self.amount - kept, Ordering::Relaxed);
         self.amount = kept;
     }
 
@@ -82,7 +96,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.quota.used.inner().fetch_sub(self.amount, Ordering::Relaxed);
+        self.quota.0.used.inner().fetch_sub(self.amount, Ordering::Relaxed);
     }
 }
 

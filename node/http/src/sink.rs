@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::body::Body;
+use crate::patience::Patience;
 
 /// The sending side of a response body.
 #[derive(Debug, Clone)]
@@ -29,9 +30,9 @@ impl AsRef<[u8]> for Unsent {
 
 impl Sink {
     /// Creates a sink, and a body that ends when the sink is dropped. With HTTP/1, the connection ends with the body.
-    pub fn new() -> (Self, Body) {
+    pub fn new(patience: Patience) -> (Self, Body) {
         let (parts, receiver) = mpsc::channel(1);
-        (Self { parts, window: Arc::new(Semaphore::new(1)) }, Body::of_sink(receiver))
+        (Self { parts, window: Arc::new(Semaphore::new(1)) }, Body::of_sink(receiver, patience))
     }
 
     /// Waits until the previous part is written to the socket.

@@ -7,7 +7,8 @@
 //!  Body ─▶ part, counted ─▶ hyper: waits until the client allows it ─▶ sent, dropped: progress
 //! ```
 //!
-//! A response whose server is still preparing the next part has no unread part, so it does not count.
+//! A response whose server is still preparing the next part has no unread part, so it does not count. While only the events
+//! of watches are unread, their [`Patience`] decides.
 //!
 //! The time without progress is measured in steps. A pause of this process counts as one step, however long it is,
 //! because the client may have read during the pause.
@@ -18,6 +19,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+
+use crate::patience::Patience;
 
 /// Size of the parts of a body that is complete. A client that reads one of them within the timeout makes progress.
 pub(crate) const PART_BYTES: usize = 16 * 1024;
@@ -34,6 +37,10 @@ pub(crate) struct UnreadParts {
 #[derive(Debug)]
 struct State {
     count: usize,
+    /// Number of those parts that are events.
+    events: usize,
+    /// Set by the first watch of the connection.
+    patience: Option<Patience>,
     /// Steps since the client read a part, or since the first unread part was added.
     steps: u32,
     /// Start of the current step.
@@ -44,12 +51,23 @@ struct State {
 
 struct Part {
     bytes: Bytes,
+    is_event: bool,
     unread: Arc<UnreadParts>,
 }
 
 impl UnreadParts {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(State { count: 0, steps: 0, step_at: Instant::now(), connection: None }) })
+        let state = State { count: 0, events: 0, patience: None, steps: 0, step_at: Instant::now(), connection: None };
+        Arc::new(Self { state: Mutex::new(state) })
+    }
+
+    pub(crate) fn set_patience(&self, patience: Patience) {
+        self.state().patience = Some(patience);
+    }
+
+    /// Whether a client that has read nothing for `timeout` may stay connected.
+    pub(crate) fn tolerates(&self, timeout: Duration) -> bool {
+        self.state().tolerates(timeout)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -57,9 +75,10 @@ impl UnreadParts {
     }
 
     /// Makes `bytes` count as unread until they are dropped.
-    pub(crate) fn add(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+    pub(crate) fn add(self: &Arc<Self>, bytes: Bytes, is_event: bool) -> Bytes {
         let mut state = self.state();
         state.count += 1;
+        state.events += usize::from(is_event);
         if state.count == 1 {
             state.restart();
             let connection = state.connection.take();
@@ -68,7 +87,7 @@ impl UnreadParts {
                 connection.wake();
             }
         }
-        Bytes::from_owner(Part { bytes, unread: Arc::clone(self) })
+        Bytes::from_owner(Part { bytes, is_event, unread: Arc::clone(self) })
     }
 
     /// End of the current step, in the past if the client has read nothing for the timeout. Call it again at that time. If there are no
@@ -79,6 +98,8 @@ impl UnreadParts {
             let (step, now) = (timeout / STEPS, Instant::now());
             if now >= state.step_at + step && state.steps + 1 < STEPS {
                 (state.steps, state.step_at) = (state.steps + 1, now);
+            } else if now >= state.step_at + step && state.tolerates(timeout) {
+                state.restart();
             }
             return Some(state.step_at + step);
         }
@@ -90,6 +111,10 @@ impl UnreadParts {
 }
 
 impl State {
+    fn tolerates(&self, timeout: Duration) -> bool {
+        self.count == self.events && self.patience.as_ref().is_some_and(|patience| patience.lasts(timeout))
+    }
+
     fn restart(&mut self) {
         (self.steps, self.step_at) = (0, Instant::now());
     }
@@ -105,6 +130,7 @@ impl Drop for Part {
     fn drop(&mut self) {
         let mut state = self.unread.state();
         state.count -= 1;
+        state.events -= usize::from(self.is_event);
         state.restart();
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use annulus_command::exit::Failure;
 use annulus_command::live::Live;
 use annulus_command::output::{self, Format};
+use annulus_command::stdout;
 use annulus_command::{eprintln, troubleshooting};
 use annulus_crds::StorageClusterStatus;
 use annulus_crds::storage_cluster::{MemberStatus, PlanStatus};
@@ -43,7 +44,7 @@ pub(crate) async fn run(server: &Server, arguments: &args::Status) -> Result<(),
     let checks = Checks::run(server, &cluster).await;
     let view = View { cluster, checks };
     if arguments.watch {
-        return watch(server, arguments, view).await;
+        return stdout::unless_closed(watch(server, arguments, view)).await;
     }
     write(&view, arguments.output)?;
     availability(&view)?;

@@ -10,6 +10,9 @@
 //! An empty variable counts as unset. Unknown `ANNULUS_*` variables are ignored, because Kubernetes defines such
 //! variables for every Service with that name.
 
+#[macro_use]
+mod list;
+mod origins;
 mod security;
 #[cfg(test)]
 mod tests;
@@ -24,10 +27,11 @@ use annulus_core::partition::{DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES};
 use annulus_files::units;
 use annulus_files::yaml::Documents;
 use annulus_files::{self as files, Mistake, plain};
-use serde::de::{self, Deserializer, SeqAccess, Visitor};
+use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use tracing_subscriber::EnvFilter;
 
+pub use self::origins::Origins;
 pub use self::security::Tls;
 use crate::budgets::Budgets;
 
@@ -163,6 +167,8 @@ pub struct Config {
     pub max_value_bytes: ValueSize,
     /// Maximum number of open connections on the client port.
     pub max_connections: Connections,
+    /// Origins whose pages may read watches in a browser.
+    pub allowed_origins: Origins,
     pub overlay: Overlay,
     pub on_damage: OnDamage,
     /// Size of the redb cache of each lane.
@@ -240,6 +246,7 @@ settings! {
     lanes: Lanes = "lanes" "ANNULUS_LANES";
     max_value_bytes: ValueSize = "max_value_bytes" "ANNULUS_MAX_VALUE_BYTES";
     max_connections: Connections = "max_connections" "ANNULUS_MAX_CONNECTIONS";
+    allowed_origins: Origins = "allowed_origins" "ANNULUS_ALLOWED_ORIGINS";
     overlay.max_bytes: OverlaySize = "overlay.max_bytes" "ANNULUS_OVERLAY_MAX_BYTES";
     overlay.max_age: OverlayAge = "overlay.max_age" "ANNULUS_OVERLAY_MAX_AGE";
     on_damage: OnDamage = "on_damage" "ANNULUS_ON_DAMAGE";
@@ -280,6 +287,7 @@ pub struct Partial {
     pub lanes: Option<Lanes>,
     pub max_value_bytes: Option<ValueSize>,
     pub max_connections: Option<Connections>,
+    pub allowed_origins: Option<Origins>,
     pub overlay: PartialOverlay,
     pub on_damage: Option<OnDamage>,
     pub cache_bytes: Option<CacheSize>,
@@ -388,6 +396,7 @@ impl Partial {
             lanes: self.lanes,
             max_value_bytes: self.max_value_bytes.unwrap_or(Size(DEFAULT_MAX_VALUE_BYTES as u64)),
             max_connections: self.max_connections.unwrap_or(Count(4096)),
+            allowed_origins: self.allowed_origins.unwrap_or_default(),
             overlay,
             on_damage: self.on_damage.unwrap_or_default(),
             cache_bytes: self.cache_bytes.unwrap_or(Size(lane.cache as u64)),
@@ -721,35 +730,7 @@ impl<const MIN: u64, const MAX: u64> Serialize for Count<MIN, MAX> {
     }
 }
 
-/// A list, or text with commas as in the environment.
-impl<'de> Deserialize<'de> for Addresses {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct List;
-        impl<'de> Visitor<'de> for List {
-            type Value = Addresses;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a list of addresses")
-            }
-
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Addresses, E> {
-                text.parse().map_err(E::custom)
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Addresses, A::Error> {
-                let mut addresses = Vec::new();
-                while let Some(address) = list.next_element()? {
-                    addresses.push(address);
-                }
-                Ok(Addresses(addresses))
-            }
-        }
-        deserializer.deserialize_any(List)
-    }
-}
-
-impl Serialize for Addresses {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
+as_list! {
+    Addresses "a list of addresses";
+    Origins "a list of origins";
 }

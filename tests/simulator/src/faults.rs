@@ -83,6 +83,8 @@ pub enum Fault {
     StaleFenceRefused,
     /// A watch continued on a new connection without a reset.
     WatchResumed,
+    /// A reset continued on a new connection.
+    WatchResetContinued,
     /// A watch sent the current state.
     WatchReset,
     /// A transaction committed in several partitions.
@@ -144,7 +146,7 @@ pub enum Fault {
 }
 
 /// All variants of [`Fault`].
-pub const ALL: [Fault; 71] = [
+pub const ALL: [Fault; 72] = [
     Fault::Crash,
     Fault::CrashInDiskOperation,
     Fault::CrashOfAll,
@@ -185,6 +187,7 @@ pub const ALL: [Fault; 71] = [
     Fault::LeasesExtended,
     Fault::StaleFenceRefused,
     Fault::WatchResumed,
+    Fault::WatchResetContinued,
     Fault::WatchReset,
     Fault::TxnAcrossPartitions,
     Fault::TxnAlone,

@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
 
 use annulus_api::problem::Kind;
-use annulus_client::txn::{Done, Fate, Open, Operation, Outcome, Request, Verb};
+use annulus_client::txn::{Done, FailedCondition, Fate, Open, Operation, Outcome, Report, Request, Verb};
 use annulus_client::{Client, Error, Problem, Version};
 use annulus_command::exit::Failure;
 use annulus_command::input::{self, KeyValue};
@@ -41,9 +41,9 @@ pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
     let request = request(&client, &arguments, json.as_deref())?;
     let id = request.name().to_owned();
     let branches = [request.operations(false), request.operations(true)];
-    let sent = unless_interrupted(async { Ok(request.send().await) });
-    let done = match sent.await {
-        Ok(Ok(done)) => done,
+    let sent = unless_interrupted(async { Ok(request.report().await) });
+    let Report { done, failed_conditions, .. } = match sent.await {
+        Ok(Ok(report)) => report,
         Ok(Err(Error::OutcomeUnknown { reason })) => return Err(unknown(&reason, &id)),
         Ok(Err(Error::Refused(problem))) if is_mistake(&problem) => {
             return Err(mistake(&client, &problem, arguments.file.as_deref().zip(json.as_deref())));
@@ -54,7 +54,7 @@ pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
     };
     let operations = &branches[usize::from(done.committed)];
     match arguments.write.output {
-        Format::Json => print(&object(&done, operations))?,
+        Format::Json => print(&object(&done, operations, &failed_conditions))?,
         Format::Text => show(operations, done.results.as_deref())?,
     }
     let branch = if done.committed { "then" } else { "else" };
@@ -72,7 +72,18 @@ pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
         true => format!(". A retry with the id `{id}` returns this outcome for ten minutes. Use a new id to try again"),
         false => String::new(),
     };
-    Err(Failure::Conflict(format!("a condition failed; {instead} was applied{again}")))
+    Err(Failure::Conflict(format!("a condition failed{}; {instead} was applied{again}", names(&failed_conditions))))
+}
+
+/// Lists the keys and locks of the failed conditions, if they are known.
+fn names(failed: &[FailedCondition]) -> String {
+    let name = |one: &FailedCondition| format!("{} `{}`", field(one), output::name(&one.name));
+    let names: Vec<_> = failed.iter().map(name).collect();
+    if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }
+}
+
+fn field(condition: &FailedCondition) -> &'static str {
+    if condition.is_lock { "lock" } else { "key" }
 }
 
 /// Reads a transaction file.
@@ -209,13 +220,22 @@ fn shortened(line: String) -> String {
 }
 
 /// Returns the result in the JSON format of the HTTP API.
-fn object(done: &Done, operations: &[Operation]) -> Map<String, Value> {
+fn object(done: &Done, operations: &[Operation], failed: &[FailedCondition]) -> Map<String, Value> {
     let results = done.results.as_deref().map(|results| outcomes(results, operations));
-    Map::from_iter([
+    let mut object = Map::from_iter([
         ("id".to_owned(), json!(done.id)),
         ("committed".to_owned(), json!(done.committed)),
         ("results".to_owned(), json!(results)),
-    ])
+    ]);
+    let condition = |one: &FailedCondition| {
+        let mut object = Map::from_iter([("index".to_owned(), json!(one.index))]);
+        insert_bytes(&mut object, field(one), &one.name);
+        object
+    };
+    if !failed.is_empty() {
+        object.insert("failed_conditions".to_owned(), failed.iter().map(condition).collect());
+    }
+    object
 }
 
 fn outcomes(results: &[Outcome], operations: &[Operation]) -> Vec<Value> {

@@ -212,7 +212,7 @@ impl Request {
     pub async fn leave(self) -> Result<()> {
         let acquisition = Acquisition::new(self.wait(Duration::ZERO))?;
         match acquisition.granted().await {
-            Ok(Granted { token, .. }) => match release(&acquisition.client, &acquisition.name, token).await {
+            Ok(Granted { token, .. }) => match release(&acquisition.client, &acquisition.name, token, None).await {
                 Ok(()) | Err(Error::LockNotHeld(_)) => Ok(()),
                 Err(error) => Err(error),
             },
@@ -338,8 +338,8 @@ impl Acquisition {
     /// Creates the guard for a granted lock and starts renewing it.
     fn into_lock(self, granted: &Granted) -> Lock {
         let Self { client, name, owner, mode, ttl, .. } = self;
-        let lease = Lease::new(granted.ends);
-        Lock::new(Holding { client, name, token: granted.token, owner, mode, ttl, lease })
+        let (lease, store) = (Lease::new(granted.ends), client.directory().changeable_store());
+        Lock::new(Holding { client, name, token: granted.token, store, owner, mode, ttl, lease })
     }
 
     /// Retries until there is a final result or the time is up.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use annulus_api::lock::{LockRenewal, LockRenewed};
 use annulus_api::route::Route;
 use annulus_clock::{BootInstant, resumed, sleep_until};
+use annulus_types::id::ClusterId;
 use annulus_types::lock::{Mode, Name};
 use bytes::Bytes;
 use http::StatusCode;
@@ -18,7 +19,7 @@ use super::requests::{path, refusal, release};
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Error, Result};
-use crate::fence::Fence;
+use crate::fence::{Fence, require_store};
 use crate::options::millis;
 use crate::rejection::unexpected_write;
 use crate::request::json;
@@ -45,6 +46,8 @@ pub(super) struct Holding {
     pub(super) client: Client,
     pub(super) name: Name,
     pub(super) token: u64,
+    /// The store that has granted the lock, if the client can change its store.
+    pub(super) store: Option<ClusterId>,
     pub(super) owner: String,
     pub(super) mode: Mode,
     pub(super) ttl: Duration,
@@ -80,7 +83,7 @@ impl Lock {
 
     /// Returns the fence to attach to writes that this lock protects.
     pub fn fence(&self) -> Fence {
-        Fence::new(self.holding.name.clone(), self.holding.token)
+        Fence::new(self.holding.name.clone(), self.holding.token).of_store(self.holding.store)
     }
 
     /// Returns whether the lock is still held. Once false, it stays false.
@@ -174,7 +177,8 @@ impl Holding {
     /// Renews the lock once, with a timeout of `within`. Returns the new expiry time.
     async fn renewed(&self, within: Duration) -> Result<BootInstant> {
         let body = LockRenewal { token: self.token, ttl_ms: millis(self.ttl).into() };
-        let message = post(path(Route::LockRenew, &self.name, "")?, json(&body));
+        let mut message = post(path(Route::LockRenew, &self.name, "")?, json(&body));
+        require_store(&mut message.headers, self.store);
         // Renewals are idempotent. Use only part of the lease, so that the error is recorded and another call can
         // follow.
         let within = within.min(self.ttl / 3).min(self.client.deadline());
@@ -188,6 +192,6 @@ impl Holding {
     }
 
     async fn release(&self) -> Result<()> {
-        release(&self.client, &self.name, self.token).await
+        release(&self.client, &self.name, self.token, self.store).await
     }
 }

@@ -2,6 +2,7 @@
 
 use annulus_api::problem::Kind;
 use annulus_api::route::Route;
+use annulus_types::id::ClusterId;
 use annulus_types::lock::Name;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -11,6 +12,7 @@ use percent_encoding::percent_encode;
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Error, Result, invalid};
+use crate::fence::require_store;
 use crate::holder::Held;
 use crate::rejection::write_refusal;
 use crate::request::{SEGMENT, path_of};
@@ -27,9 +29,10 @@ pub(crate) fn path(route: Route, name: &Name, query: &str) -> Result<PathAndQuer
     path_of(route.path_with(percent_encode(name.bytes(), SEGMENT)) + query)
 }
 
-pub(super) async fn release(client: &Client, name: &Name, token: u64) -> Result<()> {
+pub(super) async fn release(client: &Client, name: &Name, token: u64, store: Option<ClusterId>) -> Result<()> {
     let path = path(Route::Lock, name, &format!("?token={token}"))?;
-    let message = Message { method: Method::DELETE, path, headers: HeaderMap::new(), body: Bytes::new() };
+    let mut message = Message { method: Method::DELETE, path, headers: HeaderMap::new(), body: Bytes::new() };
+    require_store(&mut message.headers, store);
     let reply = client.run(Target::Leader(name.bytes()), message, Safety::Idempotent, None).await?;
     match refusal(&reply) {
         _ if reply.status.is_success() => Ok(()),
@@ -44,6 +47,7 @@ pub(super) fn refusal(reply: &Reply) -> Error {
     match reply.status {
         StatusCode::LOCKED => Error::LockHeld(Box::new(Held::read(&reply.problem()))),
         StatusCode::CONFLICT if reply.problem().is(Kind::LockNotHeld) => Error::LockNotHeld(Box::new(reply.problem())),
+        StatusCode::MISDIRECTED_REQUEST => Error::LockNotHeld(Box::new(reply.problem())),
         _ => write_refusal(reply),
     }
 }

@@ -33,7 +33,7 @@
 //! Locks are not tied to a container, because the sidecar cannot see the pod's containers. They are tied to a
 //! connection only on request, because proxies and pools close connections for their own reasons.
 //!
-//! # Why a sidecar serves only one store
+//! # Why a sidecar serves only one store by default
 //!
 //! A store that is deleted and recreated has the same addresses and issues the same first tokens. A sidecar with an old
 //! token could renew another client's lock there. Every request therefore has an `Annulus-Cluster` header, which other
@@ -41,7 +41,8 @@
 //!
 //! A sidecar that finds a different store drops its locks and exits, and serves the new store after its restart. It
 //! does not switch while running, because the application's data came from the old store, and an exit is visible to the
-//! pod's administrator.
+//! pod's administrator. With a client that [follows a replaced store](crate::Builder::follow_replaced_store), it drops its
+//! locks and continues.
 //!
 //! # Why the liveness probe uses loopback
 //!
@@ -192,7 +193,8 @@ impl Sidecar {
     /// Serves requests until `stop` completes. Then waits up to 5 s for open requests, and up to 5 s to release all
     /// locks.
     ///
-    /// Also stops if the endpoints now belong to a different store. The caller should then restart the sidecar.
+    /// Also stops if the endpoints now belong to a different store, unless the client follows it. The caller should then
+    /// restart the sidecar.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Ended {
         let (stop_sender, stop_receiver) = sync::watch::channel(false);
         let mut serving = JoinSet::new();
@@ -207,7 +209,7 @@ impl Sidecar {
             () = self.edge.client.directory().cluster_replaced() => Ended::OtherStore,
         };
         if ended == Ended::OtherStore {
-            self.edge.locks.lose_all("the store that granted it was replaced by another store");
+            self.edge.locks.lose_all(locks::REPLACED);
         }
         self.edge.stop();
         stop_sender.send_replace(true);

@@ -27,7 +27,7 @@ use super::txn::Txn;
 use crate::call::{Call, CallError, Complete};
 use crate::directory::Target;
 use crate::error::Error;
-use crate::fence::{Fence, fence_header};
+use crate::fence::Fence;
 use crate::options::{ttl_text, with_timeout};
 use crate::response_memory::{MemoryLimit, ResponseMemory};
 use crate::transport::{Message, Reply};
@@ -378,7 +378,7 @@ async fn fence(edge: &Edge, headers: &mut HeaderMap, time: Duration) -> Result<O
         .map_err(|error| Problem::new(Kind::InvalidLockName, error.to_string()).with("header", LOCK.as_str()))?;
     let token = edge.locks.token(&name, time).await?;
     headers.remove(LOCK);
-    headers.insert(FENCE, fence_header(&Fence::new(name.clone(), token)));
+    Fence::new(name.clone(), token).of_store(edge.locks.store()).add_to(headers);
     Ok(Some((name, token)))
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use annulus_api::header::{CLUSTER, LOCK};
 use annulus_api::route::{Port, Relay, Route};
+use annulus_http::event_stream::EventSource;
 use annulus_http::response::Response;
 use annulus_http::server::{Accepted, OnRejected, Server};
 use annulus_http::{Connection, Exchange, Listener, upload};
@@ -84,13 +85,14 @@ impl Edge {
         let (parts, mut body) = request.into_parts();
         let framing = framing(&parts);
         let route = Route::of(port, parts.uri.path());
+        let event_source = EventSource::of(route, &parts);
         let mut result = match exchange.fault() {
             None => self.dispatch(port, connection, route, parts, &mut body).await,
             Some(fault) => Err(Problem::from(fault)),
         };
         if let Err(problem) = result {
             self.metrics.problems.report(&problem);
-            result = Err(upload::discard(&framing, &mut body, problem).await);
+            result = event_source.report(upload::discard(&framing, &mut body, problem).await);
         }
         let response = exchange.finish(result, self.is_stopping());
         self.metrics.observe(route, response.status().as_u16(), started.elapsed());

@@ -1,7 +1,8 @@
 //! Results of completed transactions.
 
 use annulus_api::text;
-use annulus_api::txn::{TxnDone, TxnResult};
+use annulus_api::txn::{self as api, TxnDone, TxnResult};
+use bytes::Bytes;
 
 use crate::options::Item;
 use crate::version::Version;
@@ -15,6 +16,27 @@ pub struct Done {
     /// The results of the branch's operations, in order. `None` if the transaction had already run with this id and its
     /// results were too large to keep (4 KiB).
     pub results: Option<Vec<Outcome>>,
+}
+
+/// The result of a completed transaction, with the conditions that have failed (see [`Request::report`](super::Request::report)).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    pub done: Done,
+    /// In the order of the conditions. Empty if the transaction has committed. Also empty if the store does not know them: for
+    /// some retries, and while members of an older release run.
+    pub failed_conditions: Vec<FailedCondition>,
+}
+
+/// A condition that was false.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailedCondition {
+    /// Its position among the conditions, from 0.
+    pub index: usize,
+    /// Its key, or the name of its lock.
+    pub name: Bytes,
+    pub is_lock: bool,
 }
 
 /// The result of one operation.
@@ -38,11 +60,23 @@ impl Outcome {
     }
 }
 
-impl Done {
+impl Report {
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
         let done: TxnDone<'_> =
             serde_json::from_slice(body).map_err(|error| format!("invalid transaction result: {error}"))?;
-        Ok(Self { id: done.id.into(), committed: done.committed, results: done.results.map(read_all).transpose()? })
+        let TxnDone { id, committed, results, failed_conditions } = done;
+        let done = Done { id: id.into(), committed, results: results.map(read_all).transpose()? };
+        Ok(Self {
+            done,
+            failed_conditions: failed_conditions.into_iter().filter_map(FailedCondition::from_body).collect(),
+        })
+    }
+}
+
+impl FailedCondition {
+    fn from_body(body: api::FailedCondition<'_>) -> Option<Self> {
+        let (key, lock) = (text::decode(body.key, body.key_base64), text::decode(body.lock, body.lock_base64));
+        Some(Self { index: body.index, is_lock: lock.is_some(), name: key.or(lock)?.into() })
     }
 }
 
@@ -76,17 +110,17 @@ mod tests {
     fn results_are_parsed_with_and_without_keys() {
         let body = br#"{"id":"a","committed":true,"results":[{"version":9},{"deleted":false},
             {"key":"a","version":null,"value":null},{"key":"a","version":5,"value":""},{"version":6,"value_base64":"/w=="}]}"#;
-        let done = Done::read(body).unwrap();
+        let done = Report::read(body).unwrap().done;
         let item = |value: &'static [u8], version| {
             Outcome::Got(Some(Item { value: value.into(), version: Version(version), ttl: None }))
         };
         let expected =
             [Outcome::Put(Version(9)), Outcome::Deleted(false), Outcome::Got(None), item(b"", 5), item(b"\xff", 6)];
         assert_eq!((done.committed, done.results.as_deref()), (true, Some(&expected[..])));
-        let without_results = Done::read(br#"{"id":"a","committed":false,"results":null}"#).unwrap();
+        let without_results = Report::read(br#"{"id":"a","committed":false,"results":null}"#).unwrap().done;
         assert_eq!((without_results.committed, without_results.results), (false, None));
         for wrong in ["", "{}", r#"{"id":"a","committed":true,"results":[{"deleted":true,"version":1}]}"#] {
-            assert!(Done::read(wrong.as_bytes()).is_err(), "{wrong}");
+            assert!(Report::read(wrong.as_bytes()).is_err(), "{wrong}");
         }
     }
 }

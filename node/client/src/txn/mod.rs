@@ -34,7 +34,7 @@ mod sending;
 
 pub use annulus_types::txn::MAX_OPERATIONS;
 pub use body::{Operation, Verb};
-pub use done::{Done, Outcome};
+pub use done::{Done, FailedCondition, Outcome, Report};
 pub use list::{Fate, Open, Opens};
 pub use request::{Branch, Request};
 pub(crate) use sending::timeout as store_timeout;

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use annulus_api::txn::{KEEP_TTL, Txn, TxnCondition, TxnIncrement, TxnOperation, TxnPut};
+use annulus_types::id::ClusterId;
 use annulus_types::key::Key;
 use annulus_types::txn::{MAX_NAME_BYTES, Name};
 use bytes::Bytes;
 
 use super::body::{self, Operation};
-use super::done::{Done, Outcome};
+use super::done::{Done, Outcome, Report};
 use super::sending::Submission;
 use crate::client::Client;
 use crate::error::{Error, Result, invalid, unexpected_read};
@@ -28,6 +29,8 @@ pub struct Request {
     /// The caller's id, or a random one.
     id: String,
     fence: Option<Fence>,
+    /// The store that has issued the tokens in the conditions, if the client can change its store.
+    store: Option<ClusterId>,
     deadline: Option<Duration>,
     /// The first validation error, which `send` returns.
     fault: Option<Error>,
@@ -119,7 +122,7 @@ impl Request {
     fn new(client: Client) -> Self {
         // The prefix distinguishes it from ids that the store generates.
         let id = format!("txn-{:032x}", rand::random::<u128>());
-        Self { client, body: Txn::default(), id, fence: None, deadline: None, fault: None }
+        Self { client, body: Txn::default(), id, fence: None, store: None, deadline: None, fault: None }
     }
 
     /// Parses the JSON format of the HTTP API: `{"if":[…],"then":[…],"else":[…]}`.
@@ -153,6 +156,7 @@ impl Request {
     /// Requires that the lock is held with this token when the transaction takes effect.
     pub fn if_held(mut self, lock: impl Into<Fence>) -> Self {
         let fence = lock.into();
+        self.store = self.store.or(fence.store());
         let (lock, lock_base64) = body::pair(fence.name());
         self.body.conditions.push(TxnCondition {
             lock,
@@ -248,11 +252,16 @@ impl Request {
     ///   retry with the same id.
     /// - [`Error::Conflict`] if the id was used for a different transaction.
     pub async fn send(self) -> Result<Done> {
-        let Self { client, body, id, fence, deadline, fault } = self;
+        Ok(self.report().await?.done)
+    }
+
+    /// Like [`Request::send`], and also returns the conditions that have failed.
+    pub async fn report(self) -> Result<Report> {
+        let Self { client, body, id, fence, store, deadline, fault } = self;
         if let Some(fault) = fault {
             return Err(fault);
         }
-        Submission::new(client, body, id, fence, deadline)?.done().await
+        Submission::new(client, body, id, (fence, store), deadline)?.done().await
     }
 
     fn then(mut self, grow: impl FnOnce(Branch) -> Branch) -> Self {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use annulus_api::header::FENCE;
 use annulus_api::route::Route;
 use annulus_api::txn::Txn;
+use annulus_types::id::ClusterId;
 use annulus_types::txn::MAX_OPERATIONS;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -12,12 +12,12 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use tokio::time::{Instant, sleep};
 
 use super::body::{first_key, is_snapshot};
-use super::done::Done;
+use super::done::Report;
 use crate::call::Call;
 use crate::client::Client;
 use crate::directory::Target;
 use crate::error::{Error, Result, invalid, unexpected_read};
-use crate::fence::{Fence, fence_header};
+use crate::fence::{Fence, require_store};
 use crate::options::ttl_text;
 use crate::rejection::{unexpected_write, write_refusal};
 use crate::request::json;
@@ -51,7 +51,7 @@ impl Submission {
         client: Client,
         body: Txn,
         id: String,
-        fence: Option<Fence>,
+        (fence, store): (Option<Fence>, Option<ClusterId>),
         deadline: Option<Duration>,
     ) -> Result<Self> {
         let is_snapshot = is_snapshot(&body);
@@ -62,8 +62,9 @@ impl Submission {
         }
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         if let Some(fence) = &fence {
-            headers.insert(FENCE, fence_header(fence));
+            fence.add_to(&mut headers);
         }
+        require_store(&mut headers, store);
         let key = first_key(&body);
         let body = Txn { id: (!is_snapshot).then(|| id.clone()), ..body };
         let body = json(&body);
@@ -74,7 +75,7 @@ impl Submission {
         Ok(Self { id, key, message, safety, time, until: Instant::now() + time, client })
     }
 
-    pub(super) async fn done(&self) -> Result<Done> {
+    pub(super) async fn done(&self) -> Result<Report> {
         let mut unknown_attempt = None;
         loop {
             let reply = match self.attempt().await {
@@ -111,9 +112,9 @@ impl Submission {
         self.client.call(call).await
     }
 
-    fn read(&self, reply: &Reply) -> Result<Done> {
+    fn read(&self, reply: &Reply) -> Result<Report> {
         match reply.status {
-            StatusCode::OK => Done::read(&reply.body).map_err(|_| unexpected_write(reply)),
+            StatusCode::OK => Report::read(&reply.body).map_err(|_| unexpected_write(reply)),
             _ => Err(write_refusal(reply)),
         }
     }

@@ -4,10 +4,11 @@
 //!
 //! - Only a complete event advances the id that a new connection continues from.
 //! - A watch is open only when it has an id. Without one, a new connection would start later and miss changes.
+//! - A reset continues only if this reader has received its start.
 
 use std::time::Duration;
 
-use annulus_api::header::LAST_EVENT_ID;
+use annulus_api::header::{CONTINUE_RESET, LAST_EVENT_ID, PREFER};
 use annulus_api::watch::EventName;
 use bytes::{Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery};
@@ -37,7 +38,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Timeout of one round of attempts to reconnect. A frozen member costs a quarter of it.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// A connection that lasted this long is replaced without a delay. For shorter ones, the delay doubles up to this time.
-const STABLE_AFTER: Duration = Duration::from_secs(1);
+pub(super) const STABLE_AFTER: Duration = Duration::from_secs(1);
 const FIRST_DELAY: Duration = Duration::from_millis(20);
 
 /// An event or a comment, with its final blank line.
@@ -119,6 +120,12 @@ impl Reader {
         Self { has_start, ..self }
     }
 
+    /// Returns the id from which the next connection continues.
+    #[cfg(feature = "sidecar")]
+    pub(crate) fn last_id(&self) -> Option<&[u8]> {
+        self.last_id.as_ref().map(HeaderValue::as_bytes)
+    }
+
     /// Connects, and waits for the first id if the watch has none.
     pub(crate) async fn open(mut self, time: Duration) -> std::result::Result<Self, OpenError> {
         let deadline = Instant::now() + time;
@@ -178,9 +185,13 @@ impl Reader {
             // Otherwise the rest would keep the large buffer.
             *buffer = BytesMut::from(&buffer[..]);
         }
-        if block.field("event") == Some(EventName::Error.name().as_bytes()) {
-            self.disconnect(Problem::read(503, block.field("data").unwrap_or_default()).detail);
-            return None;
+        match block.field("event").and_then(|name| EventName::parse(str::from_utf8(name).ok()?)) {
+            Some(EventName::Error) => {
+                self.disconnect(Problem::read(503, block.field("data").unwrap_or_default()).detail);
+                return None;
+            }
+            Some(EventName::Reset) => drop(self.headers.insert(PREFER, HeaderValue::from_static(CONTINUE_RESET))),
+            _ => {}
         }
         self.last_id = block.field("id").and_then(id_header).or(self.last_id.take());
         Some(block)

@@ -20,6 +20,7 @@
 //! | 7 | [moments](crate::moment) and [restores](crate::partition::restore) |
 //! | 8 | [checks](crate::partition::check), and the tallies of partitions and moments |
 //! | 9 | large values in pieces, and logs for lagging followers, in the redb file; scans of several partitions |
+//! | 10 | the failed conditions in outcomes of transactions; ids of watches from which a reset continues |
 
 pub use super::codec::SUPPORTED;
 
@@ -33,6 +34,8 @@ use crate::map::model::Map;
 
 /// The level with the formats for large stores.
 pub const LARGE_STORE_LEVEL: u16 = 9;
+/// The level from which all members can continue a reset from its ids.
+pub const RESET_IDS_LEVEL: u16 = 10;
 
 /// The highest level that each connected member supports.
 pub type MemberLevels = BTreeMap<MemberId, u16>;

@@ -189,13 +189,14 @@ impl Replica {
             }
             let position = LogPosition { index: entry.index, term: entry.term };
             assert_eq!(position.index, self.applied().index + 1, "entries are applied in order");
+            let was_restoring = self.is_restoring();
             // The first entry of a new leader is an empty no-op.
             let applied = match entry.data.is_empty() {
                 true => Applied::Nothing,
                 false => self.machine.apply(state, position.index, entry.data)?,
             };
             self.node.mut_store().set_applied(position);
-            self.record_changes(position, round);
+            self.record_changes(position, was_restoring, round);
             match &applied {
                 Applied::Configure(configure) => self.configure(*configure, round)?,
                 Applied::Map(changed) => {

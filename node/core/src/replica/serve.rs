@@ -86,11 +86,8 @@ impl Replica {
             self.write_pause.push(request);
             return Ok(());
         }
-        if self.fails_at_once(now, &request.operation, state)? {
-            let failed = txn::Outcome::Done { decision: txn::Decision::Otherwise, results: Vec::new() };
-            let is_alone = matches!(request.operation, Operation::Txn(txn::Command::Alone(_)));
-            let outcome = if is_alone { failed } else { txn::Outcome::ConditionFailed };
-            round.replies.push((id, Reply::Txn(outcome)));
+        if let Some(outcome) = self.immediate_failure(now, &request.operation, state)? {
+            round.replies.push((id, Reply::Txn(outcome.at_level(self.format_level))));
             return Ok(());
         }
         if matches!(request.operation, Operation::ReadTxn { .. }) {
@@ -162,21 +159,34 @@ impl Replica {
         self.is_full(operation).then_some(Refusal::Busy)
     }
 
-    /// Returns whether the leader can report a failed condition without a log entry. This requires a lease, and a new
+    /// Returns the outcome if the leader can report a failed condition without a log entry. This requires a lease, and a new
     /// transaction that has no fence and would leave no record.
-    fn fails_at_once(&self, now: Instant, operation: &Operation, state: &dyn State) -> Result<bool, Error> {
-        let Machine::Partition(partition) = &self.machine else { return Ok(false) };
-        let (id, part) = match operation {
-            Operation::Txn(txn::Command::Prepare(prepare)) if prepare.fails_fast() => (&prepare.id, &prepare.part),
-            Operation::Txn(txn::Command::Alone(alone)) if alone.fails_fast() => (&alone.id, &alone.part),
-            _ => return Ok(false),
+    fn immediate_failure(
+        &self,
+        now: Instant,
+        operation: &Operation,
+        state: &dyn State,
+    ) -> Result<Option<txn::Outcome>, Error> {
+        let Machine::Partition(partition) = &self.machine else { return Ok(None) };
+        let (id, part, is_alone) = match operation {
+            Operation::Txn(txn::Command::Prepare(prepare)) if prepare.fails_fast() => {
+                (&prepare.id, &prepare.part, false)
+            }
+            Operation::Txn(txn::Command::Alone(alone)) if alone.fails_fast() => (&alone.id, &alone.part, true),
+            _ => return Ok(None),
         };
         // A stale fence takes precedence over a failed condition.
-        let is_fenced = part.fence.is_some();
-        Ok(!is_fenced
-            && self.may_read(now)
-            && partition.certainly_fails(state, part, |id| self.txns.finish_queue.commits(id))?
-            && !partition.knows_attempt(state, id)?)
+        if part.fence.is_some() || !self.may_read(now) {
+            return Ok(None);
+        }
+        let failed = partition.certain_failures(state, part, |id| self.txns.finish_queue.commits(id))?;
+        if failed.is_empty() || partition.knows_attempt(state, id)? {
+            return Ok(None);
+        }
+        Ok(Some(match is_alone {
+            true => txn::Outcome::Done { decision: txn::Decision::Otherwise, results: Vec::new(), failed },
+            false => txn::Outcome::ConditionFailed(failed),
+        }))
     }
 
     /// The response to a prepare that a listing has paused. A transaction that is known here gets its outcome instead.
@@ -453,8 +463,8 @@ impl Replica {
                 let Some(operation) = self.txns.blocked.operation(number) else { continue };
                 // Once a new prepare has claimed the hold, the rest keep waiting, unless their conditions are certain
                 // to fail.
-                let is_next =
-                    !self.txns.proposed_holds.takes(&resource) || self.fails_at_once(now, operation, state)?;
+                let is_next = !self.txns.proposed_holds.takes(&resource)
+                    || self.immediate_failure(now, operation, state)?.is_some();
                 if is_next && let Some(request) = self.txns.blocked.take(number) {
                     self.request(now, request, state, round)?;
                 }
@@ -477,7 +487,7 @@ impl Replica {
         for number in self.txns.blocked.waiting_for(&resources) {
             self.txns.finish_queue.mark_due();
             let Some(operation) = self.txns.blocked.operation(number) else { continue };
-            if self.fails_at_once(now, operation, state)? {
+            if self.immediate_failure(now, operation, state)?.is_some() {
                 let Some(request) = self.txns.blocked.take(number) else { continue };
                 self.request(now, request, state, round)?;
             }
@@ -526,7 +536,7 @@ impl Replica {
                     }
                 }
                 (ProposalOutcome::Committed, Applied::Txn(applied)) => {
-                    let reply = Reply::Txn(applied.outcome.clone());
+                    let reply = Reply::Txn(applied.outcome.clone().at_level(self.format_level));
                     match share {
                         Some((first, count)) => finish_queue::share(reply, first, count),
                         None => reply,

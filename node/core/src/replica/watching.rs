@@ -12,6 +12,7 @@
 //! - No follower applies an entry before its leader has applied it. Otherwise a client could receive an event, read the key
 //!   from the leader, and get the previous value.
 //! - Each member has at most one waiting request.
+//! - The history has no change of a restore, and starts after its last entry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,9 +39,14 @@ use crate::time::Instant;
 const WATCHED_FOR: Duration = Duration::from_secs(2);
 
 impl Replica {
-    /// Moves the changes of the entry that was just applied to the history.
-    pub(super) fn record_changes(&mut self, position: LogPosition, round: &mut Round) {
+    /// Moves the changes of the entry that was just applied to the history. `was_restoring` is the state before the entry.
+    pub(super) fn record_changes(&mut self, position: LogPosition, was_restoring: bool, round: &mut Round) {
+        let is_restore = was_restoring || self.is_restoring();
         let Machine::Partition(partition) = &mut self.machine else { return };
+        if is_restore {
+            partition.take_changes(position.index).for_each(drop);
+            return self.restart_history();
+        }
         let clock_ms = partition.clock_ms();
         let is_lost = planted(Bug::ChangeLostInLeaderChange) && position.term < self.node.raft.term;
         let changes = partition.take_changes(position.index).filter(|_| !is_lost);
@@ -55,7 +61,7 @@ impl Replica {
         self.watchers.history.forget(index);
     }
 
-    /// Starts an empty history, because a snapshot has skipped changes.
+    /// Starts an empty history, because a snapshot has skipped changes, or a restore must hide them.
     pub(super) fn restart_history(&mut self) {
         self.watchers.history = History::new(self.applied().index);
     }
@@ -105,6 +111,10 @@ impl Replica {
 
     /// Returns whether the request has its response.
     fn respond_to_waiter(&self, now: Instant, waiter: &mut Waiter, must_end: bool, round: &mut Round) -> bool {
+        if self.is_restoring() {
+            round.replies.push((waiter.request, Reply::Refused(Refusal::Restoring)));
+            return true;
+        }
         let ChangesQuery { filter, after, max_bytes, waiter: member } = &mut waiter.query;
         let read = self.history_read(now, *after, filter.values, *max_bytes);
         let response = match self.watchers.history.read(read, |name| filter.matches(name)) {

@@ -11,7 +11,8 @@ use crate::codec::Reader;
 use crate::partition::Many;
 use crate::partition::txn::codec::{read_dones, write_dones};
 use crate::partition::txn::{
-    Alone, Command, Decision, Done, Finished, Id, MAX_KEPT_RESULTS_BYTES, Outcome, Pointer, Prepare, Prepared,
+    Alone, Command, Decision, Done, FailedConditions, Finished, Id, MAX_KEPT_RESULTS_BYTES, Outcome, Pointer, Prepare,
+    Prepared,
 };
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 use crate::txn::finishing::{Finishing, Step};
@@ -89,6 +90,8 @@ pub enum Answer {
         /// The result of each operation. `None` if the transaction was committed earlier and its results are not
         /// stored.
         results: Option<Vec<Done>>,
+        /// The conditions that are known to have failed. The store does not keep them for a retry.
+        failed: FailedConditions,
     },
     /// Nothing was changed.
     Failed(Failure),
@@ -213,13 +216,25 @@ impl Coordinator {
     fn on_precheck_reply(&mut self, from: PartitionId, reply: &Reply) -> Turn<Answer> {
         if let Reply::Many(Many { items, .. }) = reply {
             let conditions = &self.shares[&from].part.conditions;
-            let holds = conditions.iter().zip(items).all(|(condition, item)| condition.check.holds_of(item.as_ref()));
-            if !holds {
-                return self.end(Answer::Committed { then: false, results: Some(Vec::new()) });
+            let mut failed = FailedConditions::NONE;
+            for (number, (condition, item)) in conditions.iter().zip(items).enumerate() {
+                if !condition.check.holds_of(item.as_ref()) {
+                    failed.insert(number);
+                }
+            }
+            if !failed.is_empty() {
+                return self.end(self.failed_early(from, failed));
             }
         }
         // Ignore failed reads. The prepare will report the failure.
         if self.in_flight.is_empty() { self.attempt() } else { Turn::default() }
+    }
+
+    /// Returns the outcome of a transaction without `else` that ends at the first partition with a failed condition.
+    fn failed_early(&self, partition: PartitionId, of_part: FailedConditions) -> Answer {
+        let mut failed = FailedConditions::NONE;
+        self.shares[&partition].place_failed(of_part, &mut failed);
+        Answer::Committed { then: false, results: Some(Vec::new()), failed }
     }
 
     fn attempt(&mut self) -> Turn<Answer> {
@@ -271,8 +286,8 @@ impl Coordinator {
     /// Handles the reply to a single-partition transaction.
     fn on_single_partition_reply(&mut self, from: PartitionId, reply: Reply) -> Turn<Answer> {
         match reply {
-            Reply::Txn(Outcome::Done { decision, results }) => {
-                self.end(Answer::Committed { then: decision == Decision::Then, results: Some(results) })
+            Reply::Txn(Outcome::Done { decision, results, failed }) => {
+                self.end(Answer::Committed { then: decision == Decision::Then, results: Some(results), failed })
             }
             Reply::Txn(Outcome::Blocked { .. }) => self.pause(),
             reply => self.on_other_reply(from, reply),
@@ -293,10 +308,10 @@ impl Coordinator {
                 let is_enough = missing == 0 || (missing == 1 && planted(Bug::CommittedWithoutAllPrepares));
                 if is_enough { self.commit() } else { Turn::default() }
             }
-            Reply::Txn(Outcome::ConditionFailed) => {
+            Reply::Txn(Outcome::ConditionFailed(failed)) => {
                 // The result is final before the abort completes, because no other coordinator uses this name.
                 self.clear.insert(from);
-                let answer = Answer::Committed { then: false, results: Some(Vec::new()) };
+                let answer = self.failed_early(from, failed);
                 let mut turn = self.abort(Next::Answer(answer.clone()));
                 turn.answer = turn.answer.or_else(|| self.answer_once(answer));
                 turn
@@ -342,7 +357,8 @@ impl Coordinator {
             Reply::Txn(Outcome::UnderWay(pointer)) => self.recover(pointer, self.anchor()),
             // The anchor's record has expired, but the other partition still has one.
             Reply::Txn(_) => {
-                self.abort(Next::Answer(Answer::Committed { then: decision == Decision::Then, results: None }))
+                let (then, failed) = (decision == Decision::Then, FailedConditions::NONE);
+                self.abort(Next::Answer(Answer::Committed { then, results: None, failed }))
             }
             reply => self.end(Answer::Unknown(reply.unknown_cause())),
         }
@@ -387,10 +403,11 @@ impl Coordinator {
         let holds = prepared.values().all(|prepared| prepared.holds);
         let decision = if holds { Decision::Then } else { Decision::Otherwise };
         let count = if holds { self.transaction.then.len() } else { self.transaction.otherwise.len() };
-        let mut results = vec![None; count];
+        let (mut results, mut failed) = (vec![None; count], FailedConditions::NONE);
         for (partition, prepared) in &prepared {
             let part_results = if holds { &prepared.then } else { &prepared.otherwise };
             self.shares[partition].place(decision, part_results, &mut results);
+            self.shares[partition].place_failed(prepared.failed, &mut failed);
         }
         let is_whole = prepared.len() == self.shares.len();
         let results: Vec<Done> = results.into_iter().flatten().collect();
@@ -403,7 +420,7 @@ impl Coordinator {
             Finishing::broadcast(self.id(), self.anchor(), participants, decision, kept, &mut self.in_flight);
         self.stage = Stage::Finishing(finishing);
         // Results are incomplete only with a planted bug.
-        let answer = self.answer_once(Answer::Committed { then: holds, results: is_whole.then_some(results) });
+        let answer = self.answer_once(Answer::Committed { then: holds, results: is_whole.then_some(results), failed });
         Turn { asks: step.asks, answer, ..Turn::default() }
     }
 
@@ -417,7 +434,7 @@ impl Coordinator {
         // An empty branch has empty results, even if none were stored.
         let nothing = branch.is_empty().then(Vec::new);
         let results = finished.results.as_ref().and_then(read).or(nothing);
-        self.end(Answer::Committed { then: is_then, results })
+        self.end(Answer::Committed { then: is_then, results, failed: FailedConditions::NONE })
     }
 
     /// Aborts the attempt through the anchor. The anchor is skipped if it rejected its prepare, because the attempt can

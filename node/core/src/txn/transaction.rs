@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use crate::codec::Writer;
 use crate::partition::Fence;
 use crate::partition::txn::codec::write_part;
-use crate::partition::txn::{Action, Condition, Decision, Done, LockHeld, Part};
+use crate::partition::txn::{Action, Condition, Decision, Done, FailedConditions, LockHeld, Part};
 use crate::request::{Operation, Reply};
 
 /// A complete transaction, as a client submits it.
@@ -54,6 +54,7 @@ pub enum Invalid {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Share {
     pub(crate) part: Part,
+    conditions_at: Vec<usize>,
     then_at: Vec<usize>,
     otherwise_at: Vec<usize>,
 }
@@ -116,12 +117,15 @@ impl Transaction {
         if !self.name.is_random() {
             shares.entry(partition_of(self.name.bytes())).or_default();
         }
-        for condition in &self.conditions {
+        for (at, condition) in self.conditions.iter().enumerate() {
             let share = shares.entry(partition_of(condition.key.bytes())).or_default();
             share.part.conditions.push(condition.clone());
+            share.conditions_at.push(at);
         }
-        for held in &self.locks {
-            shares.entry(partition_of(held.lock.bytes())).or_default().part.locks.push(held.clone());
+        for (at, held) in (self.conditions.len()..).zip(&self.locks) {
+            let share = shares.entry(partition_of(held.lock.bytes())).or_default();
+            share.part.locks.push(held.clone());
+            share.conditions_at.push(at);
         }
         for (at, action) in self.then.iter().enumerate() {
             let share = shares.entry(partition_of(action.key().bytes())).or_default();
@@ -142,6 +146,12 @@ impl Transaction {
 }
 
 impl Share {
+    /// Adds this partition's failed conditions to those of the transaction.
+    pub(crate) fn place_failed(&self, of_part: FailedConditions, failed: &mut FailedConditions) {
+        let numbered = self.conditions_at.iter().enumerate();
+        numbered.filter(|(number, _)| of_part.contains(*number)).for_each(|(_, at)| failed.insert(*at));
+    }
+
     /// Copies this partition's results to their positions in the transaction's results.
     pub(crate) fn place(&self, decision: Decision, part_results: &[Done], results: &mut [Option<Done>]) {
         let places = match decision {

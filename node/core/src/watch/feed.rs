@@ -9,7 +9,7 @@
 //!   feed detaches all watches before it skips them.
 //! - A response counts only if it was requested with the current filter, which covers the filters of all watches.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,9 +19,10 @@ use bytes::Bytes;
 use crate::bugs::{Bug, planted};
 use crate::changes::{Batch, Change, ChangesQuery, Filter, Position, Request, Response};
 use crate::map::Map;
-use crate::request::Reply;
+use crate::request::{Refusal, Reply};
 use crate::time::Instant;
-use crate::watch::id::{Bookmark, id_near};
+use crate::watch::id::Bookmark;
+use crate::watch::issuer::Issuer;
 use crate::watch::sources::{Call, Search};
 use crate::watch::subscribers::{SubscriberId, Subscribers};
 
@@ -37,6 +38,8 @@ pub struct FeedLimits {
     pub recent_bytes: usize,
     /// A response of a replica ends with the change that reaches this size.
     pub batch_bytes: u32,
+    /// A longer id gets a new bookmark.
+    pub id_characters: usize,
 }
 
 /// A change that watches share.
@@ -88,7 +91,9 @@ pub struct Feed {
     /// Number of the first change in `recent`.
     first: u64,
     recent_bytes: usize,
-    pub(super) bookmark: Option<Bookmark>,
+    pub(super) issuer: Issuer,
+    /// The partitions whose replicas have reported an unfinished restore.
+    pub(super) restoring: BTreeSet<PartitionId>,
     /// Changes of positions since the last bookmark was proposed.
     moves: usize,
     entries: u64,
@@ -112,7 +117,8 @@ impl Feed {
             recent: VecDeque::new(),
             first: 0,
             recent_bytes: 0,
-            bookmark: None,
+            issuer: Issuer::new(map.cluster, limits.id_characters),
+            restoring: BTreeSet::new(),
             moves: 0,
             entries: 0,
         }
@@ -166,6 +172,9 @@ impl Feed {
             return true;
         }
         self.sources[at].is_pending = false;
+        if matches!(reply, Reply::Watch(_)) {
+            self.restoring.remove(&partition);
+        }
         match reply {
             Reply::Watch(Response::Changes { batch, is_current }) => {
                 let has_advanced = batch.reached > query.after;
@@ -186,9 +195,13 @@ impl Feed {
                 let forgotten_at = &mut self.sources[at].search.forgotten_at;
                 *forgotten_at = Some(applied).max(*forgotten_at);
             }
+            Reply::Refused(Refusal::Restoring) => self.sources[at].search.is_restoring = true,
             _ => {}
         }
         let Some(search) = self.sources[at].search.fail() else { return true };
+        if search.is_restoring && search.forgotten_at.is_none() {
+            self.restoring.insert(partition);
+        }
         search.forgotten_at.inspect(|applied| self.skip_to(at, *applied)).is_some()
     }
 
@@ -211,7 +224,7 @@ impl Feed {
             self.positions[at] = change.position;
             let watches = self.subscribers.offer(&change.name, self.first + self.recent.len() as u64);
             if watches > 0 {
-                let entry = (self.id(&self.positions), Published::shared(partition, change, watches));
+                let entry = (self.issuer.of_feed(&self.positions), Published::shared(partition, change, watches));
                 self.recent_bytes += size(&entry);
                 self.recent.push_back(entry);
             }
@@ -228,10 +241,6 @@ impl Feed {
         self.recent.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 
-    pub(super) fn id(&self, positions: &[Position]) -> Bytes {
-        id_near(self.cluster, self.bookmark.as_ref(), positions)
-    }
-
     /// Removes the watches that have new work. The runtime must call [`crate::watch::Watch::next`] for each.
     pub fn take_woken(&mut self) -> impl Iterator<Item = SubscriberId> {
         self.subscribers.woken.drain(..)
@@ -240,6 +249,11 @@ impl Feed {
     /// Whether a replica of each partition has responded.
     pub fn knows_all_positions(&self) -> bool {
         !self.positions.contains(&Position::default())
+    }
+
+    /// Whether a partition has an unfinished restore.
+    pub fn is_restoring(&self) -> bool {
+        !self.restoring.is_empty()
     }
 
     /// Returns the number of log entries that the feed has passed.
@@ -264,9 +278,19 @@ impl Feed {
         Bookmark::new(self.cluster, &self.positions)
     }
 
-    /// Makes later ids refer to this bookmark. With `None`, they need no bookmark, and are long.
+    /// Makes later ids refer to this bookmark. With `None`, they need no bookmark unless they are too long.
     pub fn use_bookmark(&mut self, bookmark: Option<Bookmark>) {
-        self.bookmark = bookmark;
+        self.issuer.shared = bookmark;
+    }
+
+    /// Returns the number of bookmarks that were created for long ids. The runtime saves them before it sends more events.
+    pub fn created_bookmarks(&self) -> u64 {
+        self.issuer.created
+    }
+
+    /// Removes those of these bookmarks that the runtime has not received yet.
+    pub fn take_unsaved(&mut self) -> Vec<Bookmark> {
+        std::mem::take(&mut self.issuer.unsaved)
     }
 }
 

@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! id      := kind:6 store:32 body zeros checksum:24              numbers are widths in bits; see `bits`
-//! body    := (kind 1, in a reset)
+//! body    := (kind 1, in a reset that must start again)
 //!          | (kind 2) count (difference to the previous index)* partial
 //!          | (kind 3) bookmark:64 count (skipped partitions, difference to the bookmark's index)* partial
+//!          | (kind 4, in a reset; from format level 10) cursor kind:6 body        the second kind is 2 or 3
 //! partial := count (partition, changes left in its entry)*
+//! cursor  := recovery partition is_torn:1 has_name:1 [is_lock:1 length byte:8*]
 //! ```
 //!
 //! `store` is the CRC-32 of the cluster id. `checksum` is the low part of the CRC-32 of the text before it. Clients keep ids, so
@@ -13,18 +15,23 @@
 
 use std::sync::Arc;
 
-use annulus_types::id::ClusterId;
+use annulus_types::id::{ClusterId, PartitionId};
+use annulus_types::key::MAX_KEY_BYTES;
 use annulus_types::ring::first_eight;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::changes::{Position, Request};
+use crate::changes::{Name, Position, Request, Space};
 use crate::map::MAX_PARTITIONS;
 use crate::watch::bits::{BitReader, BitWriter};
+use crate::watch::reset::Cursor;
 
 const IN_RESET: u64 = 1;
 const ABSOLUTE: u64 = 2;
 const RELATIVE: u64 = 3;
+const AT_CURSOR: u64 = 4;
+/// Longest id. By default, nginx accepts 8,192 bytes in the line of a request or of a header.
+pub const MAX_ID_CHARACTERS: usize = 7900;
 const CHECKSUM_CHARACTERS: usize = 4;
 /// No log reaches this index.
 const TOO_HIGH: u64 = 1 << 62;
@@ -39,6 +46,7 @@ pub struct InvalidId;
 pub struct Id {
     store: u32,
     kind: u64,
+    cursor: Option<Cursor>,
     bookmark: Option<u64>,
     /// Partitions, each with the difference of its index.
     differences: Vec<(usize, i64)>,
@@ -63,7 +71,8 @@ pub struct Bookmark {
 }
 
 impl Bookmark {
-    pub(super) fn new(cluster: ClusterId, positions: &[Position]) -> Self {
+    /// Creates a bookmark. `positions` has one entry for each partition.
+    pub fn new(cluster: ClusterId, positions: &[Position]) -> Self {
         let text = id_at(cluster, positions);
         Self { name: name_of(&text), text, indexes: positions.iter().map(|position| position.index).collect() }
     }
@@ -90,37 +99,84 @@ fn name_of(text: &[u8]) -> u64 {
 
 /// Returns an id that needs no bookmark. `positions` has one entry for each partition.
 pub fn id_at(cluster: ClusterId, positions: &[Position]) -> Bytes {
-    let mut writer = begin(ABSOLUTE, cluster);
-    writer.small(positions.len() as u64);
-    let mut previous = 0;
-    for position in positions {
-        writer.difference(std::mem::replace(&mut previous, position.index), position.index);
-    }
-    write_partial(&mut writer, positions);
-    finish(writer)
+    id_near(cluster, None, positions)
 }
 
 /// Returns an id that lists the differences to a bookmark, if there is one.
-pub(super) fn id_near(cluster: ClusterId, bookmark: Option<&Bookmark>, positions: &[Position]) -> Bytes {
-    let Some(bookmark) = bookmark else { return id_at(cluster, positions) };
-    let mut writer = begin(RELATIVE, cluster);
-    writer.fixed(bookmark.name, 64);
-    let pairs = bookmark.indexes.iter().zip(positions).enumerate();
-    let moved = pairs.filter(|(_, (index, position))| **index != position.index);
-    writer.small(moved.clone().count() as u64);
-    let mut next = 0;
-    for (partition, (index, position)) in moved {
-        writer.small((partition - next) as u64);
-        writer.difference(*index, position.index);
-        next = partition + 1;
-    }
-    write_partial(&mut writer, positions);
+pub fn id_near(cluster: ClusterId, bookmark: Option<&Bookmark>, positions: &[Position]) -> Bytes {
+    let mut writer = begin(kind_of(bookmark), cluster);
+    write_positions(&mut writer, bookmark, positions);
     finish(writer)
 }
 
-/// Returns the id of all events of a reset.
+/// Returns an id from which a reset can continue.
+pub(super) fn id_at_cursor(
+    cluster: ClusterId,
+    cursor: &Cursor,
+    bookmark: Option<&Bookmark>,
+    positions: &[Position],
+) -> Bytes {
+    let mut writer = begin(AT_CURSOR, cluster);
+    write_cursor(&mut writer, cursor);
+    writer.fixed(kind_of(bookmark), 6);
+    write_positions(&mut writer, bookmark, positions);
+    finish(writer)
+}
+
+/// Returns an id from which a reset starts again.
 pub(super) fn id_in_reset(cluster: ClusterId) -> Bytes {
     finish(begin(IN_RESET, cluster))
+}
+
+fn kind_of(bookmark: Option<&Bookmark>) -> u64 {
+    if bookmark.is_some() { RELATIVE } else { ABSOLUTE }
+}
+
+fn write_positions(writer: &mut BitWriter, bookmark: Option<&Bookmark>, positions: &[Position]) {
+    if let Some(bookmark) = bookmark {
+        writer.fixed(bookmark.name, 64);
+        let pairs = bookmark.indexes.iter().zip(positions).enumerate();
+        let moved = pairs.filter(|(_, (index, position))| **index != position.index);
+        writer.small(moved.clone().count() as u64);
+        let mut next = 0;
+        for (partition, (index, position)) in moved {
+            writer.small((partition - next) as u64);
+            writer.difference(*index, position.index);
+            next = partition + 1;
+        }
+    } else {
+        writer.small(positions.len() as u64);
+        let mut previous = 0;
+        for position in positions {
+            writer.difference(std::mem::replace(&mut previous, position.index), position.index);
+        }
+    }
+    write_partial(writer, positions);
+}
+
+fn write_cursor(writer: &mut BitWriter, Cursor { recovery, partition, after, is_torn }: &Cursor) {
+    writer.small(u64::from(*recovery));
+    writer.small(u64::from(partition.0));
+    writer.fixed(u64::from(*is_torn), 1);
+    writer.fixed(u64::from(after.is_some()), 1);
+    if let Some(Name { space, bytes }) = after {
+        writer.fixed(u64::from(*space == Space::Locks), 1);
+        writer.small(bytes.len() as u64);
+        bytes.iter().for_each(|byte| writer.fixed(u64::from(*byte), 8));
+    }
+}
+
+fn read_cursor(reader: &mut BitReader<'_>) -> Option<Cursor> {
+    let recovery = u32::try_from(reader.small()?).ok()?;
+    let partition = PartitionId(u32::try_from(reader.small()?).ok()?);
+    let mut cursor = Cursor { recovery, partition, after: None, is_torn: reader.fixed(1)? == 1 };
+    if reader.fixed(1)? == 1 {
+        let space = if reader.fixed(1)? == 1 { Space::Locks } else { Space::Keys };
+        let length = reader.small().filter(|length| (1..=MAX_KEY_BYTES as u64).contains(length))?;
+        let bytes = (0..length).map(|_| u8::try_from(reader.fixed(8)?).ok()).collect::<Option<_>>()?;
+        cursor.after = Some(Name { space, bytes });
+    }
+    Some(cursor)
 }
 
 fn begin(kind: u64, cluster: ClusterId) -> BitWriter {
@@ -159,9 +215,13 @@ impl Id {
 
     fn read(reader: &mut BitReader<'_>) -> Option<Self> {
         let (kind, store) = (reader.fixed(6)?, u32::try_from(reader.fixed(32)?).ok()?);
-        let mut id = Self { store, kind, bookmark: None, differences: Vec::new(), partial: Vec::new() };
+        let mut id = Self { store, kind, cursor: None, bookmark: None, differences: Vec::new(), partial: Vec::new() };
+        if kind == AT_CURSOR {
+            id.cursor = Some(read_cursor(reader)?);
+        }
+        let kind = if kind == AT_CURSOR { reader.fixed(6)? } else { kind };
         match kind {
-            IN_RESET => return Some(id),
+            IN_RESET if id.cursor.is_none() => return Some(id),
             ABSOLUTE => {}
             RELATIVE => id.bookmark = Some(reader.fixed(64)?),
             _ => return None,
@@ -185,8 +245,22 @@ impl Id {
         self.store == crc32fast::hash(&cluster.0)
     }
 
-    pub(super) fn is_in_reset(&self) -> bool {
-        self.kind == IN_RESET
+    /// Whether the id is from the middle of a reset.
+    pub fn is_in_reset(&self) -> bool {
+        matches!(self.kind, IN_RESET | AT_CURSOR)
+    }
+
+    /// Returns the point at which an interrupted reset can continue.
+    pub(super) fn cursor(&self) -> Option<&Cursor> {
+        self.cursor.as_ref()
+    }
+
+    /// Makes an interrupted reset start again, for a client that does not have its first part.
+    pub fn without_cursor(self) -> Self {
+        match self.cursor {
+            Some(_) => Self { kind: IN_RESET, cursor: None, bookmark: None, ..self },
+            None => self,
+        }
     }
 
     /// Returns the name of the bookmark that [`Self::positions`] needs.
@@ -242,6 +316,28 @@ mod tests {
         assert!(Id::parse(&texts[2]).unwrap().is_in_reset());
     }
 
+    fn cursor(name: Vec<u8>) -> Cursor {
+        let after = Some(Name { space: Space::Keys, bytes: name.into() });
+        Cursor { recovery: 1, partition: PartitionId(2), after, is_torn: false }
+    }
+
+    #[test]
+    fn the_id_of_a_cursor_keeps_its_meaning() {
+        let (cursor, positions) = (cursor(b"a/1".to_vec()), [10, 15, 8, 10].map(Position::after));
+        let text = id_at_cursor(CLUSTER, &cursor, None, &positions);
+        assert_eq!(text, "CURSORID");
+        let id = Id::parse(&text).unwrap();
+        assert_eq!((id.cursor(), id.positions(None).unwrap()), (Some(&cursor), positions.to_vec()));
+        let id = id.without_cursor();
+        assert!(id.is_in_reset() && id.cursor().is_none());
+    }
+
+    #[test]
+    fn the_longest_key_leaves_room_for_positions() {
+        let text = id_at_cursor(CLUSTER, &cursor(vec![0xff; MAX_KEY_BYTES]), None, &[]);
+        assert!(text.len() + crate::watch::LONG_ID_CHARACTERS < MAX_ID_CHARACTERS, "{} characters", text.len());
+    }
+
     #[test]
     fn an_id_stays_short_while_all_128_partitions_change() {
         let before: Vec<_> = (0..128).map(|partition| Position::after(5_000_000 + 977 * partition)).collect();
@@ -270,7 +366,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bits_with_a_valid_checksum_are_handled(kind in 0..5u64, bits in vec(any::<u8>(), 0..40), base in positions()) {
+        fn any_bits_with_a_valid_checksum_are_handled(kind in 0..6u64, bits in vec(any::<u8>(), 0..40), base in positions()) {
             let (mut writer, bookmark) = (begin(kind, CLUSTER), Bookmark::new(CLUSTER, &base));
             if kind == RELATIVE {
                 writer.fixed(bookmark.name, 64);

@@ -16,18 +16,21 @@
 //!
 //! - An id has a position for each partition. Its watch has sent exactly the selected changes up to these positions.
 //! - A watch that can't continue from its positions sends a reset. It never skips a change.
+//! - No event comes from an unfinished restore. A restore and a recovery end all histories, so a reset follows them.
 //! - A watch uses constant memory, however slowly its client reads. It only points into the feed.
 
 mod bits;
 mod feed;
 mod id;
+mod issuer;
 mod reset;
 mod sources;
 mod stream;
 mod subscribers;
 
 pub use feed::{Feed, FeedLimits, Published};
-pub use id::{Bookmark, Id, InvalidId, id_at};
+pub use id::{Bookmark, Id, InvalidId, MAX_ID_CHARACTERS, id_at, id_near};
+pub use issuer::LONG_ID_CHARACTERS;
 pub use sources::Call;
 pub use stream::{Event, EventKind, Next, ResetReason, Start, Watch};
 pub use subscribers::SubscriberId;

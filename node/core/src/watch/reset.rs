@@ -3,6 +3,8 @@
 //! A large partition takes several pages. Each page starts with the later changes of the names that were already sent, so the
 //! partition ends at one position. If the client reads too slowly for that, the reset still sends all names, and another reset
 //! follows.
+//!
+//! The id of each event has the cursor. A reset that continues from an id is the same as one whose page has ended there.
 
 use std::sync::Arc;
 
@@ -14,53 +16,69 @@ use crate::watch::sources::Call;
 /// Maximum number of responses in a row that have only changes of earlier names.
 const MAX_RESPONSES_WITHOUT_NAMES: u32 = 16;
 
-/// A reset in progress.
-#[derive(Debug)]
-pub(super) struct Reset {
-    /// The partitions that are not finished, the current one last.
-    remaining: Vec<PartitionId>,
-    /// The last name that was sent of the current partition.
-    after: Option<Name>,
-    responses_without_names: u32,
+/// The point up to which a reset has sent the state. All higher partitions are finished.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Cursor {
+    /// Number of the last recovery before the reset began. A later one can remove data that was already sent.
+    pub(super) recovery: u32,
+    pub(super) partition: PartitionId,
+    /// The highest name that was sent of this partition.
+    pub(super) after: Option<Name>,
     /// Whether changes between two pages were skipped.
     pub(super) is_torn: bool,
 }
 
+/// A reset in progress.
+#[derive(Debug)]
+pub(super) struct Reset {
+    pub(super) cursor: Cursor,
+    /// The partitions after the cursor's, the next one last.
+    remaining: Vec<PartitionId>,
+    responses_without_names: u32,
+    pub(super) is_finished: bool,
+}
+
 impl Reset {
-    pub(super) fn new(partitions: Vec<PartitionId>) -> Self {
-        Self { remaining: partitions, after: None, responses_without_names: 0, is_torn: false }
+    /// Starts with the last of `partitions`, which are sorted and not empty.
+    pub(super) fn new(mut partitions: Vec<PartitionId>, recovery: u32) -> Self {
+        let partition = partitions.pop().expect("a watch has a name or a prefix");
+        let cursor = Cursor { recovery, partition, after: None, is_torn: false };
+        Self { cursor, remaining: partitions, responses_without_names: 0, is_finished: false }
     }
 
-    /// Returns the partition that is being read, or `None` at the end.
-    pub(super) fn partition(&self) -> Option<PartitionId> {
-        self.remaining.last().copied()
+    /// Continues at a cursor. Returns `None` if its partition is not among `partitions`.
+    pub(super) fn at(mut partitions: Vec<PartitionId>, cursor: Cursor) -> Option<Self> {
+        partitions.truncate(partitions.binary_search(&cursor.partition).ok()?);
+        Some(Self { cursor, remaining: partitions, responses_without_names: 0, is_finished: false })
     }
 
     /// Returns the request for the next page. `position` is that of the previous response.
-    pub(super) fn call(
-        &self,
-        partition: PartitionId,
-        filter: &Arc<Filter>,
-        position: Position,
-        max_bytes: u32,
-    ) -> Call {
-        let since = (self.after.is_some() && !self.is_torn).then_some(position);
-        let query = CurrentQuery { filter: Arc::clone(filter), after: self.after.clone(), since, max_bytes };
+    pub(super) fn call(&self, filter: &Arc<Filter>, position: Position, max_bytes: u32) -> Call {
+        let Cursor { partition, after, is_torn, .. } = &self.cursor;
+        let since = (after.is_some() && !is_torn).then_some(position);
+        let query = CurrentQuery { filter: Arc::clone(filter), after: after.clone(), since, max_bytes };
         Call { group: partition.group(), to: None, request: Request::Current(query) }
+    }
+
+    /// Moves the cursor past a name that was sent. A later change of an earlier name does not move it.
+    pub(super) fn sent(&mut self, name: &Name) {
+        if self.cursor.after.as_ref().is_none_or(|after| after < name) {
+            self.cursor.after = Some(name.clone());
+        }
     }
 
     /// Continues after a page.
     pub(super) fn advance(&mut self, rest: Rest) {
         let responses = std::mem::take(&mut self.responses_without_names);
         match rest {
-            Rest::Nothing => {
-                self.remaining.pop();
-                self.after = None;
-            }
-            Rest::After(name) => self.after = Some(name),
+            Rest::Nothing => match self.remaining.pop() {
+                Some(next) => (self.cursor.partition, self.cursor.after) = (next, None),
+                None => self.is_finished = true,
+            },
+            Rest::After(name) => self.cursor.after = Some(name),
             Rest::Unchanged => {
                 self.responses_without_names = responses + 1;
-                self.is_torn |= responses >= MAX_RESPONSES_WITHOUT_NAMES;
+                self.cursor.is_torn |= responses >= MAX_RESPONSES_WITHOUT_NAMES;
             }
         }
     }

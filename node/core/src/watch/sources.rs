@@ -22,6 +22,8 @@ pub(super) struct Search {
     candidates: usize,
     /// The highest index of a replica that has forgotten the requested changes.
     pub(super) forgotten_at: Option<u64>,
+    /// Whether a replica has reported an unfinished restore.
+    pub(super) is_restoring: bool,
 }
 
 impl Search {

@@ -3,7 +3,7 @@
 //! ```text
 //!  an id ─▶ Resolve ─▶ Attach ─▶ CatchUp ─▶ Follow ── too slow, or the feed skips changes ─▶ Resolve, with its last id
 //!              │         ▲          │
-//!              └─────▶ Reset ◀──────┘   the bookmark or the changes are forgotten
+//!              └─────▶ Reset ◀──────┘   the bookmark or the changes are forgotten, or the id has the cursor of a reset
 //! ```
 //!
 //! A watch has its own positions until they equal those of the feed. From then on it uses the feed's ids.
@@ -14,8 +14,10 @@ use annulus_types::id::{GroupId, PartitionId};
 use bytes::Bytes;
 
 use crate::bugs::{Bug, planted};
-use crate::changes::{Batch, ChangesQuery, CurrentQuery, Filter, Position, Request, Response};
+use crate::changes::{Batch, Change, ChangesQuery, CurrentQuery, Filter, Position, Request, Response, Rest};
 use crate::map::Map;
+use crate::map::level::RESET_IDS_LEVEL;
+use crate::recovery::number_of;
 use crate::request::Reply;
 use crate::watch::feed::{Feed, Published};
 use crate::watch::id::{Bookmark, Id, id_in_reset};
@@ -38,7 +40,7 @@ pub enum Start {
 pub enum ResetReason {
     Requested,
     ChangesUnavailable,
-    /// The id is from the middle of a reset.
+    /// The id is from the middle of a reset that can't continue.
     Interrupted,
     OtherStore,
     AccessChanged,
@@ -77,7 +79,7 @@ pub enum Next {
 enum Phase {
     Resolve(Id),
     BeginReset(ResetReason),
-    Reset(Reset),
+    Reset(Box<Reset>),
     Attach,
     /// The partitions whose position differs from the feed's, each with the feed's position. The next one is last.
     CatchUp(Vec<(PartitionId, Position)>),
@@ -94,6 +96,10 @@ pub struct Watch {
     phase: Phase,
     /// By partition. Empty while the watch uses the feed's ids.
     positions: Vec<Position>,
+    /// For the ids of its own positions, if the feed's bookmark is too far from them.
+    bookmark: Option<Bookmark>,
+    /// Whether all members can read the ids from which a reset continues.
+    has_reset_ids: bool,
     /// Whether the positions are from an id. They could be ahead of the store, if that was restored from old volumes.
     is_resumed: bool,
     /// Empty before the first event of a watch that started without an id.
@@ -116,6 +122,8 @@ impl Watch {
             filter,
             phase,
             positions,
+            bookmark: None,
+            has_reset_ids: false,
             is_resumed: false,
             last_id: Bytes::new(),
             search: Search::default(),
@@ -147,6 +155,11 @@ impl Watch {
         self.partitions.as_ref().is_none_or(|partitions| partitions.contains(&partition))
     }
 
+    /// Whether one of its partitions has an unfinished restore. The runtime then ends the watch.
+    pub fn awaits_restore(&self, feed: &Feed) -> bool {
+        feed.restoring.iter().any(|partition| self.needs(*partition))
+    }
+
     /// Removes the watch from the feed.
     pub fn end(&self, feed: &mut Feed) {
         feed.unsubscribe(self.subscriber);
@@ -162,40 +175,42 @@ impl Watch {
         if std::mem::take(&mut self.must_pause) {
             return Next::Pause;
         }
+        self.has_reset_ids = map.level >= RESET_IDS_LEVEL;
         match &self.phase {
             Phase::Resolve(id) => match id.bookmark().filter(|_| id.is_of(feed.cluster)) {
-                Some(name) if feed.bookmark.as_ref().is_none_or(|known| known.name() != name) => {
+                Some(name) if feed.issuer.shared.as_ref().is_none_or(|known| known.name() != name) => {
                     let to = Some(self.search.candidate(map, feed.member, GroupId::MAP));
                     return Next::Call(Call { group: GroupId::MAP, to, request: Request::ReadBookmark { name } });
                 }
-                _ => self.resolve(feed, feed.bookmark.as_ref()),
+                _ => self.resolve(feed, feed.issuer.shared.as_ref()),
             },
             Phase::BeginReset(reason) => {
                 self.emit(id_in_reset(feed.cluster), EventKind::Reset(*reason), events);
                 *feed.subscribers.attachment(self.subscriber) = Attachment::Detached;
-                (self.positions, self.is_resumed) = (feed.positions.clone(), false);
-                self.phase = Phase::Reset(Reset::new(self.needed(feed).collect()));
+                (self.positions, self.bookmark, self.is_resumed) = (feed.positions.clone(), None, false);
+                self.phase = Phase::Reset(Box::new(Reset::new(self.needed(feed).collect(), number_of(map.epoch))));
             }
-            Phase::Reset(reset) => match reset.partition() {
-                Some(partition) => {
-                    let position = self.positions[partition.0 as usize];
-                    return Next::Call(reset.call(partition, &self.filter, position, feed.limits.batch_bytes));
-                }
-                None if reset.is_torn => {
-                    self.emit(id_in_reset(feed.cluster), EventKind::Progress, events);
-                    self.phase = Phase::BeginReset(ResetReason::ChangesUnavailable);
-                }
-                None => {
-                    self.emit(feed.id(&self.positions), EventKind::Progress, events);
-                    self.phase = Phase::Attach;
-                }
-            },
+            Phase::Reset(reset) if reset.cursor.recovery != number_of(map.epoch) => {
+                self.phase = Phase::BeginReset(ResetReason::ChangesUnavailable);
+            }
+            Phase::Reset(reset) if !reset.is_finished => {
+                let position = self.positions[reset.cursor.partition.0 as usize];
+                return Next::Call(reset.call(&self.filter, position, feed.limits.batch_bytes));
+            }
+            Phase::Reset(reset) if reset.cursor.is_torn => {
+                self.emit(id_in_reset(feed.cluster), EventKind::Progress, events);
+                self.phase = Phase::BeginReset(ResetReason::ChangesUnavailable);
+            }
+            Phase::Reset(_) => {
+                self.emit_at_own_positions(feed, EventKind::Progress, events);
+                self.phase = Phase::Attach;
+            }
             Phase::Attach => return self.attach(feed, events),
             Phase::CatchUp(gaps) => match gaps.last().copied() {
                 Some((partition, target)) => return Next::Call(self.catch_up(feed, map, partition, target)),
                 None => {
                     if std::mem::take(&mut self.is_resumed) {
-                        self.emit(feed.id(&self.positions), EventKind::Progress, events);
+                        self.emit_at_own_positions(feed, EventKind::Progress, events);
                     }
                     self.phase = Phase::Follow;
                 }
@@ -210,6 +225,11 @@ impl Watch {
         events.push(Event { id, kind });
     }
 
+    fn emit_at_own_positions(&mut self, feed: &mut Feed, kind: EventKind, events: &mut Vec<Event>) {
+        let id = feed.issuer.of_watch(&mut self.bookmark, &self.positions);
+        self.emit(id, kind, events);
+    }
+
     fn resolve(&mut self, feed: &Feed, bookmark: Option<&Bookmark>) {
         let Phase::Resolve(id) = &self.phase else { return };
         self.search = Search::default();
@@ -217,7 +237,16 @@ impl Watch {
             _ if !id.is_of(feed.cluster) && !planted(Bug::IdOfOtherStoreAccepted) => {
                 Phase::BeginReset(ResetReason::OtherStore)
             }
-            _ if id.is_in_reset() => Phase::BeginReset(ResetReason::Interrupted),
+            positions if id.is_in_reset() => {
+                let reset = id.cursor().and_then(|cursor| Reset::at(self.needed(feed).collect(), cursor.clone()));
+                match reset.zip(positions) {
+                    Some((reset, positions)) => {
+                        (self.positions, self.is_resumed) = (positions, true);
+                        Phase::Reset(Box::new(reset))
+                    }
+                    None => Phase::BeginReset(ResetReason::Interrupted),
+                }
+            }
             None => Phase::BeginReset(ResetReason::ChangesUnavailable),
             Some(positions) => {
                 (self.positions, self.is_resumed) = (positions, true);
@@ -241,7 +270,7 @@ impl Watch {
             }
         }
         if self.last_id.is_empty() && !self.is_resumed {
-            self.emit(feed.id(&self.positions), EventKind::Progress, events);
+            self.emit_at_own_positions(feed, EventKind::Progress, events);
         }
         *feed.subscribers.attachment(self.subscriber) = Attachment::Attached(0..0);
         self.phase = Phase::CatchUp(gaps);
@@ -259,7 +288,7 @@ impl Watch {
     }
 
     /// Processes the reply to [`Next::Call`], and appends its events.
-    pub fn called(&mut self, feed: &Feed, reply: Reply, events: &mut Vec<Event>) {
+    pub fn called(&mut self, feed: &mut Feed, reply: Reply, events: &mut Vec<Event>) {
         let response = if let Reply::Watch(response) = reply { Some(response) } else { None };
         match (&mut self.phase, response) {
             (Phase::Resolve(id), Some(Response::Bookmark(Some(text)))) => {
@@ -271,15 +300,8 @@ impl Watch {
                     self.resolve(feed, None);
                 }
             }
-            (Phase::Reset(reset), Some(Response::Current { batch, rest })) => {
-                let partition = reset.partition().expect("the page was requested");
-                reset.advance(rest);
-                self.positions[partition.0 as usize] = batch.reached;
-                for change in batch.changes {
-                    self.emit(self.last_id.clone(), EventKind::Change(Published::new(partition, change)), events);
-                }
-            }
-            (Phase::Reset(reset), Some(Response::Forgotten { .. })) => reset.is_torn = true,
+            (Phase::Reset(_), Some(Response::Current { batch, rest })) => self.send_page(feed, batch, rest, events),
+            (Phase::Reset(reset), Some(Response::Forgotten { .. })) => reset.cursor.is_torn = true,
             (Phase::CatchUp(gaps), response) => {
                 let (partition, target) = gaps.pop().expect("the changes were requested");
                 let is_done = self.caught_up(feed, partition, target, response, events);
@@ -291,10 +313,32 @@ impl Watch {
         }
     }
 
-    /// Processes a response during a catch-up. Returns whether the partition needs no further request.
+    /// Appends the events of a page of a reset.
+    fn send_page(&mut self, feed: &mut Feed, batch: Batch, rest: Rest, events: &mut Vec<Event>) {
+        let Phase::Reset(reset) = &mut self.phase else { unreachable!("only a reset requests pages") };
+        let (partition, at) = (reset.cursor.partition, reset.cursor.partition.0 as usize);
+        if self.bookmark.is_none() {
+            // The positions of unread partitions have no meaning. Those of the feed keep the ids short.
+            self.positions[..at].copy_from_slice(&feed.positions[..at]);
+        }
+        for change in batch.changes {
+            let Change { position, name, .. } = &change;
+            self.positions[at] = if planted(Bug::ResetIdSkipsChanges) { batch.reached } else { *position };
+            reset.sent(name);
+            self.last_id = match self.has_reset_ids {
+                true => feed.issuer.of_reset(&mut self.bookmark, &reset.cursor, &self.positions),
+                false => id_in_reset(feed.cluster),
+            };
+            events.push(Event { id: self.last_id.clone(), kind: EventKind::Change(Published::new(partition, change)) });
+        }
+        self.positions[at] = batch.reached;
+        reset.advance(rest);
+    }
+
+    /// Processes a response during a catch-up. Returns whether the partition needs no other request.
     fn caught_up(
         &mut self,
-        feed: &Feed,
+        feed: &mut Feed,
         partition: PartitionId,
         target: Position,
         response: Option<Response>,
@@ -311,7 +355,7 @@ impl Watch {
             Some(Response::Changes { batch: Batch { changes, reached }, .. }) if reached > self.positions[at] => {
                 for change in changes {
                     self.positions[at] = change.position;
-                    self.emit(feed.id(&self.positions), EventKind::Change(Published::new(partition, change)), events);
+                    self.emit_at_own_positions(feed, EventKind::Change(Published::new(partition, change)), events);
                 }
                 (self.positions[at], self.search) = (reached, Search::default());
                 return reached >= target;
@@ -339,20 +383,21 @@ impl Watch {
             && let Some(number) = unread.next()
         {
             let Some((id, published)) = feed.recent(number) else { return self.fall_behind() };
-            let Published { partition, change, .. } = &**published;
-            if !self.filter.matches(&change.name) {
+            if !self.filter.matches(&published.change.name) {
                 continue;
             }
+            let (id, published) = (id.clone(), Arc::clone(published));
+            let Published { partition, change, .. } = &*published;
             let id = match self.positions.get_mut(partition.0 as usize) {
-                None => id.clone(),
+                None => id,
                 Some(own) if *own >= change.position && !planted(Bug::ChangeSentTwiceAfterReconnect) => continue,
                 Some(own) => {
                     *own = change.position;
-                    feed.id(&self.positions)
+                    feed.issuer.of_watch(&mut self.bookmark, &self.positions)
                 }
             };
             bytes += change.bytes();
-            events.push(Event { id, kind: EventKind::Change(Arc::clone(published)) });
+            events.push(Event { id, kind: EventKind::Change(published) });
         }
         if let Some(last) = events.last().filter(|_| bytes > 0) {
             self.last_id = last.id.clone();
@@ -364,11 +409,13 @@ impl Watch {
         }
         self.positions.iter_mut().zip(&feed.positions).for_each(|(own, shared)| *own = (*own).max(*shared));
         if self.positions == feed.positions {
-            self.positions = Vec::new();
+            (self.positions, self.bookmark) = (Vec::new(), None);
         }
         if wants_progress && bytes == 0 {
-            let positions = if self.positions.is_empty() { &feed.positions } else { &self.positions };
-            self.emit(feed.id(positions), EventKind::Progress, events);
+            match self.positions.is_empty() {
+                true => self.emit(feed.issuer.of_feed(&feed.positions), EventKind::Progress, events),
+                false => self.emit_at_own_positions(feed, EventKind::Progress, events),
+            }
         }
         Next::Idle
     }

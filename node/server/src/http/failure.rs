@@ -49,11 +49,7 @@ pub(super) fn partition_problem(reply: &Reply, what: &str, remedy: &str) -> Prob
             Kind::DiskFull,
             "the disk of a member that must store this write is full; nothing was changed",
         ),
-        Reply::Refused(Refusal::Restoring) => Problem::temporary(
-            Kind::Restoring,
-            "the store serves clients only after its restore has finished; if none is running, run `annulus backup restore` or \
-             `annulus backup cancel-restore`; nothing was changed",
-        ),
+        Reply::Refused(Refusal::Restoring) => restoring(),
         Reply::Moment(moment::Response::Gone) => moment_ended(),
         _ => Problem::new(Kind::Internal, "the reply does not match the type of the request"),
     }
@@ -64,4 +60,11 @@ pub(super) fn moment_ended() -> Problem {
     let detail = "the moment has expired, was ended, has exceeded its limit of saved changes, or never existed; start \
                   again with a new one from `POST /v1/moments`";
     Problem::new(Kind::MomentEnded, detail)
+}
+
+/// The problem for a partition with an unfinished restore.
+pub(super) fn restoring() -> Problem {
+    let detail = "the store serves clients only after its restore has finished; if none is running, run `annulus backup restore` \
+                  or `annulus backup cancel-restore`; nothing was changed";
+    Problem::temporary(Kind::Restoring, detail)
 }

@@ -24,15 +24,13 @@ use std::sync::Arc;
 use annulus_access::{Can, ClientTls, Clients, Grant, MemberTlsStep, Rights, check_user_name};
 use annulus_api::route::{Right, Route};
 use annulus_core::map::policy::Stamp;
-use annulus_http::{Kind, Problem, Quota};
+use annulus_http::{Kind, Problem};
 use annulus_tls::{Peer, Role, unix_time};
 use constant_time_eq::constant_time_eq;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
-use prometheus_client::metrics::gauge::Gauge;
 
 use super::caller::Caller;
-use super::limits::MAX_WATCHES_PER_CONNECTION;
 use super::port::Port;
 use crate::security::InEffect;
 use crate::security::handshake::Transport;
@@ -45,7 +43,6 @@ pub(super) struct Gate {
     port: Port,
     transport: Transport,
     last: RefCell<Option<Identified>>,
-    pub(super) watches: Quota,
 }
 
 struct Identified {
@@ -64,12 +61,7 @@ pub(super) struct Rejected {
 
 impl Gate {
     pub(super) fn new(port: Port, transport: Transport) -> Self {
-        Self {
-            port,
-            transport,
-            last: RefCell::default(),
-            watches: Quota::new(MAX_WATCHES_PER_CONNECTION, Gauge::default()),
-        }
+        Self { port, transport, last: RefCell::default() }
     }
 
     /// Whether the client has the certificate of a member or of the operator. Their rights do not depend on the policy.

@@ -8,11 +8,9 @@ use annulus_http::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::budgets::Budgets;
+use crate::config::Origins;
 
 const KIB: usize = 1024;
-
-/// Maximum number of watches of one HTTP/2 connection. The connection's other streams stay free for requests.
-pub(super) const MAX_WATCHES_PER_CONNECTION: usize = 200;
 
 /// Largest list of members, in bytes: each has three addresses, a name and a zone of up to 255 bytes. JSON can take 6 bytes for one.
 const MAX_ADMIN_BODY_BYTES: usize = MAX_MEMBERS * (5 * 255 * 6 + 512);
@@ -69,6 +67,7 @@ pub struct WatchLimits {
     pub history_bytes: usize,
     /// Time for which a request to a replica waits for a change. It must be longer than a tick of the lanes.
     pub poll_timeout: Duration,
+    pub allowed_origins: Origins,
 }
 
 impl Default for WatchLimits {
@@ -79,6 +78,7 @@ impl Default for WatchLimits {
             recent_bytes: 4 * 1024 * 1024,
             history_bytes: 16 * 1024 * 1024,
             poll_timeout: Duration::from_secs(1),
+            allowed_origins: Origins::default(),
         }
     }
 }
@@ -122,6 +122,7 @@ impl From<&crate::config::Config> for Limits {
                 recent_bytes: budgets.recent_events,
                 history_bytes: budgets.history,
                 poll_timeout: WatchLimits::default().poll_timeout.max(config.election_timeout.get()),
+                allowed_origins: config.allowed_origins.clone(),
             },
             ..Self::default().with_max_connections(config.max_connections.as_usize())
         }

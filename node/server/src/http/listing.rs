@@ -51,7 +51,7 @@ use super::limits::Limits;
 use super::listing_batches::{batches, singles};
 use super::moment_reads::in_moment;
 use super::page::Page;
-use super::watch::access::id_of_listing;
+use super::watch::access::scope_of_listing;
 use super::{cursor, query};
 use crate::router::Router;
 
@@ -238,7 +238,7 @@ async fn read_page<R: Router, T>(listing: &Listing<'_, R, T>) -> Result<Page<T>,
     let cursor = last.map(|(last, _)| cursor::write(kind.cursors, cluster, &request.prefix, last));
     let Merge { mut room, .. } = merge;
     room.shrink_to(bytes);
-    Ok(Page { items, cursor, id: listing.watch_id()?, room })
+    Ok(Page { items, cursor, id: listing.watch_id().await?, room })
 }
 
 /// One request for a page.
@@ -440,12 +440,12 @@ impl<R: Router, T> Listing<'_, R, T> {
     }
 
     /// The id from which a watch misses no change after this page. A partition without an index makes that watch reset.
-    fn watch_id(&self) -> Result<String, Problem> {
-        let (map, indexes, ListRequest { prefix, visible, .. }) =
-            (self.edge.map()?, self.indexes.borrow(), self.request);
-        let position = |at| Position::after(indexes.get(&PartitionId(at)).copied().unwrap_or_default());
+    async fn watch_id(&self) -> Result<String, Problem> {
+        let (map, ListRequest { prefix, visible, .. }) = (self.edge.map()?, self.request);
+        let position = |at| Position::after(self.indexes.borrow().get(&PartitionId(at)).copied().unwrap_or_default());
         let positions: Vec<_> = (0..map.partitions()).map(position).collect();
-        Ok(id_of_listing(map.cluster, &positions, self.kind.space, (prefix, visible)))
+        let id = self.edge.resources.watches.id_of_listing(&*self.edge.router, &map, &positions).await;
+        Ok(format!("{}{}", String::from_utf8_lossy(&id), scope_of_listing(self.kind.space, prefix, visible)))
     }
 
     /// All sections that were read.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use annulus_api::header;
 use annulus_api::route::{Right, Route};
+use annulus_http::event_stream::EventSource;
 use annulus_http::response::Response;
 use annulus_http::server::{Accepted, LocalExecutor, OnRejected, Server};
 use annulus_http::{Connection, Exchange, Kind, Listener, Problem, upload};
@@ -26,6 +27,7 @@ use super::gate::{Gate, Rejected};
 use super::headers::Headers;
 use super::port::Port;
 use super::resources::{Resources, SERVER};
+use super::watch::cors;
 use super::{
     admin, backup, delete_prefix, evict, history, kv, lock, lock_view, members, openapi, plan, policy, probes, query,
     recovery, renewals, ring, scan, touch, txn, txn_view, watch,
@@ -106,15 +108,21 @@ impl<R: Router + 'static> Edge<R> {
         let exchange = Exchange::new(connection, &request);
         let (parts, mut body) = request.into_parts();
         let route = Route::of(self.port.into(), parts.uri.path());
+        let origins = (route == Route::Watch).then_some(&self.resources.limits.watches.allowed_origins);
         let mut result = match Headers::read(&parts, exchange.fault()) {
+            Ok(_) if let Some(response) = origins.and_then(|origins| cors::preflight(origins, &parts)) => Ok(response),
             Ok(headers) => self.authorize_and_handle(gate, connection, route, &parts, &headers, &mut body).await,
             Err(problem) => Err(problem),
         };
         if let Err(problem) = result {
             self.resources.metrics.http.problems.report(&problem);
-            result = Err(upload::discard(&parts, &mut body, problem).await);
+            let problem = upload::discard(&parts, &mut body, problem).await;
+            result = EventSource::of(route, &parts).report(problem);
         }
         let mut response = exchange.finish(result, self.resources.is_leaving() || gate.certificate_expires_soon());
+        if let Some(origins) = origins {
+            cors::allow(origins, &parts, response.headers_mut());
+        }
         if route.is_v1() {
             response.headers_mut().insert(header::EPOCH, self.epoch_header());
         }

@@ -15,7 +15,7 @@
 use std::time::{Duration, SystemTime};
 
 use annulus_api::header::FENCE;
-use annulus_api::txn::TxnDone;
+use annulus_api::txn::{FailedCondition, TxnDone};
 use annulus_core::lane::{Reply, UnknownCause};
 use annulus_core::map::Map;
 use annulus_core::partition::txn::{Action, Done, MAX_BODY_BYTES, MAX_BYTES, MAX_OPEN, MAX_READ_BYTES, Name};
@@ -53,7 +53,7 @@ pub(super) async fn post<R: Router + 'static>(
     // The reservation is held until the response, because keys and values stay in memory until then.
     let (body, mut reservation) = edge.resources.read_body(body, MAX_BODY_BYTES).await?;
     let deadline = Instant::now() + timeout;
-    let mut transaction = txn_body::read(&body, edge.resources.limits.max_value_bytes)?;
+    let (mut transaction, indexes) = txn_body::read(&body, edge.resources.limits.max_value_bytes)?;
     drop(body);
     caller.check_transaction(&transaction)?;
     transaction.name = caller.transaction_name(transaction.name);
@@ -73,7 +73,7 @@ pub(super) async fn post<R: Router + 'static>(
     {
         return Ok(response);
     }
-    run(edge, &map, transaction, deadline).await
+    run(edge, &map, (transaction, &indexes), deadline).await
 }
 
 /// Returns the fence for the writes of the transaction.
@@ -107,7 +107,7 @@ async fn snapshot<R: Router + 'static>(
                 return Err(reads_too_much());
             }
             let outputs: Vec<_> = items.into_iter().map(Done::Got).collect();
-            let written = write(transaction, true, Some(&outputs));
+            let written = write(transaction, true, Some(&outputs), Vec::new());
             Ok(Some(content("application/json", edge.resources.memory.hold(written)?)))
         }
         Seen::Changing => Ok(None),
@@ -119,7 +119,7 @@ async fn snapshot<R: Router + 'static>(
 async fn run<R: Router + 'static>(
     edge: &Edge<R>,
     map: &Map,
-    transaction: Transaction,
+    (transaction, indexes): (Transaction, &[usize]),
     deadline: Instant,
 ) -> Result<Response, Problem> {
     // The priority only orders conflicting transactions roughly by age, so a wrong clock does no harm.
@@ -127,8 +127,9 @@ async fn run<R: Router + 'static>(
     let priority = u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX);
     let outcome = edge.transactions.run(map, transaction.clone(), priority, time_left(deadline)).await;
     match outcome.answer {
-        Answer::Committed { then, results } => {
-            let written = write(&transaction, then, results.as_deref());
+        Answer::Committed { then, results, failed } => {
+            let failed = if then { Vec::new() } else { txn_view::failed_json(&transaction, indexes, failed) };
+            let written = write(&transaction, then, results.as_deref(), failed);
             // The transaction is committed, so the response is sent even if its memory can't be reserved.
             let held = edge.resources.memory.hold(written.clone()).unwrap_or(written);
             Ok(content("application/json", held))
@@ -138,14 +139,19 @@ async fn run<R: Router + 'static>(
     }
 }
 
-fn write(transaction: &Transaction, then: bool, results: Option<&[Done]>) -> Bytes {
+fn write(
+    transaction: &Transaction,
+    then: bool,
+    results: Option<&[Done]>,
+    failed_conditions: Vec<FailedCondition<'_>>,
+) -> Bytes {
     let actions = if then { &transaction.then } else { &transaction.otherwise };
     let results = results.filter(|outputs| outputs.len() == actions.len());
     let results = results.map(|outputs| {
         let keyed = outputs.iter().zip(actions);
         keyed.map(|(done, action)| txn_view::result_json(done, Some(action.key()))).collect()
     });
-    to_json(&TxnDone { id: txn_view::id(&transaction.name).into(), committed: then, results })
+    to_json(&TxnDone { id: txn_view::id(&transaction.name).into(), committed: then, results, failed_conditions })
 }
 
 /// Returns the problem for a transaction that failed without changing anything.

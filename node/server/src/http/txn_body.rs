@@ -33,20 +33,29 @@ impl fmt::Display for Place {
     }
 }
 
+/// The position in `if` of each condition of a [`Transaction`]: first of those on keys, then of those on locks.
+pub(super) type ConditionIndexes = Vec<usize>;
+
 /// Parses a body. The transaction has no fence yet. Without an `id`, it gets a random name.
-pub(super) fn read(body: &[u8], max_value_bytes: usize) -> Result<Transaction, Problem> {
+pub(super) fn read(body: &[u8], max_value_bytes: usize) -> Result<(Transaction, ConditionIndexes), Problem> {
     let UncheckedTxn { id, conditions, then, otherwise } = from_json(body)?;
     let count = conditions.count + then.count + otherwise.count;
     if count > MAX_OPERATIONS {
         return Err(invalid(&Invalid::TooManyOperations(count)));
     }
     let name = id.map_or_else(|| Ok(Name::made_up(rand::rng().random())), name)?;
+    let mut indexes: Vec<_> = (0..conditions.items.len()).collect();
+    indexes.sort_by_key(|at| is_lock(&conditions.items[*at]));
     let (conditions, locks) = read_conditions(conditions.items)?;
     let then = read_branch("then", then.items, max_value_bytes)?;
     let otherwise = read_branch("else", otherwise.items, max_value_bytes)?;
     let transaction = Transaction { name, conditions, locks, then, otherwise, fence: None };
     transaction.check().map_err(|error| invalid(&error))?;
-    Ok(transaction)
+    Ok((transaction, indexes))
+}
+
+fn is_lock(condition: &TxnCondition<Number>) -> bool {
+    condition.lock.is_some() || condition.lock_base64.is_some()
 }
 
 /// Validates a client's id, which must not look like a generated one.
@@ -95,7 +104,7 @@ fn read_conditions(entry: Vec<TxnCondition<Number>>) -> Result<(Vec<Condition>, 
     let (mut keys_at, mut locks_at) = (BTreeMap::new(), BTreeMap::new());
     for (at, entry) in entry.into_iter().enumerate() {
         let place = Place { list: "if", at };
-        if entry.lock.is_some() || entry.lock_base64.is_some() {
+        if is_lock(&entry) {
             let held = read_lock(place, entry)?;
             if let Some(first) = locks_at.insert(held.lock.bytes().clone(), place) {
                 return Err(twice("lock", first, place));

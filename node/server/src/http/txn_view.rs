@@ -8,15 +8,17 @@ use std::time::Duration;
 
 use annulus_api::route::Route;
 use annulus_api::text;
-use annulus_api::txn::{OpenState, OpenTxn, TxnFate, TxnList, TxnOutcome, TxnResult, TxnState};
+use annulus_api::txn::{FailedCondition, OpenState, OpenTxn, TxnFate, TxnList, TxnOutcome, TxnResult, TxnState};
 use annulus_core::codec::Reader;
 use annulus_core::id::PartitionId;
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::partition::txn::codec::read_dones;
 use annulus_core::partition::txn::{
-    ABANDONED_AFTER_MS, Decision, Done, Finished, Id, KEPT_MS, Known, MADE_UP_KEPT_MS, Name, Pointer, View,
+    ABANDONED_AFTER_MS, Decision, Done, FailedConditions, Finished, Id, KEPT_MS, Known, MADE_UP_KEPT_MS, Name, Pointer,
+    View,
 };
 use annulus_core::partition::{Consistency, Key};
+use annulus_core::txn::Transaction;
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
@@ -66,6 +68,28 @@ pub(super) fn result_json<'a>(done: &'a Done, key: Option<&'a Key>) -> TxnResult
             }
         }
     }
+}
+
+/// Names the failed conditions of a transaction whose `else` branch has run. `indexes` has their positions in `if`.
+pub(super) fn failed_json<'a>(
+    transaction: &'a Transaction,
+    indexes: &[usize],
+    failed: FailedConditions,
+) -> Vec<FailedCondition<'a>> {
+    let keys = transaction.conditions.iter().map(|condition| {
+        let (key, key_base64) = text::encode(condition.key.bytes());
+        FailedCondition { key, key_base64, ..FailedCondition::default() }
+    });
+    let locks = transaction.locks.iter().map(|held| {
+        let (lock, lock_base64) = text::encode(held.lock.bytes());
+        FailedCondition { lock, lock_base64, ..FailedCondition::default() }
+    });
+    let all = keys.chain(locks).zip(indexes).map(|(condition, index)| FailedCondition { index: *index, ..condition });
+    // A single condition has failed, even if no partition has reported it.
+    let failed = all.enumerate().filter(|(number, _)| failed.contains(*number) || indexes.len() == 1);
+    let mut failed: Vec<_> = failed.map(|(_, condition)| condition).collect();
+    failed.sort_by_key(|condition| condition.index);
+    failed
 }
 
 /// Returns the id that the client sees.

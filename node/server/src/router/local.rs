@@ -242,6 +242,10 @@ impl Router for NodeRouter {
         self.parts.shared.leader(group).filter(|leader| *leader != self.parts.shared.member)
     }
 
+    fn is_given_up(&self) -> bool {
+        self.parts.shared.phase() == Phase::GivenUp
+    }
+
     fn integrity(&self) -> Option<Integrity> {
         Some(self.parts.integrity.status())
     }

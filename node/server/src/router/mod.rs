@@ -59,6 +59,11 @@ pub trait Router: 'static {
     /// Returns the current status of this member.
     fn status(&self) -> NodeStatus;
 
+    /// Whether the store was recovered without this member. Unlike [`Self::status`], it is cheap.
+    fn is_given_up(&self) -> bool {
+        false
+    }
+
     /// Returns the damage and the checks of this member's replicas.
     fn integrity(&self) -> Option<Integrity> {
         None

@@ -99,7 +99,13 @@ impl Router for Fake {
         match operation {
             Operation::Txn(Command::Prepare(Prepare { part, participants, .. })) => {
                 let then = part.then.iter().map(|_| Done::Put(7)).collect();
-                Reply::Txn(TxnReply::Prepared(Prepared { holds: true, then, otherwise: Vec::new(), participants }))
+                Reply::Txn(TxnReply::Prepared(Prepared {
+                    holds: true,
+                    failed: Default::default(),
+                    then,
+                    otherwise: Vec::new(),
+                    participants,
+                }))
             }
             Operation::Txn(Command::Probe(id)) => {
                 let decision = Decision::Abort;
@@ -219,7 +225,7 @@ fn the_outcome_is_returned_before_the_finish_steps_complete() {
         let transactions = transactions(&fake);
         let outcome = transactions.run(&map(), transaction(), 1, LONG).await;
         let results = Some(vec![Done::Put(7); 2]);
-        assert_eq!(outcome.answer, Answer::Committed { then: true, results });
+        assert_eq!(outcome.answer, Answer::Committed { then: true, results, failed: Default::default() });
         assert_eq!((outcome.attempts, outcome.partitions, transactions.running.get()), (1, 2, 1));
         fake.release();
         wait_until_idle(&transactions).await;

@@ -72,8 +72,8 @@ impl LockedTxn {
 pub fn read(answer: Answer) -> TxnOutcome {
     match answer {
         Answer::Unknown(_) => TxnOutcome::Unknown,
-        Answer::Committed { then: true, results: None } => TxnOutcome::Done(None),
-        Answer::Committed { then: true, results: Some(mut results) } if results.len() == 1 => {
+        Answer::Committed { then: true, results: None, .. } => TxnOutcome::Done(None),
+        Answer::Committed { then: true, results: Some(mut results), .. } if results.len() == 1 => {
             TxnOutcome::Done(results.pop())
         }
         Answer::Committed { then: true, .. } => TxnOutcome::BadResponse,

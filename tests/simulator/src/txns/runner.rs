@@ -208,7 +208,7 @@ impl Member {
                 // A snapshot without conflicts takes two rounds.
                 env.counters.add(Fault::SnapshotRetried, u64::from(agent.turns > 2));
                 let results = items.into_iter().map(Done::Got).collect();
-                Answer::Committed { then: true, results: Some(results) }
+                Answer::Committed { then: true, results: Some(results), failed: Default::default() }
             }
             AgentResult::Seen(Seen::Refused(refusal)) => Answer::Failed(Failure::Refused(refusal)),
             AgentResult::Seen(Seen::ReadsTooMuch) => Answer::Failed(Failure::ReadsTooMuch),
@@ -497,7 +497,7 @@ fn respond(client: usize, attempt: u64, answer: Answer, env: &mut Environment) {
 fn count_reply(reply: &Reply, env: &mut Environment) {
     let fault = match reply {
         Reply::Txn(Outcome::Blocked { waits: false, .. }) => Fault::TxnYielded,
-        Reply::Txn(Outcome::ConditionFailed) => Fault::TxnFailedFast,
+        Reply::Txn(Outcome::ConditionFailed(_)) => Fault::TxnFailedFast,
         Reply::Txn(Outcome::UnderWay(_)) => Fault::TxnFoundUnderWay,
         Reply::Txn(Outcome::Finished(finished)) if finished.decision == Decision::Abort => Fault::PreparePrevented,
         _ => return,

@@ -376,6 +376,9 @@ impl TxnClient {
             shared.record.txns[txn.id as usize].failed_by = Some(shared.env.events.now());
         }
         match answer {
+            Answer::Committed { then: true, failed, .. } if !failed.is_empty() => {
+                return Err(RunError::BadResponse("a transaction ran `then` although a condition failed"));
+            }
             Answer::Unknown(_) => self.set(attempt, State::Lost),
             Answer::Failed(Failure::NameConflict) => {
                 return Err(RunError::BadResponse("a unique transaction id caused a conflict"));
@@ -386,7 +389,7 @@ impl TxnClient {
             Answer::Failed(_) => self.set(attempt, State::NotDone),
             // The store keeps no record, because a transaction with a generated id is never retried.
             Answer::Committed { .. } if fails_without_else && !is_named => self.set(attempt, State::NotDone),
-            Answer::Committed { then, results } => self.committed(then, results, shared)?,
+            Answer::Committed { then, results, .. } => self.committed(then, results, shared)?,
         }
         self.after_attempt(shared);
         Ok(())
@@ -397,7 +400,7 @@ impl TxnClient {
         if let Some((then_before, before)) = &pending.committed {
             let differs = before.as_ref().zip(results.as_ref()).is_some_and(|(before, results)| before != results);
             if *then_before != then || differs {
-                let answer = outline(&Answer::Committed { then, results });
+                let answer = outline(&Answer::Committed { then, results, failed: Default::default() });
                 return Err(Violation::AnsweredTwice { answer }.into());
             }
             shared.env.counters.add(Fault::TxnRepeated, 1);
@@ -564,7 +567,7 @@ fn show(reply: &Reply) -> String {
 
 /// Formats a transaction's result without its values.
 fn outline(answer: &Answer) -> String {
-    let Answer::Committed { then, results: Some(results) } = answer else { return format!("{answer:?}") };
+    let Answer::Committed { then, results: Some(results), .. } = answer else { return format!("{answer:?}") };
     let outlined: Vec<String> = results
         .iter()
         .map(|done| match done {

@@ -44,7 +44,9 @@ impl World {
         let (watcher, env) = (&mut self.watchers[number], &mut self.env);
         let is_reset = matches!(event.kind, EventKind::Reset(_));
         env.counters.add(Fault::WatchReset, u64::from(is_reset));
-        env.counters.add(Fault::WatchResumed, u64::from(std::mem::take(&mut watcher.is_resuming) && !is_reset));
+        let is_resumed = std::mem::take(&mut watcher.is_resuming) && !is_reset;
+        env.counters.add(Fault::WatchResumed, u64::from(is_resumed));
+        env.counters.add(Fault::WatchResetContinued, u64::from(is_resumed && watcher.is_in_reset));
         let EventKind::Change(published) = &event.kind else {
             env.trace.record(env.events.now(), format_args!("watcher {number} receives {:?}", event.kind));
             return watcher.receive(event, &env.truth);

@@ -12,7 +12,7 @@ pub mod sessions;
 pub mod truth;
 pub mod watcher;
 
-use annulus_core::watch::FeedLimits;
+use annulus_core::watch::{FeedLimits, LONG_ID_CHARACTERS};
 
 use super::rng::Rng;
 
@@ -34,12 +34,12 @@ impl Plan {
     pub const NONE: Self = Self {
         watchers: 0,
         history_bytes: 1 << 20,
-        feed: FeedLimits { recent_bytes: 0, batch_bytes: 0 },
+        feed: FeedLimits { recent_bytes: 0, batch_bytes: 0, id_characters: LONG_ID_CHARACTERS },
         connection_us: 0,
         slow: 0,
     };
 
-    /// Draws a workload. Small sizes cause resets, and resets of many pages.
+    /// Draws a workload. Small sizes cause resets, resets of many pages, and the bookmarks of long ids.
     pub fn draw(rng: &mut Rng) -> Self {
         Self {
             watchers: *rng.pick(&[2, 4]),
@@ -47,6 +47,7 @@ impl Plan {
             feed: FeedLimits {
                 recent_bytes: *rng.pick(&[2 << 10, 32 << 10, 1 << 20]),
                 batch_bytes: *rng.pick(&[300, 1000, 64 << 10]),
+                id_characters: *rng.pick(&[25, LONG_ID_CHARACTERS]),
             },
             connection_us: *rng.pick(&[500_000, 2_000_000, 5_000_000]),
             slow: *rng.pick(&[0, 20, 200]),

@@ -6,7 +6,7 @@ use annulus_core::changes::WATCH_LEVEL;
 use annulus_core::frame::{Forward, FrameWriter, Item, Ticket};
 use annulus_core::id::{GroupId, PartitionId};
 use annulus_core::lane::{Operation, Refusal, Reply};
-use annulus_core::watch::{self, Call, Feed, Next, Watch};
+use annulus_core::watch::{self, Bookmark, Call, Feed, Next, Watch};
 
 use super::Plan;
 use super::sessions::{Purpose, Serving, Session};
@@ -56,6 +56,7 @@ impl Member {
             ServingEvent::Lost { call } => self.on_watch_reply(call, Reply::Refused(Refusal::TimedOut), env),
             ServingEvent::Tick => self.tick_watches(env),
         }
+        self.save_new_bookmarks(env);
         if !Arc::ptr_eq(&filter, self.feed().filter()) {
             (0..map.partitions()).for_each(|partition| self.poll(PartitionId(partition), env));
         }
@@ -72,16 +73,28 @@ impl Member {
         }
         if self.feed().needs_bookmark() {
             let bookmark = self.feed().propose_bookmark();
-            let map = self.process.as_ref().and_then(|process| process.map.clone()).expect("a feed has a map");
-            let save = |to| Call { group: GroupId::MAP, to: Some(to), request: bookmark.save() };
-            self.call(save(self.id()), Purpose::Save(None), env);
-            self.call(save(env.rng.pick(&map.members).id), Purpose::Save(Some(bookmark.clone())), env);
+            self.save_bookmark(&bookmark, Purpose::Save(Some(bookmark.clone())), env);
         }
         let sessions = self.serving().sessions.iter().filter(|(_, session)| session.is_idle);
         for connection in sessions.map(|(connection, _)| *connection).collect::<Vec<_>>() {
             if env.rng.chance(100) {
                 self.step_watch(connection, true, env);
             }
+        }
+    }
+
+    /// Saves a bookmark here and on a random member. `purpose` is that of the second request.
+    fn save_bookmark(&mut self, bookmark: &Bookmark, purpose: Purpose, env: &mut Environment) {
+        let map = self.process.as_ref().and_then(|process| process.map.clone()).expect("a feed has a map");
+        let save = |to| Call { group: GroupId::MAP, to: Some(to), request: bookmark.save() };
+        self.call(save(self.id()), Purpose::Save(None), env);
+        self.call(save(env.rng.pick(&map.members).id), purpose, env);
+    }
+
+    /// Saves the bookmarks of long ids. Unlike the server, a watch does not wait for that, so a watcher can find one missing.
+    fn save_new_bookmarks(&mut self, env: &mut Environment) {
+        for bookmark in self.feed().take_unsaved() {
+            self.save_bookmark(&bookmark, Purpose::Save(None), env);
         }
     }
 

@@ -34,7 +34,7 @@ pub struct Watcher {
     view: BTreeMap<Name, Revision>,
     /// The latest position that it has seen of each partition.
     seen: BTreeMap<PartitionId, Position>,
-    is_in_reset: bool,
+    pub(super) is_in_reset: bool,
     expects_reset: bool,
     /// Whether it has reconnected with an id, and received nothing since.
     pub(super) is_resuming: bool,

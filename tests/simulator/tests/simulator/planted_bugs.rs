@@ -247,6 +247,11 @@ fn a_delete_that_a_reset_misses_is_caught() {
 }
 
 #[test]
+fn a_change_that_a_continued_reset_skips_is_caught() {
+    is_caught(Bug::ResetIdSkipsChanges, Profile::Watches);
+}
+
+#[test]
 fn an_accepted_id_of_another_store_is_caught() {
     is_caught(Bug::IdOfOtherStoreAccepted, Profile::Watches);
 }

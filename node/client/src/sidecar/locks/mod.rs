@@ -34,6 +34,7 @@ use super::metrics::Metrics;
 use super::problem::{Kind, Problem};
 use crate::client::Client;
 use crate::directory::Target;
+use crate::fence::require_store;
 use crate::lock::path;
 use crate::transport::Message;
 use crate::verdict::Safety;
@@ -50,6 +51,9 @@ const RING_RETRY_DELAY: Duration = Duration::from_millis(200);
 const MAX_LOGGED_LOSSES: usize = 10;
 /// Maximum number of concurrent releases at shutdown.
 const MAX_CONCURRENT_RELEASES: usize = 64;
+
+/// The reason for the loss of all locks.
+pub(super) const REPLACED: &str = "the store that granted it was replaced by another store";
 
 /// The locks of one sidecar.
 #[derive(Debug)]
@@ -71,6 +75,8 @@ pub(super) struct Locks {
     metrics: Arc<Metrics>,
     /// The cluster id in the state file of the previous process.
     restored_cluster: Option<ClusterId>,
+    /// The store that has granted the keeper's locks, if the client can change its store. Locked after the keeper.
+    store: Mutex<Option<ClusterId>>,
 }
 
 impl Locks {
@@ -100,6 +106,7 @@ impl Locks {
             metrics,
             restored_cluster,
             written: Arc::default(),
+            store: Mutex::default(),
         })
     }
 
@@ -112,6 +119,16 @@ impl Locks {
     fn with<T>(&self, action: impl FnOnce(&mut Keeper, BootInstant) -> T) -> T {
         let mut keeper = self.keeper.lock().unwrap_or_else(PoisonError::into_inner);
         let (version, losses) = (keeper.version(), keeper.losses());
+        if let Some(current) = self.client.directory().changeable_store()
+            && self
+                .store
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .replace(current)
+                .is_some_and(|old| old != current)
+        {
+            keeper.lose_all(BootInstant::now(), REPLACED);
+        }
         let result = action(&mut keeper, BootInstant::now());
         let (has_changed, lost) = (keeper.version() != version, keeper.losses() - losses);
         let lost = usize::try_from(lost).unwrap_or(usize::MAX);
@@ -123,6 +140,11 @@ impl Locks {
             self.changed.send_replace(());
         }
         result
+    }
+
+    /// Returns the store in which the tokens that were last read from the keeper are valid, if the client can change its store.
+    pub(super) fn store(&self) -> Option<ClusterId> {
+        *self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn count(&self) -> usize {
@@ -229,15 +251,16 @@ impl Locks {
 
     /// Releases all locks. Failures are only logged.
     pub(super) async fn release_all(self: &Arc<Self>) {
-        let mut releases = JoinSet::new();
-        for LockSnapshot { grant: Grant { name, token, .. }, .. } in self.snapshot() {
+        let (mut releases, held, store) = (JoinSet::new(), self.snapshot(), self.store());
+        for LockSnapshot { grant: Grant { name, token, .. }, .. } in held {
             if releases.len() >= MAX_CONCURRENT_RELEASES {
                 releases.join_next().await;
             }
             let locks = Arc::clone(self);
             releases.spawn(async move {
                 locks.with(|keeper, _| keeper.set_releasing(&name, token, true));
-                let (method, headers) = (Method::DELETE, HeaderMap::new());
+                let (method, mut headers) = (Method::DELETE, HeaderMap::new());
+                require_store(&mut headers, store);
                 let Ok(path) = path(Route::Lock, &name, &format!("?token={token}")) else { return };
                 let message = Message { method, path, headers, body: bytes::Bytes::new() };
                 match locks.client.run(Target::Leader(name.bytes()), message, Safety::Idempotent, None).await {

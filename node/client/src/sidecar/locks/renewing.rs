@@ -9,6 +9,7 @@ use annulus_api::problem::Kind;
 use annulus_api::route::Route;
 use annulus_api::text;
 use annulus_clock::{BootInstant, resumed, sleep_until};
+use annulus_types::id::ClusterId;
 use annulus_types::lock::{MAX_RENEWALS, MAX_RENEWALS_BODY_BYTES};
 use bytes::Bytes;
 use http::StatusCode;
@@ -20,6 +21,7 @@ use super::keeper::Due;
 use crate::call::Call;
 use crate::directory::Target;
 use crate::error::Error;
+use crate::fence::require_store;
 use crate::lock::ends;
 use crate::options::{millis, ttl_text};
 use crate::problem::Problem;
@@ -47,8 +49,8 @@ pub(crate) async fn renew(locks: Arc<Locks>) {
             (due, keeper.next(now))
         });
         for batch in grouped(&locks, due) {
-            let locks = Arc::clone(&locks);
-            in_flight.spawn(async move { locks.renew_batch(batch).await });
+            let (locks, store) = (Arc::clone(&locks), locks.store());
+            in_flight.spawn(async move { locks.renew_batch(batch, store).await });
         }
         let until = next.unwrap_or_else(|| BootInstant::now() + IDLE_SLEEP);
         tokio::select! {
@@ -100,8 +102,9 @@ pub(super) fn read_all(body: &[u8]) -> Option<Vec<RenewalResult<'static, Problem
 
 impl Locks {
     /// Renews a batch of locks and reports the results to the keeper.
-    async fn renew_batch(&self, due: Vec<Due>) {
-        let message = post(PathAndQuery::from_static(Route::Renewals.path()), body(&due));
+    async fn renew_batch(&self, due: Vec<Due>, store: Option<ClusterId>) {
+        let mut message = post(PathAndQuery::from_static(Route::Renewals.path()), body(&due));
+        require_store(&mut message.headers, store);
         let reply = tokio::select! {
             reply = self.send_renewals(Target::Leader(due[0].name.bytes()), message, time(&due)) => reply,
             // The connection of that request is probably lost, and its timeout is late.

@@ -16,8 +16,8 @@ use crate::partition::moment::Attempt;
 use crate::partition::record::{OPEN_TXN, split_txn_key, txn_key};
 use crate::partition::txn::codec::write_dones;
 use crate::partition::txn::command::{
-    Action, Alone, Applied, Check, Command, Condition, Decision, Done, Finished, Id, Known, MAX_KEPT_RESULTS_BYTES,
-    MAX_OPEN, MAX_READ_BYTES, Outcome, Part, Pointer, Prepare, Prepared, Resource, View,
+    Action, Alone, Applied, Check, Command, Condition, Decision, Done, FailedConditions, Finished, Id, Known,
+    MAX_KEPT_RESULTS_BYTES, MAX_OPEN, MAX_READ_BYTES, Outcome, Part, Pointer, Prepare, Prepared, Resource, View,
 };
 use crate::partition::txn::deadlines::{UNKNOWN_DIGEST, kept_ms};
 use crate::partition::txn::finished::finished;
@@ -68,10 +68,11 @@ impl Partition {
         if let Some(refused) = self.refused_by_fence(state, &part)? {
             return Ok(refused);
         }
-        let decision = if self.part_holds(state, &part)? { Decision::Then } else { Decision::Otherwise };
+        let failed = self.failed_conditions(state, &part)?;
+        let decision = if failed.is_empty() { Decision::Then } else { Decision::Otherwise };
         let actions = part.branch(decision);
         if decision == Decision::Otherwise && is_fast {
-            return Ok(Outcome::Done { decision, results: Vec::new() });
+            return Ok(Outcome::Done { decision, results: Vec::new(), failed });
         }
         let results = match self.results_of(state, index, actions)? {
             Ok(results) => results,
@@ -84,7 +85,7 @@ impl Partition {
         }
         let kept = if id.name.is_made_up() { None } else { kept(&results) };
         self.finish(state, &id, FinishedRecord { decision, digest, results: kept, deadline_ms: 0 })?;
-        Ok(Outcome::Done { decision, results })
+        Ok(Outcome::Done { decision, results, failed })
     }
 
     /// Keys that an open transaction writes.
@@ -121,9 +122,10 @@ impl Partition {
         if let Some(refused) = self.refused_by_fence(state, &part)? {
             return Ok(refused);
         }
-        let holds = self.part_holds(state, &part)?;
+        let failed = self.failed_conditions(state, &part)?;
+        let holds = failed.is_empty();
         if !holds && is_fast {
-            return Ok(Outcome::ConditionFailed);
+            return Ok(Outcome::ConditionFailed(failed));
         }
         // Neither decision will change this partition, so the attempt needs no holds.
         let part = if holds || !without_else { part } else { Part::default() };
@@ -138,7 +140,7 @@ impl Partition {
             OpenRecord { priority, digest, anchor, participants: participants.clone(), since_ms, state: stage };
         state.put(self.table, txn_key(OPEN_TXN, &id), record.encode());
         self.holds.insert(id, Open::new(record));
-        Ok(Outcome::Prepared(Prepared { holds, then, otherwise, participants }))
+        Ok(Outcome::Prepared(Prepared { holds, failed, then, otherwise, participants }))
     }
 
     /// Aborts earlier attempts of the same coordinator. A coordinator retries only after the anchor has confirmed the
@@ -186,7 +188,13 @@ impl Partition {
                 let (Ok(then), Ok(otherwise)) = branches else {
                     unreachable!("both branches were valid when they were prepared")
                 };
-                Outcome::Prepared(Prepared { holds: *holds, then, otherwise, participants })
+                Outcome::Prepared(Prepared {
+                    holds: *holds,
+                    failed: FailedConditions::NONE,
+                    then,
+                    otherwise,
+                    participants,
+                })
             }
         })
     }
@@ -252,10 +260,16 @@ impl Partition {
         Ok(own)
     }
 
-    /// Returns whether a condition of `part` is certain to fail. Either its key is not held exclusively and does not
+    /// Returns the conditions of `part` that are certain to fail. Either the key is not held exclusively and does not
     /// match, or the holder is committed (according to `known`) and will leave a different version.
-    pub fn certainly_fails(&self, state: &dyn State, part: &Part, known: impl Fn(&Id) -> bool) -> Result<bool, Error> {
-        for condition in &part.conditions {
+    pub fn certain_failures(
+        &self,
+        state: &dyn State,
+        part: &Part,
+        known: impl Fn(&Id) -> bool,
+    ) -> Result<FailedConditions, Error> {
+        let mut failed = FailedConditions::NONE;
+        for (number, condition) in part.conditions.iter().enumerate() {
             let fails = match self.hides(&condition.key) {
                 None => !self.condition_holds(state, condition)?,
                 Some(by) => match condition.check {
@@ -266,10 +280,10 @@ impl Partition {
                 },
             };
             if fails {
-                return Ok(true);
+                failed.insert(number);
             }
         }
-        Ok(false)
+        Ok(failed)
     }
 
     /// Returns the version that `key` will have if the attempt commits with `then`. Returns `Some(None)` if it deletes
@@ -302,19 +316,16 @@ impl Partition {
         })
     }
 
-    /// Whether the conditions of a part hold.
-    fn part_holds(&self, state: &dyn State, part: &Part) -> Result<bool, Error> {
-        for condition in &part.conditions {
-            if !self.condition_holds(state, condition)? {
-                return Ok(false);
+    fn failed_conditions(&self, state: &dyn State, part: &Part) -> Result<FailedConditions, Error> {
+        let keys = part.conditions.iter().map(|condition| self.condition_holds(state, condition));
+        let locks = part.locks.iter().map(|held| self.holds_lock(state, &held.lock, held.token));
+        let mut failed = FailedConditions::NONE;
+        for (number, holds) in keys.chain(locks).enumerate() {
+            if !holds? {
+                failed.insert(number);
             }
         }
-        for held in &part.locks {
-            if !self.holds_lock(state, &held.lock, held.token)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(failed)
     }
 
     /// Predicts the outcome of a prepare at `index` before it is committed. Only for [`Bug::PrepareNotDurable`].
@@ -327,11 +338,11 @@ impl Partition {
         let Prepare { id, digest, participants, part, .. } = prepare;
         let (then, otherwise) =
             (self.results_of(state, index, &part.then)?, self.results_of(state, index, &part.otherwise)?);
-        let holds = self.part_holds(state, part)?;
+        let holds = self.failed_conditions(state, part)?.is_empty();
         let is_known = self.holds.get(id).is_some() || self.known_attempt(state, id, digest)?.is_some();
         let prepared = |(then, otherwise)| {
             let participants = participants.clone();
-            Outcome::Prepared(Prepared { holds, then, otherwise, participants })
+            Outcome::Prepared(Prepared { holds, failed: FailedConditions::NONE, then, otherwise, participants })
         };
         Ok(then.ok().zip(otherwise.ok()).filter(|_| !is_known && (holds || !prepare.fails_fast())).map(prepared))
     }

@@ -9,8 +9,8 @@ use crate::codec::{Reader, Result, Writer};
 use crate::partition::codec::{read_fence, read_item, read_key, read_ttl, read_value, write_fence, write_item};
 use crate::partition::lock::codec::{read_name as read_lock_name, write_name as write_lock_name};
 use crate::partition::txn::command::{
-    Action, Alone, Check, Command, Condition, Decision, Done, FinishResult, FinishStep, Finished, Id, Known, LockHeld,
-    MAX_KEPT_RESULTS_BYTES, Outcome, Part, Pointer, Prepare, Prepared, View,
+    Action, Alone, Check, Command, Condition, Decision, Done, FailedConditions, FinishResult, FinishStep, Finished, Id,
+    Known, LockHeld, MAX_KEPT_RESULTS_BYTES, Outcome, Part, Pointer, Prepare, Prepared, View,
 };
 
 /// Writes the name of a transaction.
@@ -320,22 +320,29 @@ fn read_finished(reader: &mut Reader) -> Result<Finished> {
     })
 }
 
+/// Precedes an outcome that has failed conditions. Only from format level 10.
+const WITH_FAILED_CONDITIONS: u8 = 14;
+
 /// Writes an outcome.
 pub fn write_outcome(writer: &mut Writer, outcome: &Outcome) {
+    if !outcome.failed().is_empty() {
+        writer.u8(WITH_FAILED_CONDITIONS);
+        outcome.failed().0.into_iter().for_each(|bits| writer.u64(bits));
+    }
     match outcome {
-        Outcome::Done { decision, results } => {
+        Outcome::Done { decision, results, .. } => {
             writer.u8(1);
             write_decision(writer, *decision);
             write_dones(writer, results);
         }
-        Outcome::Prepared(Prepared { holds, then, otherwise, participants }) => {
+        Outcome::Prepared(Prepared { holds, then, otherwise, participants, .. }) => {
             writer.u8(2);
             writer.bool(*holds);
             write_dones(writer, then);
             write_dones(writer, otherwise);
             write_participants(writer, participants);
         }
-        Outcome::ConditionFailed => writer.u8(3),
+        Outcome::ConditionFailed(_) => writer.u8(3),
         Outcome::Blocked { by, waits } => {
             writer.u8(4);
             write_pointer(writer, by);
@@ -379,15 +386,23 @@ pub fn write_outcome(writer: &mut Writer, outcome: &Outcome) {
 
 /// Reads an outcome.
 pub fn read_outcome(reader: &mut Reader) -> Result<Outcome> {
-    Ok(match reader.u8()? {
-        1 => Outcome::Done { decision: read_decision(reader)?, results: read_dones(reader)? },
+    let (mut id, mut failed) = (reader.u8()?, FailedConditions::NONE);
+    if id == WITH_FAILED_CONDITIONS {
+        (failed, id) = (FailedConditions([reader.u64()?, reader.u64()?]), reader.u8()?);
+        if failed.is_empty() || id > 3 {
+            return Err(reader.out_of_range());
+        }
+    }
+    Ok(match id {
+        1 => Outcome::Done { decision: read_decision(reader)?, results: read_dones(reader)?, failed },
         2 => Outcome::Prepared(Prepared {
             holds: reader.bool()?,
+            failed,
             then: read_dones(reader)?,
             otherwise: read_dones(reader)?,
             participants: read_participants(reader)?,
         }),
-        3 => Outcome::ConditionFailed,
+        3 => Outcome::ConditionFailed(failed),
         4 => Outcome::Blocked { by: read_pointer(reader)?, waits: reader.bool()? },
         5 => Outcome::Finished(read_finished(reader)?),
         6 => Outcome::UnderWay(read_pointer(reader)?),

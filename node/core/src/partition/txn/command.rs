@@ -2,13 +2,15 @@
 
 use annulus_types::id::PartitionId;
 use annulus_types::key::Key;
-use annulus_types::txn::Name;
+use annulus_types::txn::{MAX_OPERATIONS, Name};
 use bytes::Bytes;
 
 use crate::partition::command::{Item, PreparedKey};
 use crate::partition::fence::Fence;
 use crate::partition::lock;
 
+/// Format level from which an outcome reports its failed conditions.
+pub const FAILED_CONDITIONS_LEVEL: u16 = 10;
 /// Maximum size of the values that one transaction reads from one partition.
 pub const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum number of open transactions per partition.
@@ -294,11 +296,39 @@ pub enum Done {
     Got(Option<Item>),
 }
 
+/// A set of failed conditions. The conditions on keys are numbered first, then those on locks. It is empty if they are not known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct FailedConditions(pub [u64; 2]);
+
+const _: () = assert!(MAX_OPERATIONS <= 2 * u64::BITS as usize, "each condition has a bit");
+
+impl FailedConditions {
+    /// The empty set.
+    pub const NONE: Self = Self([0; 2]);
+
+    /// Adds the condition with this number.
+    pub fn insert(&mut self, number: usize) {
+        self.0[number / 64] |= 1 << (number % 64);
+    }
+
+    /// Whether the set has the condition with this number.
+    pub fn contains(self, number: usize) -> bool {
+        self.0[number / 64] >> (number % 64) & 1 == 1
+    }
+
+    /// Whether the set has no condition.
+    pub fn is_empty(self) -> bool {
+        self == Self::NONE
+    }
+}
+
 /// A partition's response to a successful prepare.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Prepared {
     /// Whether the conditions in this partition hold.
     pub holds: bool,
+    /// Empty for a repeated prepare.
+    pub failed: FailedConditions,
     /// Results of this partition's operations if all conditions of the transaction hold.
     pub then: Vec<Done>,
     /// Results if any condition fails.
@@ -326,10 +356,11 @@ pub enum Outcome {
         /// The branch that ran.
         decision: Decision,
         results: Vec<Done>,
+        failed: FailedConditions,
     },
     Prepared(Prepared),
     /// A condition failed and there is no `else` branch.
-    ConditionFailed,
+    ConditionFailed(FailedConditions),
     /// Another transaction holds a key. Nothing was stored.
     Blocked {
         by: Pointer,
@@ -357,6 +388,29 @@ pub enum Outcome {
     NotANumber,
     /// One result for each step.
     Finish(Vec<FinishResult>),
+}
+
+impl Outcome {
+    /// Returns the failed conditions that the outcome reports.
+    pub fn failed(&self) -> FailedConditions {
+        match self {
+            Self::Done { failed, .. } | Self::Prepared(Prepared { failed, .. }) | Self::ConditionFailed(failed) => {
+                *failed
+            }
+            _ => FailedConditions::NONE,
+        }
+    }
+
+    /// Returns the outcome in a form that all members of a store with this format level can decode.
+    pub fn at_level(mut self, level: u16) -> Self {
+        if let Self::Done { failed, .. } | Self::Prepared(Prepared { failed, .. }) | Self::ConditionFailed(failed) =
+            &mut self
+            && level < FAILED_CONDITIONS_LEVEL
+        {
+            *failed = FailedConditions::NONE;
+        }
+        self
+    }
 }
 
 /// The result of a [`FinishStep`].

@@ -57,14 +57,20 @@ pub fn lock_outcome(outcome: &lock::Outcome) -> String {
 }
 
 pub fn txn_outcome(outcome: &txn::Outcome) -> String {
+    let failed: Vec<_> = (0..txn::MAX_OPERATIONS).filter(|number| outcome.failed().contains(*number)).collect();
+    let text = txn_outcome_without_conditions(outcome);
+    if failed.is_empty() { text } else { format!("{text}; failed {failed:?}") }
+}
+
+fn txn_outcome_without_conditions(outcome: &txn::Outcome) -> String {
     match outcome {
-        txn::Outcome::Done { decision, results } => format!("done, {decision:?}: {}", dones(results)),
+        txn::Outcome::Done { decision, results, .. } => format!("done, {decision:?}: {}", dones(results)),
         txn::Outcome::Prepared(prepared) => {
             let txn::Prepared { holds, then, otherwise, .. } = prepared;
             let holds = if *holds { "holds" } else { "does not hold" };
             format!("prepared, {holds}; then {}; else {}", dones(then), dones(otherwise))
         }
-        txn::Outcome::ConditionFailed => "a condition does not hold".to_owned(),
+        txn::Outcome::ConditionFailed(_) => "a condition does not hold".to_owned(),
         txn::Outcome::Blocked { by, waits } => {
             format!("blocked by {}, {}", id(&by.id), if *waits { "waits" } else { "yields" })
         }

@@ -103,6 +103,10 @@ fn finished() -> impl Strategy<Value = txn::Finished> {
         .prop_map(|(id, decision, results, participants)| txn::Finished { id, decision, results, participants })
 }
 
+fn failed() -> impl Strategy<Value = txn::FailedConditions> {
+    prop_oneof![Just([0; 2]), any::<[u64; 2]>()].prop_map(txn::FailedConditions)
+}
+
 pub fn txn_outcome() -> impl Strategy<Value = txn::Outcome> {
     let settled = prop_oneof![
         decision().prop_map(txn::FinishResult::Decided),
@@ -110,12 +114,17 @@ pub fn txn_outcome() -> impl Strategy<Value = txn::Outcome> {
         Just(txn::FinishResult::Done),
         Just(txn::FinishResult::Unknown),
     ];
-    let prepared = (any::<bool>(), dones(), dones(), participants())
-        .prop_map(|(holds, then, otherwise, participants)| txn::Prepared { holds, then, otherwise, participants });
+    let prepared = (any::<bool>(), failed(), dones(), dones(), participants()).prop_map(
+        |(holds, failed, then, otherwise, participants)| txn::Prepared { holds, failed, then, otherwise, participants },
+    );
     prop_oneof![
-        (decision(), dones()).prop_map(|(decision, results)| txn::Outcome::Done { decision, results }),
+        (decision(), dones(), failed()).prop_map(|(decision, results, failed)| txn::Outcome::Done {
+            decision,
+            results,
+            failed
+        }),
         prepared.prop_map(txn::Outcome::Prepared),
-        Just(txn::Outcome::ConditionFailed),
+        failed().prop_map(txn::Outcome::ConditionFailed),
         (pointer(), any::<bool>()).prop_map(|(by, waits)| txn::Outcome::Blocked { by, waits }),
         finished().prop_map(txn::Outcome::Finished),
         pointer().prop_map(txn::Outcome::UnderWay),

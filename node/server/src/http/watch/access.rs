@@ -10,11 +10,9 @@ use std::time::Duration;
 use annulus_access::Can;
 use annulus_api::route::{Right, Route};
 use annulus_core::changes::codec::write_filter;
-use annulus_core::changes::{Filter, Position, Selector, Space};
+use annulus_core::changes::{Filter, Selector, Space};
 use annulus_core::codec::Writer;
-use annulus_core::id::ClusterId;
 use annulus_core::map::policy::Stamp;
-use annulus_core::watch::id_at;
 use annulus_http::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -112,15 +110,9 @@ pub(super) fn split_scope(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|byte| *byte == b'.').unwrap_or(text.len()))
 }
 
-/// Returns the id from which a watch continues a listing of `prefix`, of which the caller saw `visible`.
-pub(crate) fn id_of_listing(
-    cluster: ClusterId,
-    positions: &[Position],
-    space: Space,
-    (prefix, visible): (&Bytes, &[Bytes]),
-) -> String {
+/// Returns the scope of a listing of `prefix`, of which the caller saw `visible`.
+pub(crate) fn scope_of_listing(space: Space, prefix: &Bytes, visible: &[Bytes]) -> String {
     let filter =
         |all: &[Bytes]| Filter::new(all.iter().map(|one| Selector::prefix(space, one.clone())).collect(), false);
-    let scope = scope(&filter(std::slice::from_ref(prefix)), &filter(visible));
-    format!("{}{scope}", String::from_utf8_lossy(&id_at(cluster, positions)))
+    scope(&filter(std::slice::from_ref(prefix)), &filter(visible))
 }

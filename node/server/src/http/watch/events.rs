@@ -10,10 +10,6 @@ use annulus_http::{Kind, Problem, Quota};
 use bytes::Bytes;
 use serde::Serialize;
 
-/// The start of a stream: the delay in milliseconds after which an `EventSource` reconnects.
-pub(super) const OPENING: Bytes = Bytes::from_static(b"retry: 250\n\n");
-/// A comment, which shows that a watch without events is alive.
-pub(super) const KEEP_ALIVE: Bytes = Bytes::from_static(b":\n\n");
 /// An event of this size needs a reservation, and is not copied for each watch.
 const LARGE_BYTES: usize = 16 * 1024;
 
@@ -48,18 +44,6 @@ impl Encoder<'_> {
         parts.push(text.into());
         parts.retain(|part| !part.is_empty());
         Ok(parts)
-    }
-
-    /// Returns the event that ends a watch. `last_id` is empty if the client has received no id.
-    pub(super) fn error(&self, problem: &Problem, last_id: &[u8]) -> Bytes {
-        let mut text = Vec::new();
-        write_lines(&mut text, EventName::Error, &problem.to_value());
-        if last_id.is_empty() {
-            text.push(b'\n');
-        } else {
-            self.write_id(&mut text, last_id);
-        }
-        text.into()
     }
 
     fn write_id(&self, text: &mut Vec<u8>, id: &[u8]) {

@@ -7,14 +7,15 @@ use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use annulus_core::id::{GroupId, MemberId, PartitionId};
-use annulus_core::lane::Reply;
+use annulus_core::id::PartitionId;
 use annulus_core::map::Map;
-use annulus_core::watch::{Bookmark, Call};
+use annulus_core::watch::Bookmark;
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::bookmarks;
 use super::hub::{FeedState, SharedFeed, send};
 use crate::http::resources::Resources;
 use crate::router::Router;
@@ -31,11 +32,6 @@ pub(super) const STALLED_AFTER_POLLS: u32 = 4;
 const FIRST_BOOKMARK_WAIT: Duration = Duration::from_millis(100);
 /// Minimum time between two bookmarks, for every 128 partitions.
 const BOOKMARK_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum time between two bookmarks. A member that restarts has lost its copy.
-const BOOKMARK_RENEWAL: Duration = Duration::from_secs(2);
-const BOOKMARK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Number of other members that get each bookmark.
-const BOOKMARK_COPIES: usize = 2;
 /// All watches send their position when the feed has passed one entry for every this many bytes of the history. An older id
 /// could soon be outside the history.
 const HISTORY_BYTES_PER_ENTRY: usize = 2048;
@@ -70,6 +66,7 @@ async fn run<R: Router>(router: Rc<R>, resources: Arc<Resources>, shared: Arc<Sh
         () = feeding.tick_until_idle() => {}
         never = feeding.poll_all() => match never {},
         never = feeding.save_bookmarks() => match never {},
+        never = feeding.save_bookmarks_of_long_ids() => match never {},
     }
 }
 
@@ -123,7 +120,7 @@ impl<R: Router> Feeding<R> {
         }
         loop {
             let (bookmark, map) = (self.shared.lock().feed.propose_bookmark(), self.map());
-            let is_safe = self.save(&bookmark, own).await && self.copy(&bookmark, own, &map).await;
+            let is_safe = bookmarks::save(&*self.router, &map, own, &bookmark).await;
             self.use_bookmark(is_safe.then_some(bookmark));
             sleep(BOOKMARK_INTERVAL * map.partitions().div_ceil(128)).await;
             let due = async {
@@ -131,28 +128,22 @@ impl<R: Router> Feeding<R> {
                     self.shared.bookmark_due.notified().await;
                 }
             };
-            let _ = timeout(BOOKMARK_RENEWAL, due).await;
+            let _ = timeout(bookmarks::RENEWAL, due).await;
         }
     }
 
-    /// Saves a bookmark on the next members. Returns whether one of them has it, or there are no others.
-    async fn copy(&self, bookmark: &Bookmark, own: MemberId, map: &Map) -> bool {
-        let ids = map.members.iter().map(|member| member.id);
-        let others = ids.clone().skip_while(|id| *id != own).skip(1).chain(ids.take_while(|id| *id != own));
-        let linked = others.filter(|id| self.router.is_linked(*id)).take(BOOKMARK_COPIES);
-        let mut saves: FuturesUnordered<_> = linked.map(|id| self.save(bookmark, id)).collect();
-        // All requests are sent before the first reply, so a frozen member delays nothing.
-        while let Some(is_saved) = saves.next().await {
-            if is_saved {
-                return true;
-            }
+    async fn save_bookmarks_of_long_ids(&self) -> Infallible {
+        loop {
+            self.shared.bookmark_created.notified().await;
+            let (unsaved, created) = {
+                let feed = &mut self.shared.lock().feed;
+                (feed.take_unsaved(), feed.created_bookmarks())
+            };
+            let map = self.map();
+            // If this fails, a watch that continues from such an id starts with a reset.
+            join_all(unsaved.iter().map(|one| bookmarks::save(&*self.router, &map, self.shared.member, one))).await;
+            self.shared.saved_bookmarks.send_replace(created);
         }
-        map.members.len() == 1
-    }
-
-    async fn save(&self, bookmark: &Bookmark, member: MemberId) -> bool {
-        let call = Call { group: GroupId::MAP, to: Some(member), request: bookmark.save() };
-        matches!(send(&*self.router, &call, BOOKMARK_TIMEOUT).await, Reply::Watch(_))
     }
 
     fn use_bookmark(&self, bookmark: Option<Bookmark>) {
@@ -176,7 +167,8 @@ impl<R: Router> Feeding<R> {
             if all_are_due {
                 announced = (entries, now);
             }
-            self.wake_due(all_are_due, policy != previous || is_leaving(&self.shared, &self.resources, &self.map()));
+            let is_leaving = is_leaving(&self.shared, &self.resources, &self.map()) || self.router.is_given_up();
+            self.wake_due(all_are_due, policy != previous || is_leaving);
             let mut active = self.resources.watches.active.lock().unwrap_or_else(PoisonError::into_inner);
             // The hub and this task have the only other references.
             idle_ticks = if Arc::strong_count(&self.shared) > 2 { 0 } else { idle_ticks + 1 };
@@ -186,7 +178,8 @@ impl<R: Router> Feeding<R> {
         }
     }
 
-    /// Wakes the watches that must send a progress event. With `must_check`, or while a partition is stalled, wakes all.
+    /// Wakes the watches that must send a progress event. With `must_check`, or while a partition is stalled or being
+    /// restored, wakes all.
     fn wake_due(&self, all_are_due: bool, must_check: bool) {
         let FeedState { feed, sleepers, stalled } = &mut *self.shared.lock();
         let (limit, now) = (self.resources.limits.watches.poll_timeout * STALLED_AFTER_POLLS, self.shared.clock.now());
@@ -196,7 +189,7 @@ impl<R: Router> Feeding<R> {
             if all_are_due {
                 sleeper.progress_at = now;
             }
-            if must_check || !stalled.is_empty() || sleeper.progress_at <= now {
+            if must_check || !stalled.is_empty() || feed.is_restoring() || sleeper.progress_at <= now {
                 sleeper.wake.notify_one();
             }
         }

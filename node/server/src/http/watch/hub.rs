@@ -7,7 +7,7 @@ use annulus_core::changes::{Filter, Position, Response};
 use annulus_core::id::{MemberId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
 use annulus_core::map::Map;
-use annulus_core::watch::{Call, Feed, FeedLimits, Watch};
+use annulus_core::watch::{Bookmark, Call, Feed, FeedLimits, LONG_ID_CHARACTERS, Watch};
 use annulus_http::{Kind, Problem, Quota};
 use futures_util::{StreamExt, stream};
 use prometheus_client::metrics::gauge::Gauge;
@@ -39,6 +39,8 @@ pub(crate) struct Hub {
     pub(super) active: Mutex<Option<Arc<SharedFeed>>>,
     /// The positions of all partitions, and the time at which they were requested. Locked while they are read.
     positions: tokio::sync::Mutex<Option<(Instant, Vec<Position>)>>,
+    /// The last bookmark for the id of a listing, and the time at which it was saved.
+    pub(super) listing_bookmark: Mutex<Option<(Instant, Bookmark)>>,
 }
 
 /// A feed, and the means to wake its tasks.
@@ -51,6 +53,10 @@ pub(super) struct SharedFeed {
     pub(super) is_ready: watch::Sender<bool>,
     pub(super) filter_changed: Notify,
     pub(super) bookmark_due: Notify,
+    /// Notified when the feed has created a bookmark for a long id.
+    pub(super) bookmark_created: Notify,
+    /// Number of those bookmarks whose saving has ended.
+    pub(super) saved_bookmarks: watch::Sender<u64>,
 }
 
 /// The part of a [`SharedFeed`] behind its lock.
@@ -81,6 +87,7 @@ impl Hub {
             replies: ReplyMemory::new(limits.watches.recent_bytes),
             active: Mutex::default(),
             positions: tokio::sync::Mutex::default(),
+            listing_bookmark: Mutex::default(),
         }
     }
 
@@ -144,7 +151,8 @@ pub(super) async fn send(router: &impl Router, call: &Call, timeout: Duration) -
 impl SharedFeed {
     pub(super) fn new(map: &Map, member: MemberId, recent_bytes: usize) -> Self {
         let clock = Clock::default();
-        let feed = Feed::new(map, member, FeedLimits { recent_bytes, batch_bytes: BATCH_BYTES }, clock.now());
+        let limits = FeedLimits { recent_bytes, batch_bytes: BATCH_BYTES, id_characters: LONG_ID_CHARACTERS };
+        let feed = Feed::new(map, member, limits, clock.now());
         Self {
             state: Mutex::new(FeedState { feed, sleepers: Vec::new(), stalled: Vec::new() }),
             member,
@@ -152,11 +160,22 @@ impl SharedFeed {
             is_ready: watch::Sender::new(false),
             filter_changed: Notify::new(),
             bookmark_due: Notify::new(),
+            bookmark_created: Notify::new(),
+            saved_bookmarks: watch::Sender::new(0),
         }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, FeedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until this number of the bookmarks for long ids are saved.
+    pub(super) async fn until_saved(&self, created: u64) {
+        if *self.saved_bookmarks.borrow() < created {
+            self.bookmark_created.notify_one();
+            // Cannot fail, because `self` owns the sender.
+            let _ = self.saved_bookmarks.subscribe().wait_for(|saved| *saved >= created).await;
+        }
     }
 
     /// Runs `change`, and restarts the polls if it has changed the feed's filter.

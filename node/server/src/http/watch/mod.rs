@@ -9,10 +9,12 @@
 //! # Invariants
 //!
 //! - The access rules are checked again before each batch of events.
-//! - A request with an id does not wait for a leader. An `EventSource` would give up after a 503, but reconnects after an
-//!   `error` event.
+//! - A request with an id does not wait for a leader.
+//! - A watch ends while a get would be rejected: during a restore, and on a member that a recovery has removed.
 
 pub(super) mod access;
+mod bookmarks;
+pub(super) mod cors;
 mod events;
 mod feeding;
 pub(super) mod hub;
@@ -24,10 +26,8 @@ use std::sync::Arc;
 
 use annulus_core::changes::WATCH_LEVEL;
 use annulus_core::watch::{ResetReason, Start};
-use annulus_http::response::content;
-use annulus_http::{Connection, Kind, Problem, Quota, Reservation, Response, Sink};
+use annulus_http::{Connection, Kind, Patience, Problem, Quota, Reservation, Response, Sink, event_stream};
 use http::Version;
-use http::header::HeaderValue;
 use http::request::Parts;
 
 use self::access::Access;
@@ -49,10 +49,7 @@ pub(super) async fn handle<R: Router>(
     let access = Access::new(request.filter, caller, Rc::clone(gate), &parts.headers)?;
     edge.check_level(WATCH_LEVEL, "a watch").await?;
     let (map, hub) = (edge.map()?, &edge.resources.watches);
-    let places = [
-        take(&gate.watches, "connection", "open another connection")?,
-        take(&hub.open, "member", "use another member, or give the members more memory")?,
-    ];
+    let place = take(&hub.open, "member", "use another member, or give the members more memory")?;
     let is_http1 = parts.version < Version::HTTP_2;
     let remedy = "use HTTP/2, or raise the member's limit on open files";
     let socket = is_http1.then(|| take(&hub.connections, "member over HTTP/1", remedy)).transpose()?;
@@ -62,18 +59,16 @@ pub(super) async fn handle<R: Router>(
         None if request.current => Start::Reset(ResetReason::Requested),
         None => Start::At(hub.positions(&*edge.router, &map, access.filter(), request.timeout).await?),
     };
-    let (sink, body) = Sink::new();
+    let (sink, body) = Sink::new(Patience { places: hub.open.clone(), memory: hub.memory.clone() });
     let feed = feeding::feed(&edge.router, &edge.resources, &map);
     let (router, resources) = (Rc::clone(&edge.router), Arc::clone(&edge.resources));
+    let start = (start, event_stream::requested_id(parts).into());
     let session = Session::new((router, resources), feed, access, start, request.progress, sink);
-    tokio::task::spawn_local(session.run(edge.shutdown(), places));
-    let mut response = content("text/event-stream", body);
-    // nginx would otherwise collect the events.
-    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    tokio::task::spawn_local(session.run(edge.shutdown(), place));
     if let Some(socket) = socket {
         connection.replace_place(socket);
     }
-    Ok(response)
+    Ok(event_stream::response(body))
 }
 
 fn take(quota: &Quota, scope: &str, remedy: &str) -> Result<Reservation, Problem> {

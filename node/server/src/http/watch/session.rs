@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_core::map::Map;
+use annulus_core::recovery::Rejection;
 use annulus_core::watch::{Call, Event, EventKind, Next, ResetReason, Start, Watch};
-use annulus_http::{Kind, Problem, Reservation, Sink};
-use bytes::Bytes;
+use annulus_http::{Kind, Problem, Reservation, Sink, event_stream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::access::Access;
-use super::events::{Encoder, KEEP_ALIVE, OPENING, reason_name};
+use super::events::{Encoder, reason_name};
 use super::feeding::{STALLED_AFTER_POLLS, TICK, is_leaving};
 use super::hub::{BATCH_BYTES, FeedState, SharedFeed, Sleeper, send};
+use crate::http::failure;
 use crate::http::resources::Resources;
 use crate::router::Router;
 
@@ -37,8 +38,8 @@ pub(super) struct Session<R> {
     progress: Duration,
     sink: Sink,
     started: Instant,
-    /// The id of the last event that was sent with the current scope.
-    last_id: Bytes,
+    /// The client's id, with its scope: that of the last event, or else that of the request.
+    last_id: Vec<u8>,
     /// Whether the client needs the next progress event: as its first id, or as the end of a reset.
     needs_progress: bool,
 }
@@ -85,11 +86,11 @@ impl<R: Router> Session<R> {
         (router, resources): (Rc<R>, Arc<Resources>),
         shared: Arc<SharedFeed>,
         access: Access,
-        start: Start,
+        (start, last_id): (Start, Vec<u8>),
         progress: Duration,
         sink: Sink,
     ) -> Self {
-        let needs_progress = !matches!(start, Start::After(_));
+        let needs_progress = !matches!(&start, Start::After(id) if !id.is_in_reset());
         let subscription = Subscription::new(shared, &router.map().expect("the handler had a map"), &access, start);
         Self {
             router,
@@ -99,13 +100,13 @@ impl<R: Router> Session<R> {
             progress,
             sink,
             started: Instant::now(),
-            last_id: Bytes::new(),
+            last_id,
             needs_progress,
         }
     }
 
     /// Sends events until the client is gone, the member stops, or the watch can't continue here.
-    pub(super) async fn run(mut self, mut shutdown: watch::Receiver<bool>, _places: [Reservation; 2]) {
+    pub(super) async fn run(mut self, mut shutdown: watch::Receiver<bool>, _place: Reservation) {
         let sink = self.sink.clone();
         let serving = async {
             let problem = tokio::select! {
@@ -113,7 +114,7 @@ impl<R: Router> Session<R> {
                 Err(problem) = self.serve() => problem,
                 _ = shutdown.wait_for(|stop| *stop) => stopping(),
             };
-            sink.send(self.encoder().error(&problem, &self.last_id)).await;
+            sink.send(event_stream::error(&problem, &self.last_id)).await;
         };
         tokio::select! {
             biased;
@@ -123,7 +124,7 @@ impl<R: Router> Session<R> {
     }
 
     async fn serve(&mut self) -> Result<Infallible, Problem> {
-        self.sink.send(OPENING).await;
+        self.sink.send(event_stream::opening(&self.last_id)).await;
         let _ = self.subscription.shared.is_ready.subscribe().wait_for(|is_ready| *is_ready).await;
         loop {
             self.sink.ready().await;
@@ -138,7 +139,7 @@ impl<R: Router> Session<R> {
                 Box::pin(self.call(call, &mut events)).await;
             }
             if events.is_empty() && is_due {
-                self.sink.send(KEEP_ALIVE).await;
+                self.sink.send(event_stream::keep_alive(&self.last_id)).await;
             }
             let rest = rest_after(&events);
             self.send(events).await?;
@@ -154,13 +155,20 @@ impl<R: Router> Session<R> {
     /// Checks that the watch may continue, and collects its events.
     fn step(&mut self, events: &mut Vec<Event>) -> Result<Step, Problem> {
         let (now, map) = (Instant::now(), self.router.map().expect("the handler had a map"));
+        if self.router.is_given_up() {
+            // Its replicas can have changes that the recovered store has lost.
+            return Err(Problem::temporary(Kind::NoLeader, Rejection::GivenUp.to_string()));
+        }
         if self.access.refresh(&self.resources.security, now)? {
             let (shared, start) = (Arc::clone(&self.subscription.shared), Start::Reset(ResetReason::AccessChanged));
-            (self.subscription, self.last_id) = (Subscription::new(shared, &map, &self.access, start), Bytes::new());
+            self.subscription = Subscription::new(shared, &map, &self.access, start);
         }
         let mut end = is_leaving(&self.subscription.shared, &self.resources, &map).then(stopping);
         let Subscription { shared, watch, .. } = &mut self.subscription;
         let FeedState { feed, sleepers, stalled } = &mut *shared.lock();
+        if watch.awaits_restore(feed) {
+            return Err(failure::restoring());
+        }
         // A new watch also gets this time, because its other partitions may work.
         let patience = self.resources.limits.watches.poll_timeout * STALLED_AFTER_POLLS;
         let stalled = stalled.iter().find(|partition| watch.needs(**partition));
@@ -193,7 +201,7 @@ impl<R: Router> Session<R> {
         let _memory = self.resources.watches.replies.take(2 * BATCH_BYTES as usize + largest_value).await;
         let reply = send(&*self.router, call, limits.watches.poll_timeout).await;
         let Subscription { shared, watch, .. } = &mut self.subscription;
-        watch.called(&shared.lock().feed, reply, events);
+        watch.called(&mut shared.lock().feed, reply, events);
     }
 
     async fn send(&mut self, events: Vec<Event>) -> Result<(), Problem> {
@@ -208,10 +216,14 @@ impl<R: Router> Session<R> {
         let parts = self.encoder().parts(&events)?;
         // The values must not stay in memory while a slow client reads.
         drop(events);
+        let shared = &self.subscription.shared;
+        let created = shared.lock().feed.created_bookmarks();
+        shared.until_saved(created).await;
         for part in parts {
             self.sink.send(part).await;
         }
-        self.last_id = last;
+        self.last_id.clear();
+        self.last_id.extend([&last[..], self.access.scope().as_bytes()].into_iter().flatten());
         Ok(())
     }
 
