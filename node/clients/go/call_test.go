@@ -153,7 +153,7 @@ func TestTheDeadlineOfTheContextLimitsAnOperation(t *testing.T) {
 	defer cancel()
 	began := time.Now()
 	_, err := client.Get(ctx, "key")
-	if taken := time.Since(began); !errors.Is(err, ErrUnavailable) || taken > 10*time.Second {
+	if taken := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, ErrUnavailable) || taken > 10*time.Second {
 		t.Errorf("%v after %v", err, taken)
 	}
 }
@@ -167,7 +167,7 @@ func TestEndpointsAreAddresses(t *testing.T) {
 	if client, err = New("http://a:1/"); err != nil || client.sender.servers.hosts[0] != "a:1" {
 		t.Errorf("%v", err)
 	}
-	for _, wrong := range []string{"a", "a:", ":1", "ftp://a:1", "a:1/path", ""} {
+	for _, wrong := range []string{"a", "a:", ":1", "ftp://a:1", "a:1/path", "", "a:1,b:2", "a:http", "a:0", "a:65536", "a b:1", "a\tb:1"} {
 		if _, err := New(wrong); !errors.Is(err, ErrInvalidRequest) {
 			t.Errorf("%q: %v", wrong, err)
 		}

@@ -80,6 +80,23 @@ func TestAFrozenStoreEndsALockInTime(t *testing.T) {
 	}
 }
 
+func TestOneEndpointIsEnough(t *testing.T) {
+	store, ctx := startStore(t, "--tls")
+	client := must(NewWithCredentials(store.credentials, store.endpoints[0]))(t).WithTimeout(time.Minute)
+	defer client.Close()
+	lock := must(client.Lock(ctx, "job"))(t)
+	awaitDiscovery(t, client)
+	if err := store.signal(0, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 20 {
+		must(lock.Put(ctx, strconv.Itoa(i), nil))(t)
+	}
+	if err := lock.Release(); err != nil {
+		t.Error(err)
+	}
+}
+
 // isPassing reports whether an operation can be run again. Any other error fails the test.
 func isPassing(t *testing.T, err error) bool {
 	if errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {

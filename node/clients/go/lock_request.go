@@ -16,7 +16,7 @@ const (
 )
 
 // errLateGrant is the reason to repeat a request that has succeeded.
-var errLateGrant = errors.New("the lease was over before the response arrived")
+var errLateGrant = errors.New("the grant arrived after the end of its lease or of the call")
 
 // lockRequest is a request for a lock. A retry with the same idempotency key gets the same queue position or grant.
 type lockRequest struct {
@@ -62,7 +62,7 @@ func (lr *lockRequest) acquire(ctx context.Context) (*lease, error) {
 		case verdict == done && granted.ends > now() && ctx.Err() == nil:
 			return granted, nil
 		case verdict == done:
-			attempts.doubt, attempts.failure = errLateGrant, nil
+			attempts.doubt, attempts.failure = errLateGrant, errLateGrant
 		case verdict == refused && (now() >= waitEnds || !errors.Is(reason, ErrLockHeld)):
 			return nil, op.rejected(answer, refusal(op.title, answer), attempts.doubt)
 		case verdict == refused || verdict == unknown && ctx.Err() != nil:

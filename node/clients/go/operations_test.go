@@ -23,6 +23,7 @@ func TestOperationsOfARealStore(t *testing.T) {
 	t.Run("transactions", func(t *testing.T) { checkTransactions(ctx, t, client) })
 	t.Run("listings", func(t *testing.T) { checkListings(ctx, t, client) })
 	t.Run("changes", func(t *testing.T) { checkChanges(ctx, t, client) })
+	t.Run("moments", func(t *testing.T) { checkMoments(ctx, t, client) })
 	t.Run("locks", func(t *testing.T) { checkLocks(ctx, t, client) })
 }
 
@@ -157,7 +158,7 @@ func checkChanges(ctx context.Context, t *testing.T, client *Client) {
 		func() error { _, err := client.Delete(ctx, "follow/b"); return err },
 	}
 	wants := []string{"a=1 ", "a=1 b=1 ", "a=2 b=1 ", "a=2 "}
-	for items, err := range client.Follow(ctx, "follow/", 10*time.Millisecond) {
+	for items, err := range client.Follow(ctx, "follow/", time.Hour) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -177,6 +178,28 @@ func checkChanges(ctx context.Context, t *testing.T, client *Client) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func checkMoments(ctx context.Context, t *testing.T, client *Client) {
+	must(client.Put(ctx, "moment/a", []byte("old")))(t)
+	created := must(client.Moment(ctx, time.Minute))(t)
+	must(client.Transaction().Put("moment/a", []byte("new")).Put("moment/b", nil).Run(ctx))(t)
+	moment := must(client.MomentWithID(created.ID()))(t)
+	found := []string{string(must(moment.Get(ctx, "moment/a"))(t).Value)}
+	for item, err := range moment.Scan(ctx, "moment/") {
+		found = append(found, string(must(item, err)(t).Value))
+	}
+	for key, err := range moment.Keys(ctx, "moment/") {
+		found = append(found, must(key, err)(t))
+	}
+	if want := []string{"old", "old", "moment/a"}; !slices.Equal(found, want) {
+		t.Errorf("got %q, want %q", found, want)
+	}
+	expectError(t, errorOf(moment.Get(ctx, "moment/b")), ErrKeyNotFound, "")
+	if err := errors.Join(moment.End(ctx), created.End(ctx)); err != nil {
+		t.Error(err)
+	}
+	expectError(t, errorOf(moment.Get(ctx, "moment/a")), ErrInvalidRequest, "moment-ended")
 }
 
 func checkLocks(ctx context.Context, t *testing.T, client *Client) {

@@ -142,6 +142,29 @@ func TestAnUnknownEventAdvancesTheID(t *testing.T) {
 	expectStarts(t, fake, "", "2")
 }
 
+func TestBlocksWithoutAnEventAdvanceTheID(t *testing.T) {
+	long := strings.Repeat("x", 8000)
+	fake := newEndpoint(t, streams(finishes, putText("1"), "retry: 250\nid: 2\n\n"), streams(silent, eventText("error", long, "{}")),
+		streams(finishes, "retry: 250\n\nevent: error\ndata: {}\n\n"), streams(silent, putText("3")))
+	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, fake)), "1", "3")
+	expectStarts(t, fake, "", "2", long, long)
+}
+
+func TestAStreamWithRetryAfterIsARejection(t *testing.T) {
+	rejects := func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Retry-After", "60")
+		streams(finishes, "retry: 250\nid: 1\n\n", eventText("error", "1", `{"type":"/no-leader","detail":"the detail"}`))(w, r)
+	}
+	for _, start := range []WatchOption{From("1"), Current()} {
+		fake := newEndpoint(t, rejects)
+		expectError(t, errorOf(clientOf(t, 30*time.Second, fake).Watch(context.Background(), start)), ErrUnavailable, "the detail")
+		if len(fake.all()) != 1 {
+			t.Errorf("%d requests", len(fake.all()))
+		}
+	}
+	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, newEndpoint(t, rejects), newEndpoint(t, streams(silent, putText("2")))), From("1")), "2")
+}
+
 func TestAWatchHasAnIDBeforeTheCallReturns(t *testing.T) {
 	fake := newEndpoint(t, streams(finishes, "retry: 100\n\n"), streams(silent), streams(disconnects, progressText("1")), streams(silent, putText("2")))
 	watch := watchOf(t, clientOf(t, 4*time.Second, fake))
