@@ -1,7 +1,8 @@
 import js from '@eslint/js';
 
-const NODE_GLOBALS = 'AbortController AbortSignal Buffer TextDecoder TextEncoder URL clearImmediate clearTimeout console process setImmediate setTimeout';
-const globals = Object.fromEntries(NODE_GLOBALS.split(' ').map((name) => [name, 'readonly']));
+const classes = ['AbortController', 'AbortSignal', 'Buffer', 'TextDecoder', 'TextEncoder', 'URL'];
+const others = ['clearImmediate', 'clearTimeout', 'console', 'process', 'setImmediate', 'setTimeout'];
+const globals = Object.fromEntries([...classes, ...others].map((name) => [name, 'readonly']));
 
 export default [
   { ignores: ['types/'] },

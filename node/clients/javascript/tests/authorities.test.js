@@ -19,7 +19,7 @@ const AUTHORITY = ['keyUsage=keyCertSign'];
 const MEMBER = ['basicConstraints=CA:FALSE', 'subjectAltName=IP:127.0.0.1'];
 
 /**
- * The name, the issuer and the extensions of each certificate.
+ * The name, the issuer and the extensions of each certificate. Its subject is the name up to a dot.
  * @type {[string, string, string[]][]}
  */
 const CERTIFICATES = [
@@ -28,6 +28,8 @@ const CERTIFICATES = [
   ['sibling', 'root', AUTHORITY],
   ['member', 'ca', MEMBER],
   ['of-sibling', 'sibling', MEMBER],
+  ['ca.fake', '', AUTHORITY],
+  ['of-fake', 'ca.fake', [...MEMBER, 'authorityKeyIdentifier=none']],
   ['of-member', 'member', MEMBER],
   ['other-host', 'ca', ['basicConstraints=CA:FALSE', 'subjectAltName=DNS:other.example']],
   ['only-client', 'ca', [...MEMBER, 'extendedKeyUsage=clientAuth']],
@@ -49,6 +51,7 @@ function cases(pem) {
     ['text around the blocks', `subject=ca\n${pem('sibling')}\n# é\n${ca}end`, ['member'], true],
     ['one line of base64', ca.replace(/([^-])\n(?=[^-])/g, '$1'), ['member'], true],
     ['another CA of the same root', ca, ['of-sibling', 'sibling', 'root'], false],
+    ['another CA with the same name', ca, ['of-fake'], false],
     ['an issuer that is no CA', ca, ['of-member', 'member'], false],
     ['another host', ca, ['other-host'], false],
     ['a certificate for clients', ca, ['only-client'], false],
@@ -61,7 +64,8 @@ function cases(pem) {
 /** @param {string} folder */
 function issueCertificates(folder) {
   for (const [name, issuer, extensions] of CERTIFICATES) {
-    const words = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ${name}.key -out ${name}.crt -subj /CN=${name}`.split(' ');
+    const words = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ${name}.key -out ${name}.crt`.split(' ');
+    words.push('-subj', `/CN=${name.split('.')[0]}`);
     if (issuer) words.push('-CA', `${issuer}.crt`, '-CAkey', `${issuer}.key`);
     execFileSync('openssl', [...words, ...extensions.flatMap((extension) => ['-addext', extension])], { cwd: folder, stdio: 'pipe' });
   }

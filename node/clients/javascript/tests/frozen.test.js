@@ -1,4 +1,4 @@
-/** Frozen members and slow members. The timeouts are so long that only the health checks can end an attempt. */
+/** Frozen members and slow members. With these long timeouts, only the health checks can end an attempt. */
 
 import assert from 'node:assert/strict';
 import test from 'node:test';
