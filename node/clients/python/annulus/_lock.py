@@ -55,7 +55,7 @@ class LockOptions:
         self.wait = _arguments.seconds("wait", wait, can_be_infinite=True)
         self.mode = "shared" if _arguments.flag("shared", shared) else "exclusive"
         self.owner = None if owner is None else _arguments.text("owner", owner)
-        self.description = _arguments.text("description", description)
+        self.description = "" if description is None else _arguments.text("description", description)
         self.on_lost = on_lost
 
 

@@ -80,9 +80,9 @@ class TransactionBuilder:
         """Requires that the key has this value."""
         return self._if(key, pack("value", _arguments.data("value", value)))
 
-    def if_version(self: Self, key: Data, version: int) -> Self:
-        """Requires that the key has this version. 0 means that it does not exist."""
-        number = _arguments.version("version", version)
+    def if_version(self: Self, key: Data, version: int | None) -> Self:
+        """Requires that the key has this version. 0 and `None` mean that it does not exist."""
+        number = 0 if version is None else _arguments.version("version", version)
         return self._if(key, {"version": number} if number else {"exists": False})
 
     def if_exists(self: Self, key: Data) -> Self:

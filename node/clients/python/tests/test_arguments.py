@@ -35,7 +35,7 @@ WRONG_TYPES: Cases = [
     ("shared", lambda store: store.lock("a", shared="no")),
     ("owner", lambda store: store.lock("a", owner=1)),
     ("on_lost", lambda store: store.lock("a", on_lost="exit")),
-    ("version", lambda store: store.transaction().if_version("a", None)),
+    ("version", lambda store: store.transaction().if_version("a", 1.5)),
     ("lock", lambda store: store.transaction().if_lock("job")),
     ("id", lambda store: store.open_moment(1)),
 ]
@@ -84,3 +84,6 @@ class Arguments(unittest.TestCase):
             for options in ({"if_version": 0, "if_absent": True}, {"if_absent": 1}, {"if_version": "0", "if_absent": None}):
                 await user.call(user.connect(fake.endpoint).put, "a", "x", **options)
                 self.assertEqual(fake.next().headers["if-none-match"], "*")
+            client = user.connect(fake.endpoint)
+            client.lock("a", owner="", description=None, shared=None)
+            client.transaction().if_version("a", None)
