@@ -245,6 +245,8 @@ export class Watch {
       const { value: raw } = await events.next();
       const event = readEvent(raw);
       if (EVENT_ID.test(raw.id)) this.#request.headers['Last-Event-ID'] = raw.id;
+      // An id from the middle of a reset is useful only with its earlier events. The application has those only if this watch got the `reset`.
+      if (raw.type === 'reset') this.#request.headers.Prefer = 'continue-reset';
       // If the problem is permanent, the next member rejects the request.
       if (raw.type === 'error') throw new FailedAttempt(`the member ended the watch: ${raw.data.slice(0, 500)}`);
       if (event) return event;

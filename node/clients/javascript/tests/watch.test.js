@@ -155,6 +155,13 @@ test('a watch continues after the id of any block', LIMIT, async (t) => {
   assert.deepEqual(sentIds(fake), [undefined, 'plain', 'failed', long]);
 });
 
+test('a watch continues only a reset whose start it has received', LIMIT, async (t) => {
+  const parts = [put('1'), event('reset', '2', { reason: 'interrupted' }), put('3'), put('4')];
+  const fake = await Fake.start(t, ...parts.map((text) => stream(text, end)));
+  await take(await open(t, fake, { from: 'earlier' }), parts.length);
+  assert.deepEqual(fake.received.map(({ headers }) => headers.prefer), [undefined, undefined, 'continue-reset', 'continue-reset']);
+});
+
 test('a stream with Retry-After is a temporary rejection', LIMIT, async (t) => {
   const rejection = stream(`retry: 250\n\nevent: error\ndata: ${JSON.stringify(NO_LEADER.body)}\n\n`, end);
   rejection.headers = { ...rejection.headers, 'retry-after': '1' };
