@@ -25,7 +25,7 @@ from . import _arguments, _events
 from ._calls import Calls
 from ._endpoint import Endpoint
 from ._errors import InvalidRequest
-from ._events import ID, Event, Parser, read_event
+from ._events import ID, Event, Parser, ResetEvent, read_event
 from ._http import Message, Response
 from ._responses import FailedAttempt, read_response
 from ._retry import Request, tls_rejection
@@ -78,6 +78,8 @@ class EventSource(Source[Event]):
         self._query = query
         self._first: Event | None = None
         """The event that established the watch, until the program reads it."""
+        self._has_seen_reset = False
+        """Only a reader that has received the start of a reset can continue it. For any other, the reset starts again."""
         self._endpoint = Endpoint("", 0)
         self._connected = 0.0
         self._backoff = _Backoff(self.closed)
@@ -138,6 +140,7 @@ class EventSource(Source[Event]):
         if time.monotonic() - self._connected >= STABLE_AFTER:
             self._backoff.reset()
         self._id = message.id or self._id
+        self._has_seen_reset = self._has_seen_reset or isinstance(event, ResetEvent)
         return event
 
     async def _reconnect(self) -> None:
@@ -154,6 +157,8 @@ class EventSource(Source[Event]):
         self._disconnect()
         self._endpoint = to
         headers = {"Accept": "text/event-stream", **({"Last-Event-ID": self._id} if self._id else {})}
+        if self._has_seen_reset:
+            headers["Prefer"] = "continue-reset"
         self._exchange = exchange = await self._calls.transport.open(to, message.with_headers(headers), limit, reuse=False)
         self._connected, response = time.monotonic(), exchange.head()
         if not response.has_events:

@@ -86,4 +86,5 @@ class Protocol(unittest.TestCase):
         with Fake(first, events(b"retry: 250\nid: later\n\n"), events(event("progress", "p"), hang=True)) as fake:
             watch = await user.call(user.connect(fake.endpoint).watch, current=True)
             self.assertEqual([(await user.next(watch)).id for _ in range(3)], ["r", long, "p"])
-            self.assertEqual([fake.next().headers.get("last-event-id") for _ in range(3)], [None, long, "later"])
+            sent = [(headers.get("last-event-id"), headers.get("prefer")) for headers in (fake.next().headers for _ in range(3))]
+            self.assertEqual(sent, [(None, None), (long, "continue-reset"), ("later", "continue-reset")])

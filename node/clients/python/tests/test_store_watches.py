@@ -72,12 +72,9 @@ class Events(unittest.TestCase):
             reset, *state, progress = take(watch, len(keys) + 2)
         self.assertEqual([reset, progress], [ResetEvent(reset.id, "requested"), ProgressEvent(progress.id)])
         self.assertEqual(sorted((event.key, event.value) for event in puts(state)), [(key, None) for key in keys])
-        seen = {event.key for event in puts(state[:11])}
         with self.client.watch("current/", after=state[10].id) as watch:
-            while not isinstance(event := take(watch, 1)[0], ProgressEvent):
-                # Members of an older release start the reset again.
-                seen = set() if isinstance(event, ResetEvent) else seen | {puts([event])[0].key}
-        self.assertEqual(sorted(seen), keys)
+            (again,) = changes(watch, 1)
+        self.assertEqual(again, ResetEvent(again.id, "interrupted"))
 
     def test_a_watch_continues_after_a_listing_and_after_an_event(self) -> None:
         fill(self.client, [f"listed/{number:04}" for number in range(1100)])
