@@ -42,7 +42,8 @@ class EventSource(unittest.TestCase):
 
     def test_a_request_with_an_id_passes_its_preflight(self) -> None:
         store = self.start_store(self.site.origin)
-        with self.site.open(f"http://{store.endpoints[0]}{WATCH}", headers={"Last-Event-ID": store.listing("config/")["id"]}):
+        headers = {"Last-Event-ID": store.listing("config/")["id"], "Prefer": "continue-reset"}
+        with self.site.open(f"http://{store.endpoints[0]}{WATCH}", headers):
             self.site.expect("response", status=200)
 
     def test_no_change_is_missed_after_a_reconnect_during_an_outage(self) -> None:
@@ -60,6 +61,17 @@ class EventSource(unittest.TestCase):
         self.site.expect("put", key="config/first", value="between")
         store.write({"config/first": None})
         self.site.expect("delete", key="config/first")
+
+    def test_a_reset_ends_although_each_connection_is_cut(self) -> None:
+        store = self.start_store(self.site.origin)
+        values = {f"config/{number}": "x" * 4096 for number in range(20)}
+        store.write(values)
+        faults = store.proxies[0].faults
+        faults.response_bytes, faults.closes_at_limit = 20_000, True
+        with self.site.open(f"http://{store.endpoints[0]}{WATCH}&current=true&continue_reset=true"):
+            self.site.expect("reset", reason="requested")
+            self.assertCountEqual([self.site.expect("put", skip=("error",)).data["key"] for _ in values], values)
+            self.site.expect("progress")
 
     def test_the_browser_follows_a_member_that_is_replaced_by_an_empty_one(self) -> None:
         store = self.start_store(self.site.origin)

@@ -84,10 +84,10 @@ class Nginx(unittest.TestCase):
         return listed
 
     def watch_with_parameter(self, prefix: str, after: str) -> Iterator[Event]:
-        return parse_events(self.get(f"/v1/watch?prefix={prefix}&values=true&from={after}", {}))
+        return parse_events(self.get(f"/v1/watch?prefix={prefix}&values=true&continue_reset=true&from={after}", {}))
 
     def watch_with_header(self, prefix: str, after: str) -> Iterator[Event]:
-        return parse_events(self.get(f"/v1/watch?prefix={prefix}&values=true", {"Last-Event-ID": after}))
+        return parse_events(self.get(f"/v1/watch?prefix={prefix}&values=true", {"Last-Event-ID": after, "Prefer": "continue-reset"}))
 
     def check_changes(self, prefix: str, watch: Callable[[str, str], Iterator[Event]]) -> None:
         after = self.listing_id(prefix)
@@ -99,18 +99,19 @@ class Nginx(unittest.TestCase):
             after = event.id
 
     def check_reset(self, prefix: str, watch: Callable[[str, str], Iterator[Event]]) -> None:
-        """Reconnects after each event of a reset."""
+        """Reconnects after each key of a reset."""
         keys = longest_keys(self.store, prefix)
         self.store.write(dict.fromkeys(keys, "x"))
-        event = next(parse_events(self.get(f"/v1/watch?prefix={prefix}&values=true&current=true", {})))
-        self.assertEqual(event.kind, "reset")
+        events = parse_events(self.get(f"/v1/watch?prefix={prefix}&values=true&current=true", {}))
+        self.assertEqual(next(events).kind, "reset")
         received = []
         for _ in keys:
-            event = next(watch(prefix, event.id))
+            event = next(events)
             self.assertEqual(event.kind, "put", event.data)
             received.append(event.data["key"])
+            events = watch(prefix, event.id)
         self.assertCountEqual(map(keys.index, received), range(len(keys)))
-        self.assertEqual(next(watch(prefix, event.id)).kind, "progress")
+        self.assertEqual(next(events).kind, "progress")
 
     def test_a_watch_continues_from_the_parameter(self) -> None:
         self.check_changes("parameter/", self.watch_with_parameter)

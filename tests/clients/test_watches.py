@@ -122,6 +122,14 @@ class Resets(Scenarios):
         watch.expect_put(user.prefix, "later")
 
     @scenario
+    def test_a_new_watch_from_the_middle_of_a_reset_gets_the_whole_state(self, user: User) -> None:
+        client, values = user.connect(), {f"{user.prefix}{number}": "x" for number in range(20)}
+        self.store.write(values)
+        watch = client.watch(user.prefix, current=True)
+        *_, middle = (watch.next_event() for _ in range(10))
+        client.watch(user.prefix, after=middle["id"]).read_until(values, resets=["interrupted"])
+
+    @scenario
     def test_a_reset_replaces_changes_that_are_unavailable(self, user: User) -> None:
         old, new = {user.prefix + "deleted": "x", user.prefix + "kept": "x"}, {user.prefix + "kept": "x", user.prefix + "added": "x"}
         self.store.write(old)
