@@ -159,6 +159,10 @@ func (w *Watch) read(events *eventStream) (Event, error) {
 		if err != nil {
 			return nil, w.unexpected(fmt.Errorf("a %s event is invalid: %w", message.name, err))
 		}
+		if _, isReset := event.(*ResetEvent); isReset {
+			// Only a program that has received the start of a reset can use its rest.
+			w.op.header["Prefer"] = "continue-reset"
+		}
 		return event, nil
 	}
 }

@@ -150,6 +150,17 @@ func TestBlocksWithoutAnEventAdvanceTheID(t *testing.T) {
 	expectStarts(t, fake, "", "2", long, long)
 }
 
+func TestAWatchContinuesOnlyAResetThatItHasStarted(t *testing.T) {
+	reset := eventText("reset", "3", `{"reason":"interrupted"}`)
+	fake := newEndpoint(t, streams(finishes, putText("2")), streams(finishes, reset), streams(finishes, putText("4")), streams(silent, putText("5")))
+	expectIDs(t, watchOf(t, clientOf(t, defaultTimeout, fake), From("1")), "2", "3", "4", "5")
+	for i, want := range []string{"", "", "continue-reset", "continue-reset"} {
+		if got := fake.all()[i].header.Get("Prefer"); got != want {
+			t.Errorf("request %d prefers %q, want %q", i, got, want)
+		}
+	}
+}
+
 func TestAStreamWithRetryAfterIsARejection(t *testing.T) {
 	rejects := func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", "60")
