@@ -74,7 +74,11 @@ fn configuration_has_the_real_resource_fields() {
         assert!(schema(field).is_object(), "a StorageCluster has no field {field}");
     }
     for (name, property) in schema("spec.settings")["properties"].as_object().unwrap() {
-        let value = if property["type"] == "integer" { json!(1) } else { json!("1") };
+        let value = match property["type"].as_str() {
+            Some("integer") => json!(1),
+            Some("array") => json!(["1"]),
+            _ => json!("1"),
+        };
         let only_this: Settings = serde_json::from_value(json!({ name: value })).unwrap();
         let (variable, _) = only_this.variables().next().expect(name);
         let listed = settings(&page).find(|setting| setting.variable == variable).and_then(|setting| setting.field);

@@ -1146,6 +1146,15 @@ spec:
                 default: {}
                 description: Configuration of the members. Changing it restarts the members one at a time. For valid ranges, see docs/configuration.md
                 properties:
+                  allowedOrigins:
+                    description: 'Origins whose pages may read watches in a browser, or * for all. Default: none. Example: ''https://app.example.com''.'
+                    items:
+                      maxLength: 256
+                      pattern: ^(\*|https?://([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?)$
+                      type: string
+                    maxItems: 32
+                    nullable: true
+                    type: array
                   cacheBytes:
                     description: 'Memory for the storage cache, per lane. A lane is a worker that stores some of a member''s replicas. Default: 1/32 of the container''s memory limit, between 4MiB and 64MiB. Example: 32MiB.'
                     maxLength: 32

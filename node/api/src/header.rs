@@ -1,6 +1,6 @@
 //! Names of the headers that the API adds to HTTP.
 
-use http::HeaderName;
+use http::{HeaderMap, HeaderName};
 
 /// Start of the names that belong to Annulus. A member rejects a request with an unknown one.
 pub const PREFIX: &str = "annulus-";
@@ -36,3 +36,11 @@ pub const RELAY: HeaderName = HeaderName::from_static("annulus-relay");
 pub const PREFER: HeaderName = HeaderName::from_static("prefer");
 /// The preference with which an interrupted reset of a watch continues.
 pub const CONTINUE_RESET: &str = "continue-reset";
+/// The preference with which a sidecar leaves the renewal of a lock to its client. Unlike the field `renewal`, members accept it.
+pub const RENEWAL_BY_CLIENT: &str = "renewal=client";
+
+/// Whether a request has this preference.
+pub fn prefers(headers: &HeaderMap, preference: &str) -> bool {
+    let mut all = headers.get_all(PREFER).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    all.any(|one| one.trim_ascii().eq_ignore_ascii_case(preference.as_bytes()))
+}

@@ -14,8 +14,9 @@ use hyper::body::{Body as _, Incoming};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::malformed;
+use crate::memory::Memory;
 use crate::problem::{Kind, Problem};
-use crate::quota::{Memory, Reservation};
+use crate::quota::Reservation;
 
 /// Bytes of a body that must arrive within its timeout, unless it ends before. With a timeout of 30 s, that is about 1 kB/s.
 pub const PACE_BYTES: usize = 32 * 1024;

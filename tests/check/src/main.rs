@@ -41,7 +41,7 @@ use lanes::{Job, JobResult, Lane};
 use programs::Program;
 use report::Report;
 use selection::Selection;
-use steps::{BUILD_RELEASED, Kind, SEPARATE_CHECKS, Seeds, Step};
+use steps::{BUILD_DRIVER, BUILD_RELEASED, Kind, SCENARIOS, SEPARATE_CHECKS, Seeds, Step};
 
 /// The environment variable that sets the number of seeds in simulations.
 const SEEDS: &str = "ANNULUS_SEEDS";
@@ -124,9 +124,15 @@ impl Run {
         let programs = self.build(&rest)?;
         let needs_release = programs.is_some() && rest.iter().any(|step| step.kind == Kind::Upgrade);
         let has_release = needs_release && self.run_alone(self.job("build-released", BUILD_RELEASED));
+        let needs_driver = programs.is_some() && rest.iter().any(|step| step.name == SCENARIOS);
+        let has_driver = needs_driver && self.run_alone(self.job("build-driver", BUILD_DRIVER));
         // Skip the steps that need a failed build.
         rest.retain(|step| {
-            let can_run = if step.kind == Kind::Upgrade { has_release } else { programs.is_some() || !step.compiles() };
+            let can_run = match step.kind {
+                Kind::Upgrade => has_release,
+                _ if step.name == SCENARIOS => has_driver,
+                _ => programs.is_some() || !step.compiles(),
+            };
             if !can_run {
                 self.report.leave_out(step.name, format!("cargo xtest {}", step.name));
             }

@@ -91,6 +91,10 @@ const KSTATUS: &str = "tests/kstatus";
 /// Builds the last release as `released/annulus` in the target folder.
 pub(crate) const BUILD_RELEASED: &str = "tests/compatibility/released binary";
 
+/// The step that needs the Rust driver of the client scenarios, and the command that builds it.
+pub(crate) const SCENARIOS: &str = "scenarios";
+pub(crate) const BUILD_DRIVER: &str = "cargo build --profile test --example driver";
+
 /// Every check, in the order in which they start.
 pub(crate) const STEPS: &[Step] = &[
     Step { name: "fmt", command: "cargo fmt --all --check", needs: &[Tool::Rustfmt], lane: Lane::First, ..CHECK },
@@ -119,6 +123,22 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "javascript", command: "node --test", folder: JAVASCRIPT, needs: &[Tool::Node], ..CLIENT },
     // Without the result cache, because the tests depend on the stores that they start.
     Step { name: "go", command: "go test -count=1 ./...", folder: GO, needs: &[Tool::Go], ..CLIENT },
+    Step {
+        name: SCENARIOS,
+        command: "python3 -m unittest",
+        folder: "tests/clients",
+        needs: &[Tool::Python, Tool::Node, Tool::Go, Tool::Openssl],
+        inputs: Some(Inputs { package: "annulus", paths: &["node/clients", "tests/clients"] }),
+        ..CLIENT
+    },
+    Step {
+        name: "browser",
+        command: "python3 -m unittest",
+        folder: "tests/browser",
+        needs: &[Tool::Python, Tool::Chromium, Tool::Nginx],
+        inputs: Some(Inputs { package: "annulus", paths: &["tests/browser", "tests/clients"] }),
+        ..CLIENT
+    },
     Step {
         name: "released-python",
         command: "tests/compatibility/released client python python3 -m unittest",
@@ -186,7 +206,12 @@ pub(crate) const STEPS: &[Step] = &[
         ..CHECK
     },
     Step { name: "ruff", command: "ruff check --quiet --no-cache tests node/clients", needs: &[Tool::Ruff], ..CHECK },
-    Step { name: "ruff-format", command: "ruff format --check --no-cache node/clients", needs: &[Tool::Ruff], ..CHECK },
+    Step {
+        name: "ruff-format",
+        command: "ruff format --check --no-cache node/clients tests/browser tests/clients",
+        needs: &[Tool::Ruff],
+        ..CHECK
+    },
     Step {
         name: "mypy",
         command: "mypy --strict --cache-dir=/dev/null --no-error-summary tests",

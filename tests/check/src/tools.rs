@@ -16,6 +16,9 @@ pub(crate) enum Tool {
     Go,
     Gofmt,
     Staticcheck,
+    Openssl,
+    Chromium,
+    Nginx,
     /// The commit of the last release. A shallow clone or a source archive lacks it.
     History,
 }
@@ -35,6 +38,9 @@ impl Tool {
             Tool::Eslint => "ESLint",
             Tool::Go | Tool::Gofmt => "Go",
             Tool::Staticcheck => "Staticcheck",
+            Tool::Openssl => "OpenSSL",
+            Tool::Chromium => "Chromium",
+            Tool::Nginx => "nginx",
             Tool::History => "the git history",
         }
     }
@@ -55,6 +61,9 @@ impl Tool {
             Tool::Go => "go version",
             Tool::Gofmt => "gofmt -l node/clients/go/client.go",
             Tool::Staticcheck => "staticcheck -version",
+            Tool::Openssl => "openssl version",
+            Tool::Chromium => "chromium --version",
+            Tool::Nginx => "nginx -v",
             Tool::History => "tests/compatibility/released commit",
         }
     }
@@ -74,6 +83,9 @@ impl Tool {
             Tool::Eslint => "npm --prefix node/clients/javascript install",
             Tool::Go | Tool::Gofmt => "apt install golang",
             Tool::Staticcheck => "go install honnef.co/go/tools/cmd/staticcheck@latest",
+            Tool::Openssl => "apt install openssl",
+            Tool::Chromium => "apt install chromium",
+            Tool::Nginx => "apt install nginx-light; PATH=$PATH:/usr/sbin",
             Tool::History => "git fetch --unshallow",
         }
     }

@@ -21,6 +21,8 @@ pub struct Events {
     unread: Vec<u8>,
     /// Number of unread bytes that have no end of an event.
     searched: usize,
+    /// The id of the last block, also of one without an event.
+    last_id: String,
 }
 
 /// A server-sent event.
@@ -34,16 +36,21 @@ pub struct Event {
 impl Events {
     /// Reads from the body of a response.
     pub fn new(body: Incoming) -> Self {
-        Self { body, unread: Vec::new(), searched: 0 }
+        Self { body, unread: Vec::new(), searched: 0, last_id: String::new() }
     }
 
     /// Starts a watch over HTTP/1.1.
     pub async fn open(address: &str, query: &str, last_id: Option<&str>) -> Self {
+        Self::open_with(address, query, &Vec::from_iter(last_id.map(|id| ("last-event-id", id)))).await
+    }
+
+    /// Like [`Self::open`], with these headers.
+    pub async fn open_with(address: &str, query: &str, headers: &[(&str, &str)]) -> Self {
         let stream = TcpStream::connect(address).await.expect("the member listens");
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await.expect("a connection");
         tokio::spawn(connection);
         let request = Request::get(format!("/v1/watch?{query}")).header("host", "test");
-        let request = last_id.into_iter().fold(request, |request, id| request.header("last-event-id", id));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let request = request.body(Empty::<Bytes>::new()).expect("a valid request");
         let response = sender.send_request(request).await.expect("a response");
         if response.status() != 200 {
@@ -72,6 +79,8 @@ impl Events {
                     _ => {}
                 }
             }
+            assert!(self.last_id.is_empty() || !event.id.is_empty(), "a block has no id: {event:?}");
+            self.last_id.clone_from(&event.id);
             if !event.name.is_empty() {
                 return Some(event);
             }

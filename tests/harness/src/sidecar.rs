@@ -44,7 +44,8 @@ impl Sidecar {
         Self::with(endpoints, owner, credentials.environment()).await
     }
 
-    async fn with(endpoints: Vec<String>, owner: &str, environment: Vec<(&'static str, PathBuf)>) -> Self {
+    /// Like [`Sidecar::of`], with these variables.
+    pub async fn with(endpoints: Vec<String>, owner: &str, environment: Vec<(&'static str, PathBuf)>) -> Self {
         let folder = TempDir::new().expect("create a directory");
         let (port, owner) = (free_ports(&[0, 1]), owner.to_owned());
         let mut sidecar = Self { endpoints, owner, port, folder, environment, process: None };

@@ -83,6 +83,11 @@ impl Store {
         Self::bootstrapped(zones, environment, None, (PARTITIONS, Vec::new())).await
     }
 
+    /// Starts a store without zones that has this number of partitions.
+    pub async fn with_partitions(members: usize, partitions: u32) -> Self {
+        Self::bootstrapped(&vec![""; members], &[], None, (partitions, Vec::new())).await
+    }
+
     /// Starts a store whose members run the binary of an older release.
     pub async fn of_release(program: &Path, members: usize) -> Self {
         Self::bootstrapped(&vec![""; members], &[], Some(program), (PARTITIONS, Vec::new())).await

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use annulus_client::watch::Kind;
 use annulus_client::{Condition, PutOptions};
 use annulus_core::partition::restore::VERSION_GAP;
-use annulus_harness::{Bank, Dev, Http, Store, annulus, problem, until};
+use annulus_harness::{Bank, Dev, Events, Http, Store, annulus, problem, until};
 use annulus_test_s3::{Faults, Rule};
 use http::Method;
 use serde_json::json;
@@ -155,6 +156,41 @@ async fn a_store_that_awaits_a_restore_rejects_clients_and_backups() {
     store.start(0);
     store.until_ready(0).await;
     assert_eq!(http.get(&address, "/v1/kv/data/00007").await.unwrap().status, 200);
+}
+
+#[tokio::test]
+async fn a_watch_ends_during_a_restore_and_gets_a_reset_after_it() {
+    let (storage, dev) = (Storage::start(), store(1, 4).await);
+    let (client, address) = (client(&dev), dev.address(0));
+    fill(&client, 20, 20).await;
+    storage.check(Some(&dev), "create backups", 0, "20 keys");
+    client.delete_some("data/", None).await.unwrap();
+    let mut events = Events::open(&address, "", None).await;
+    let id = events.next().await.id;
+    client.admin().await.unwrap().begin_restore(1, 0).await.unwrap();
+    let (resumed, new) =
+        (Events::open(&address, "", Some(&id)).await, Events::open(&address, "current=true", None).await);
+    for mut events in [events, resumed, new] {
+        let mut error = events.change().await;
+        if error.name == "reset" {
+            error = events.next().await;
+        }
+        assert!(error.name == "error" && error.text("type").ends_with("restoring"), "{error:?}");
+    }
+
+    storage.check(Some(&dev), "cancel-restore", 0, "");
+    let mut watch = client.watch().after(&id).start().await.unwrap();
+    storage.check(Some(&dev), "restore backups", 0, "20 keys");
+    // A reset has only the keys of the finished restore, each once.
+    let mut keys = 0;
+    loop {
+        match watch.next().await.unwrap().kind {
+            Kind::Reset { .. } => keys = 0,
+            Kind::Put(_) => keys += 1,
+            kind if keys > 0 => break assert_eq!((kind, keys), (Kind::Progress, 20)),
+            _ => {}
+        }
+    }
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@
 mod commands;
 mod failover;
 mod faults;
+mod frozen;
 mod restarts;
 mod start_and_stop;
 mod tls;

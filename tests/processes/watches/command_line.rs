@@ -43,9 +43,7 @@ async fn a_command_runs_for_each_event_although_a_member_is_killed() {
     shell.run("put config/$(id)x 0", 0);
     let index = serving_member(&dev).await;
     let killed = dev.kill(index);
-    // The dying member can still accept this write, so it must be safe to repeat.
-    Shell { endpoint: dev.address((index + 1) % 3), ..shell.clone() }
-        .run("put config/$(id)x 1 --idempotency-key once", 0);
+    Shell { endpoint: dev.address((index + 1) % 3), ..shell.clone() }.run("put config/$(id)x 1", 0);
     dev.until_restarted(index, killed).await;
     shell.run("put config/$(id)x 2", 0);
     shell.run("delete config/$(id)x", 0);
@@ -135,4 +133,17 @@ async fn a_watch_resets_when_its_store_is_replaced() {
     shell.run("put a 1", 0);
     assert!(lines.next().unwrap().contains("other-store"));
     assert!(watch.0.wait().unwrap().success());
+}
+
+#[tokio::test]
+async fn a_command_that_waits_ends_when_its_output_is_closed() {
+    let dev = Dev::ready().await;
+    let shell = dev.shell();
+    for arguments in ["watch -o json", "watch --current --key a", "ring --watch -o json"] {
+        let mut child = ChildGuard(shell.start(arguments));
+        // Like `head -1`.
+        assert!(BufReader::new(child.0.stdout.take().unwrap()).lines().next().is_some());
+        let status = until(arguments, Duration::from_secs(10), async || child.0.try_wait().unwrap()).await;
+        assert!(status.success(), "{arguments}: {status}");
+    }
 }

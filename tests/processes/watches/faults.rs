@@ -142,13 +142,26 @@ async fn watches_continue_while_their_members_are_replaced() {
 }
 
 #[tokio::test]
-async fn a_watch_reports_no_progress_without_a_majority() {
+async fn a_watch_keeps_its_id_and_reports_no_progress_without_a_majority() {
     let mut store = Store::of(3).await;
     let address = store.addresses(&[0]).remove(0);
     let mut events = Events::open(&address, "progress=1s", None).await;
+    let sidecar = Sidecar::of(vec![address.clone()], "pod").await;
+    let mut forwarded = Events::open(&sidecar.address(), "", None).await;
     store.kill(1);
     store.kill(2);
     let error = events.change().await;
     assert!(error.name == "error" && error.text("type").ends_with("no-leader"), "{error:?}");
-    assert_eq!(Events::open(&address, "progress=1s", Some(&error.id)).await.next().await.name, "error");
+    // A client that follows the HTML standard keeps only the id of the last block.
+    let resumed = [
+        Events::open(&address, "progress=1s", Some(&error.id)).await,
+        Events::open(&address, &format!("from={}", error.id), None).await,
+    ];
+    for mut events in resumed {
+        let again = events.next().await;
+        assert_eq!((&*again.name, &again.id), ("error", &error.id));
+    }
+    sidecar.terminate();
+    let stopped = forwarded.change().await;
+    assert!(stopped.name == "error" && !stopped.id.is_empty(), "{stopped:?}");
 }

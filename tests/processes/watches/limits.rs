@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use annulus_harness::{Events, Http, Sidecar, Store, alone, print_note, problem, until};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use http::Request;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http2::{SendRequest, handshake};
@@ -68,15 +69,14 @@ async fn a_slow_reader_gets_a_reset_and_delays_no_other_watch() {
 }
 
 #[tokio::test]
-async fn connections_and_sidecars_limit_their_watches() {
+async fn every_stream_can_be_a_watch_and_sidecars_limit_their_watches() {
     let store = Store::of(1).await;
     let address = store.addresses(&[0]).remove(0);
     let (mut sender, mut watches) = (connect(&address).await, Vec::new());
-    for _ in 0..200 {
+    // The connection advertises this number of streams.
+    for _ in 0..256 {
         watches.push(watch(&mut sender, "key=a").await.unwrap());
     }
-    let rejected = watch(&mut sender, "key=a").await.unwrap_err();
-    assert!(rejected["status"] == 429 && rejected["limit"] == 200, "{rejected}");
     watches.clear();
     until_open(&store, 0).await;
     watch(&mut sender, "key=a").await.unwrap();
@@ -87,12 +87,42 @@ async fn connections_and_sidecars_limit_their_watches() {
     }
     let rejected = Http::default().get(&sidecar.address(), "/v1/watch").await.unwrap();
     assert!(problem(&rejected) == "too-many-watches" && rejected.json()["limit"] == 256, "{}", rejected.text());
+    let event = Events::open_with(&sidecar.address(), "", &[("accept", "text/event-stream")]).await.next().await;
+    assert!(event.name == "error" && event.text("type").ends_with("too-many-watches"), "{event:?}");
     assert_eq!(Http::default().put(&sidecar.address(), "a", "1").await.unwrap().status, 201);
     for watch in &mut watches {
         assert_eq!(watch.change().await.text("key"), "a");
     }
     watches.clear();
     until_open(&store, 0).await;
+}
+
+#[tokio::test]
+async fn a_reader_that_pauses_for_longer_than_the_write_timeout_stays_connected() {
+    const KEYS: usize = 1500;
+    let store = Store::of(1).await;
+    let (client, address) = (client(&store, &[0]), store.addresses(&[0]).remove(0));
+    // Together, the values are larger than all buffers.
+    let put = async |number| drop(client.put(format!("{number}"), vec![b'x'; 8000]).await.unwrap());
+    futures_util::stream::iter(0..KEYS).for_each_concurrent(16, put).await;
+    let (sidecar, query) = (Sidecar::of(vec![address.clone()], "pod").await, "current=true&values=true");
+    let watches = [
+        Events::open(&address, query, None).await,
+        watch(&mut connect(&address).await, query).await.unwrap(),
+        Events::open(&sidecar.address(), query, None).await,
+        watch(&mut connect(&sidecar.address()).await, query).await.unwrap(),
+    ];
+    // The pause is the subject of this test.
+    let end = Instant::now() + Duration::from_secs(36);
+    until("the write timeout has passed", WAIT_LIMIT, async || {
+        assert_eq!(store.metric(0, "annulus_watches_open").await, Some(4.0));
+        (Instant::now() > end).then_some(())
+    })
+    .await;
+    for mut events in watches {
+        assert_eq!(events.reset().await.1.len(), KEYS);
+    }
+    assert_eq!(store.metric(0, "annulus_watch_resets_total").await, Some(4.0));
 }
 
 /// Anonymous memory in MiB, and the number of file descriptors.

@@ -1,9 +1,12 @@
 //! Watches with real members. The simulator checks their guarantees under many more faults.
 
 mod api;
+mod browsers;
 mod command_line;
 mod faults;
 mod limits;
+mod replacements;
+mod resets;
 
 use annulus_client::Client;
 use annulus_harness::Store;

@@ -56,6 +56,20 @@ async fn a_failed_condition_asks_for_a_new_id_if_the_user_chose_one() {
 }
 
 #[tokio::test]
+async fn the_failed_conditions_are_named() {
+    let failed = json!([{"index": 0, "key": "a b"}, {"index": 1, "lock": "job"}]);
+    let response = json!({"id": "t", "committed": false, "results": [], "failed_conditions": failed});
+    let fake = Fake::start([Turn::Json(200, response.clone())]).await;
+    let (exit, stdout, stderr) =
+        run(&fake.address, &["txn", "--if-exists", "a b", "--if-held", "job=7", "-o", "json"]).await;
+    assert_eq!((exit, serde_json::from_str::<Value>(&stdout).unwrap()), (1, response));
+    assert!(
+        stderr.contains("a condition failed (key `a") && stderr.contains("lock `job`); nothing was applied"),
+        "{stderr}"
+    );
+}
+
+#[tokio::test]
 async fn the_exit_code_reflects_the_transaction_outcome() {
     let gotten = json!([{"key": "b", "version": null, "value": null}]);
     let fake = Fake::start([done(false, &json!([])), done(false, &gotten)]).await;

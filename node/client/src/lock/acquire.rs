@@ -16,6 +16,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use annulus_api::header::{PREFER, RENEWAL_BY_CLIENT};
 use annulus_api::lock::{LockGranted, LockWish};
 use annulus_api::route::Route;
 use annulus_api::sidecar::Renewal;
@@ -23,7 +24,7 @@ use annulus_clock::{BootInstant, sleep_until};
 use annulus_types::UnknownCause;
 use annulus_types::lock::{MAX_DESCRIPTION_BYTES, MAX_OWNER_BYTES, MAX_TTL_MS, MAX_WAIT_MS, MIN_TTL_MS, Mode, Name};
 use bytes::Bytes;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -326,6 +327,8 @@ impl Acquisition {
         let mut message = post(path(Route::Lock, &name, "")?, Bytes::new());
         let key = idempotency_key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
         add_idempotency_key(&mut message.headers, &key)?;
+        // A sidecar without TLS is not detected, and gets the request if no member can be reached directly.
+        message.headers.insert(PREFER, HeaderValue::from_static(RENEWAL_BY_CLIENT));
         let until = match wait {
             Wait::For(wait) => BootInstant::now().checked_add(wait),
             Wait::Forever => None,

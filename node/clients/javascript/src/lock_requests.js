@@ -48,7 +48,8 @@ export class LockRequests {
    */
   async acquire({ waitMs = 0, shared, owner = `${hostname()}/${process.pid}`, description = '', timeoutMs, signal: callerSignal }) {
     callerSignal?.throwIfAborted();
-    const headers = { 'Idempotency-Key': randomName() };
+    // Without the preference, a sidecar would keep the lock after this process has died.
+    const headers = { 'Idempotency-Key': randomName(), Prefer: 'renewal=client' };
     const fields = { owner, description, mode: shared ? 'shared' : 'exclusive', ttl_ms: this.ttlMs };
     const began = now();
     const waitLeft = () => Math.max(waitMs - since(began), 0);

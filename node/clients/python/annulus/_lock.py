@@ -210,7 +210,8 @@ class LockState(Generic[E]):
             left = max(until - _clock.now(), 0)
             return json.dumps({**fields, "wait_ms": int(min(left * 1000, LONGEST_WAIT_MS))}).encode(), left
 
-        headers = {"Idempotency-Key": wait.idempotency_key}
+        # Without the preference, a sidecar would keep the lock after this process has died.
+        headers = {"Idempotency-Key": wait.idempotency_key, "Prefer": "renewal=client"}
         return Request("POST", lock_path(options.name), Effect.WRITE, headers=headers, key=options.name, waiting=waiting, stop=wait.stop)
 
     def _read_lease(self, response: Response) -> Lease:

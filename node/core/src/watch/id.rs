@@ -325,7 +325,7 @@ mod tests {
     fn the_id_of_a_cursor_keeps_its_meaning() {
         let (cursor, positions) = (cursor(b"a/1".to_vec()), [10, 15, 8, 10].map(Position::after));
         let text = id_at_cursor(CLUSTER, &cursor, None, &positions);
-        assert_eq!(text, "CURSORID");
+        assert_eq!(text, "EYBlseU0RhLzEIoUFDyQUqwn");
         let id = Id::parse(&text).unwrap();
         assert_eq!((id.cursor(), id.positions(None).unwrap()), (Some(&cursor), positions.to_vec()));
         let id = id.without_cursor();

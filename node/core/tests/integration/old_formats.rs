@@ -9,7 +9,7 @@ use annulus_core::map::change::Entry;
 use annulus_core::map::policy;
 use annulus_core::map::{Map, Member, MemberState};
 use annulus_core::partition::{self, Change, Condition, Item as Value, Key, Outcome, Page, Partition, Write};
-use annulus_core::partition::{check, moment, restore};
+use annulus_core::partition::{check, moment, restore, txn};
 use annulus_core::replica::{Configuration, GroupRecord};
 use annulus_core::request::codec::{read_reply, write_reply};
 use annulus_core::state::{MemoryState, State, TableId};
@@ -62,12 +62,12 @@ fn a_map_and_an_entry_with_a_format_level_are_read() {
 #[test]
 fn an_unsupported_format_level_is_reported_with_the_remedy() {
     let mut bytes = include_bytes!("../fixtures/map-3").to_vec();
-    bytes[1] = 10;
+    bytes[1] = 11;
     let error = Map::decode(bytes.into()).unwrap_err();
     assert!(error.is_newer());
     assert_eq!(
         error.to_string(),
-        "the store has format level 10, and this release supports levels up to 9; start this member with the release that \
+        "the store has format level 11, and this release supports levels up to 10; start this member with the release that \
          the other members run, or a newer one"
     );
 }
@@ -88,7 +88,7 @@ fn the_format_level_frame_is_stable() {
     let frame = FrameWriter::with_level().finish();
     assert_eq!(
         frame[HEADER_BYTES..],
-        [3, 7, 9, 0],
+        [3, 7, 10, 0],
         "version, item, level: other releases read this before they know anything else"
     );
 }
@@ -292,4 +292,18 @@ fn the_tallies_of_a_partition_and_of_a_moment_are_read() {
     assert_eq!(partition.check_status(), expected);
     let values = Tally::of_records(&[record("a", Some((5, None, "one"))), record("b", Some((6, Some(1500), "two")))]);
     assert_eq!(partition.read_moment_tally(&state, MomentId(9), 77), Ok(moment::Response::Tally(Some(values))));
+}
+
+/// Added in format level 10. Below it, the outcome has its earlier form.
+#[test]
+fn an_outcome_with_failed_conditions_is_read() {
+    let fixture = include_bytes!("../fixtures/outcome-failed-conditions");
+    let outcome =
+        txn::codec::read_outcome(&mut Reader::new(Bytes::from_static(fixture), "fixture")).expect("an outcome");
+    assert_eq!(outcome, txn::Outcome::ConditionFailed(txn::FailedConditions([0b101, 1 << 63])));
+    for (level, bytes) in [(10, &fixture[..]), (9, &[3])] {
+        let mut writer = Writer::default();
+        txn::codec::write_outcome(&mut writer, &outcome.clone().at_level(level));
+        assert_eq!(writer.finish(), bytes);
+    }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-use serde::de::{self, SeqAccess, Visitor};
+use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, SeqAccess, Visitor};
 
 /// Reads a type that parses text with commas. The field is its description for errors.
 pub(super) struct List<T>(pub(super) &'static str, pub(super) PhantomData<T>);
@@ -22,10 +22,22 @@ impl<'de, T: FromStr<Err = String>> Visitor<'de> for List<T> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<T, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = list.next_element::<String>()? {
+        while let Some(item) = list.next_element_seed(Item::<T>(PhantomData))? {
             items.push(item);
         }
         self.visit_str(&items.join(","))
+    }
+}
+
+/// Reads one item, and checks it at once, so that an error has its position.
+struct Item<T>(PhantomData<T>);
+
+impl<'de, T: FromStr<Err = String>> DeserializeSeed<'de> for Item<T> {
+    type Value = String;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<String, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        text.parse::<T>().map(|_| text).map_err(de::Error::custom)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use annulus_api::header::{IDEMPOTENCY_KEY, PREFIX};
+use annulus_api::header::{IDEMPOTENCY_KEY, PREFIX, RENEWAL_BY_CLIENT, prefers};
 use annulus_api::lock::{LockGranted, LockRenewal, LockRenewed};
 use annulus_api::route::Route;
 use annulus_api::sidecar::{PodLockWish, Renewal};
@@ -38,14 +38,15 @@ use crate::text::without_bom;
 use crate::transport::{Reply, post};
 use crate::verdict::Safety;
 
-/// Reads the field `renewal`, which the store does not know.
-fn renewal(body: &[u8]) -> Result<Renewal, Problem> {
+/// Reads the field `renewal`, which the store does not know, or else the header `Prefer`.
+fn renewal(parts: &Parts, body: &[u8]) -> Result<Renewal, Problem> {
     #[derive(Deserialize)]
     struct Field {
         renewal: Option<Value>,
     }
     let field = serde_json::from_slice::<Field>(without_bom(body)).ok().and_then(|field| field.renewal);
-    field.map_or(Ok(Renewal::Pod), serde_json::from_value).map_err(|_| {
+    let default = if prefers(&parts.headers, RENEWAL_BY_CLIENT) { Renewal::Client } else { Renewal::Pod };
+    field.map_or(Ok(default), serde_json::from_value).map_err(|_| {
         let detail = "`renewal` must be pod, connection or client; nothing was changed";
         Problem::new(Kind::InvalidJson, detail).with("field", "renewal")
     })
@@ -130,7 +131,7 @@ pub(crate) async fn acquire(edge: &Edge, parts: Parts, body: &mut Incoming) -> R
     let (body, reservation) = edge.resources.read_body(body, MAX_LOCK_BODY_BYTES).await?;
     let locks = &*edge.locks;
     let named = named(Route::Lock, &parts);
-    let renewal = renewal(&body)?;
+    let renewal = renewal(&parts, &body)?;
     let (Some(name), Some(params)) = (named, LockParams::read(&parts, &body, locks.owner())) else {
         return forward_acquire(edge, parts, body, renewal).await;
     };

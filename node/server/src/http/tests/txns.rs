@@ -550,3 +550,27 @@ fn a_commit_is_reported_even_without_memory_for_responses() {
         assert_eq!(server.resources.metrics.http.bytes_in_flight.get(), 0);
     });
 }
+
+#[test]
+fn the_response_names_the_failed_conditions_in_their_order() {
+    client_port(async |server| {
+        let (a, beside) = ("a", key_beside("a"));
+        let holds = json!({"key": "b", "exists": false});
+        let conditions =
+            json!([{"lock": "job", "token": 7}, holds, {"key": a, "version": 3}, {"key": beside, "value": "x"}]);
+        let all = json!([{"index": 0, "lock": "job"}, {"index": 2, "key": a}, {"index": 3, "key": beside}]);
+        let one_partition = json!([{"key": beside, "exists": false}, {"key": a, "exists": true}]);
+        let single = json!({"id": "single", "if": [{"key_base64": "/w==", "exists": true}]});
+        let binary = json!([{"index": 0, "key_base64": "/w=="}]);
+        for (body, expected) in [
+            (json!({"id": "several", "if": conditions}), all),
+            (json!({"if": one_partition}), json!([{"index": 1, "key": a}])),
+            (json!({"if": [holds]}), Value::Null),
+            (single.clone(), binary.clone()),
+            // The store does not keep them for a retry, but this transaction has only one.
+            (single, binary),
+        ] {
+            assert_eq!(server.txn(&body).await.json()["failed_conditions"], expected, "{body}");
+        }
+    });
+}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus_api::header::{CONTINUE_RESET, LAST_EVENT_ID, PREFER};
+use annulus_api::header::{CONTINUE_RESET, LAST_EVENT_ID, prefers};
 use annulus_core::changes::{Filter, Selector, Space};
 use annulus_core::partition::lock::Name;
 use annulus_core::partition::{Key, MAX_KEY_BYTES};
@@ -67,7 +67,7 @@ impl WatchRequest {
         ];
         let [.., values, current, from, continue_reset, progress, timeout] = query::parameters(Some(&others), names)?;
         // A client that has stored only the id lacks the first part of the reset.
-        let continues = query::flag("continue_reset", continue_reset)? || prefers_to_continue(parts);
+        let continues = query::flag("continue_reset", continue_reset)? || prefers(&parts.headers, CONTINUE_RESET);
         let from = start_id(parts, from)?.map(|(id, scope)| (if continues { id } else { id.without_cursor() }, scope));
         Ok(Self {
             filter: Filter::new(selectors, query::flag("values", values)?),
@@ -91,12 +91,6 @@ fn selector(parameter: &'static str, value: &str) -> Result<Selector, Problem> {
         "prefix" => Selector::prefix(Space::Keys, bytes),
         _ => Selector::prefix(Space::Locks, bytes),
     })
-}
-
-fn prefers_to_continue(parts: &Parts) -> bool {
-    let mut preferences =
-        parts.headers.get_all(PREFER).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    preferences.any(|preference| preference.trim_ascii().eq_ignore_ascii_case(CONTINUE_RESET.as_bytes()))
 }
 
 fn interval(value: &str) -> Result<Duration, Problem> {
