@@ -220,8 +220,11 @@ class Store:
     def write(self, values: Mapping[str, str | None]) -> None:
         """Puts keys exactly once, and deletes those with `None`. Up to `TRANSACTION_KEYS` keys change atomically."""
         writes = [{"delete": {"key": key}} if value is None else {"put": {"key": key, "value": value}} for key, value in values.items()]
+        name = uuid.uuid4().hex
         for first in range(0, len(writes), TRANSACTION_KEYS):
-            self.request("POST", "/v1/txn", {"id": str(uuid.uuid4()), "then": writes[first : first + TRANSACTION_KEYS]})
+            self.request("POST", "/v1/txn", {"id": f"{name}-{first}", "then": writes[first : first + TRANSACTION_KEYS]})
+        # Until then, a new watch can get these writes as changes, and not in its reset.
+        until("the transactions are closed", lambda: name.encode() not in self.request("GET", "/v1/txns").body)
 
     def get(self, key: str) -> str | None:
         response = self.request("GET", f"/v1/kv/{quote(key)}", also=(404,))
