@@ -40,6 +40,8 @@ func (lr *lockRequest) operation(wait time.Duration, granted *lease) *operation 
 	}
 	op := lockOperation(lr.name, "", body)
 	op.header[idempotencyKey], op.wait = lr.id, min(wait, askAgain)
+	// Without the preference, a sidecar would keep the lock after this process has died.
+	op.header["Prefer"] = "renewal=client"
 	op.read = func(answer *response) (err error) {
 		granted.ends, granted.token, err = leaseOf(answer)
 		return err

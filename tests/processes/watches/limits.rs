@@ -103,7 +103,7 @@ async fn a_reader_that_pauses_for_longer_than_the_write_timeout_stays_connected(
     let store = Store::of(1).await;
     let (client, address) = (client(&store, &[0]), store.addresses(&[0]).remove(0));
     // Together, the values are larger than all buffers.
-    let put = async |number| drop(client.put(format!("{number}"), vec![b'x'; 8000]).await.unwrap());
+    let put = async |number| assert!(client.put(format!("{number}"), vec![b'x'; 8000]).await.unwrap().created);
     futures_util::stream::iter(0..KEYS).for_each_concurrent(16, put).await;
     let (sidecar, query) = (Sidecar::of(vec![address.clone()], "pod").await, "current=true&values=true");
     let watches = [

@@ -23,8 +23,10 @@ impl World {
             WatcherEvent::Reconnect { after } if after == connection => self.reconnect(number),
             WatcherEvent::Batch { connection: of, events } if of == connection => {
                 let (watcher, is_calm) = (&mut self.watchers[number], self.phase != Phase::Faulty);
-                // A connection can break after any event.
-                let breaks_after = (!is_calm && watcher.rng.chance(20)).then(|| watcher.rng.index(events.len() + 1));
+                // A connection can break after any event. Resets are short, so it breaks more often in them.
+                let breaks = if watcher.is_in_reset { 300 } else { 20 };
+                let breaks_after =
+                    (!is_calm && watcher.rng.chance(breaks)).then(|| watcher.rng.index(events.len() + 1));
                 let is_slow = !is_calm && watcher.rng.chance(self.scenario.watches.slow);
                 let pause_us = if is_slow { watcher.rng.within(10_000..=1_500_000) } else { 10 };
                 for event in events.iter().take(breaks_after.unwrap_or(usize::MAX)) {
