@@ -13,11 +13,12 @@ use bytes::Bytes;
 use super::arguments::{Arguments, Result};
 use super::trace::{show, ttl};
 
-/// Parses the arguments of `changes` or `current`. The prefix selects keys and locks.
+/// Parses the arguments of `changes` or `current`. The prefix selects keys and locks, and `only=yes` makes it one name.
 pub fn request(command: &str, arguments: &mut Arguments) -> Result<(GroupId, Operation)> {
     let group = PartitionId(arguments.number("a partition")?).group();
     let prefix = Bytes::from(arguments.need("a prefix")?.trim_end_matches('*').to_owned());
-    let selectors = [Space::Keys, Space::Locks].map(|space| Selector::prefix(space, prefix.clone()));
+    let select = if arguments.option("only").is_some() { Selector::exact } else { Selector::prefix };
+    let selectors = [Space::Keys, Space::Locks].map(|space| select(space, prefix.clone()));
     let filter = Arc::new(Filter::new(selectors.to_vec(), true));
     let max_bytes = arguments.option_number("bytes")?.unwrap_or(65_536);
     let request = if command == "changes" {
