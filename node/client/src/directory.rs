@@ -3,6 +3,7 @@
 //! Only one caller fetches the ring at a time. The others continue with the cached ring, or use the result of that
 //! fetch.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
@@ -30,6 +31,8 @@ const GRACE: Duration = Duration::from_millis(200);
 const DISCOVER_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// Minimum interval between two fetches of the ring.
 const FETCH_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of other addresses that are probed when a member is silent.
+const MAX_WITNESSES: usize = 8;
 
 /// A ring with its addresses parsed.
 #[derive(Debug)]
@@ -309,12 +312,17 @@ impl Directory {
 
     /// Waits until the member at `address` is found to be frozen while another one responds. Without `may_leave`, waits forever.
     pub(crate) async fn frozen(&self, table: &Table, address: &Authority, may_leave: bool) {
-        let other = || {
-            let others = candidates(table, Target::AnyMember, 0).chain(&self.seeds).filter(|other| *other != address);
-            let best = self.reach.best(others, false).filter(|_| may_leave && !self.uses_sidecar());
-            best.map(|(other, _)| other.clone())
-        };
-        self.liveness.frozen(address, other).await;
+        let may_leave = may_leave && !self.uses_sidecar();
+        self.liveness.frozen(address, || if may_leave { self.witnesses(table, address) } else { Vec::new() }).await;
+    }
+
+    /// Returns some addresses other than `suspect`. Endpoints come first, because the client may reach nothing else.
+    fn witnesses(&self, table: &Table, suspect: &Authority) -> Vec<Authority> {
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let seeds = rotated(&self.seeds, turn).take(MAX_WITNESSES / 2);
+        let mut seen = HashSet::from([suspect]);
+        let others = seeds.chain(candidates(table, Target::AnyMember, turn)).filter(|other| seen.insert(other));
+        others.take(MAX_WITNESSES).cloned().collect()
     }
 
     /// Returns the current store, if it can change. Tokens are valid only in the store that has issued them.

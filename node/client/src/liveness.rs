@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!  no response for a while ─▶ probe the member ─┬─ responds ─▶ keep waiting, and probe again later
-//!                                               └─ silent ─▶ probe another one ─┬─ silent ─▶ keep waiting: this side is slow
-//!                                                                               └─ responds ─▶ frozen
+//!                                               └─ silent ─▶ probe others ─┬─ all silent ─▶ keep waiting: this side is slow
+//!                                                                          └─ one responds ─▶ the silent ones are frozen
 //! ```
 //!
 //! A timeout can't do this: a request may wait for a lock, or have a timeout of minutes.
@@ -17,6 +17,7 @@ use annulus_api::route::Route;
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, Method};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::{CONNECT_TIMEOUT, Failure};
@@ -62,26 +63,34 @@ impl Liveness {
         Self { transport, reach, probes: Mutex::default() }
     }
 
-    /// Waits until a member is found to be frozen. `other` returns the best other address, if there is one.
-    pub(crate) async fn frozen(&self, address: &Authority, other: impl Fn() -> Option<Authority>) {
+    /// Waits until a member is found to be frozen. `others` returns addresses to compare it with.
+    pub(crate) async fn frozen(&self, address: &Authority, others: impl Fn() -> Vec<Authority>) {
         sleep(FIRST_PROBE_AFTER).await;
         // Boxed, because almost all calls end before this.
-        Box::pin(self.probe_until_frozen(address, other)).await;
+        Box::pin(self.probe_until_frozen(address, others)).await;
     }
 
-    async fn probe_until_frozen(&self, address: &Authority, other: impl Fn() -> Option<Authority>) {
+    async fn probe_until_frozen(&self, address: &Authority, others: impl Fn() -> Vec<Authority>) {
         let probe = self.probe(address);
         loop {
-            if let Some(other) = other()
-                && probe.health(&self.transport).await == Health::Silent
-            {
-                if self.probe(&other).health(&self.transport).await == Health::Responds {
-                    return self.avoid(&probe);
+            let others = others();
+            if !others.is_empty() && probe.health(&self.transport).await == Health::Silent {
+                let results = self.probe_all(&others).await;
+                if results.iter().any(|(health, _)| *health == Health::Responds) {
+                    let silent = results.iter().filter(|(health, _)| *health == Health::Silent);
+                    return silent.map(|(_, other)| other).chain([&probe]).for_each(|frozen| self.avoid(frozen));
                 }
-                self.reach.mark_down(&other);
             }
             sleep(PROBE_INTERVAL).await;
         }
+    }
+
+    async fn probe_all(&self, addresses: &[Authority]) -> Vec<(Health, Arc<Probe>)> {
+        let probes = addresses.iter().map(|address| {
+            let (probe, transport) = (self.probe(address), self.transport.clone());
+            async move { (probe.health(&transport).await, probe) }
+        });
+        probes.collect::<JoinSet<_>>().join_all().await
     }
 
     fn probe(&self, address: &Authority) -> Arc<Probe> {
