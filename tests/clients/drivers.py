@@ -107,6 +107,9 @@ class Driver:
     def cancel(self, call: Call) -> None:
         self.start("cancel", target=call.request["n"]).result()
 
+    def kill(self) -> None:
+        self._process.kill()
+
     def close(self) -> None:
         assert self._process.stdin
         with suppress(BrokenPipeError):
