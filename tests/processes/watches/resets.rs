@@ -54,6 +54,26 @@ async fn an_interrupted_reset_continues_at_any_member_with_the_changes_in_betwee
 }
 
 #[tokio::test]
+async fn an_interrupted_reset_starts_again_for_another_selection() {
+    let store = Store::with_partitions(1, 4).await;
+    let (client, address) = (client(&store, &[0]), &store.addresses(&[0])[0]);
+    for key in ["a/1", "a/2", "b/1", "b/2"] {
+        client.put(key, "x").await.unwrap();
+    }
+    let mut events = Events::open(address, "prefix=a/&prefix=c/&current=true", None).await;
+    assert_eq!(events.next().await.name, "reset");
+    let id = events.next().await.id;
+    let continued = async |query: &str| Events::open(address, &format!("{query}&continue_reset=true"), Some(&id)).await;
+    for (query, count) in
+        [("prefix=b/", 2), ("prefix=", 4), ("prefix=a/&prefix=c/&values=true", 2), ("prefix=a/&lock_prefix=c/", 2)]
+    {
+        let (reason, keys) = continued(query).await.reset().await;
+        assert_eq!((&*reason, keys.len()), ("interrupted", count), "{query}");
+    }
+    assert_eq!(continued("prefix=c/&prefix=a/").await.next().await.name, "put", "the order does not matter");
+}
+
+#[tokio::test]
 async fn a_recovery_resets_the_watches_of_its_members_and_ends_those_of_the_others() {
     let mut store = Store::with_partitions(3, 4).await;
     let (addresses, folder) = (store.addresses(&[0, 1, 2]), tempfile::tempdir().unwrap());

@@ -5,13 +5,13 @@
 //! body    := (kind 1, in a reset that must start again)
 //!          | (kind 2) count (difference to the previous index)* partial
 //!          | (kind 3) bookmark:64 count (skipped partitions, difference to the bookmark's index)* partial
-//!          | (kind 4, in a reset; from format level 10) cursor kind:6 body        the second kind is 2 or 3
+//!          | (kind 4, in a reset; from format level 10) cursor kind:6 body selection:32     the second kind is 2 or 3
 //! partial := count (partition, changes left in its entry)*
 //! cursor  := recovery partition is_torn:1 has_name:1 [is_lock:1 length byte:8*]
 //! ```
 //!
 //! `store` is the CRC-32 of the cluster id. `checksum` is the low part of the CRC-32 of the text before it. Clients keep ids, so
-//! later releases must read these kinds.
+//! later releases must read these kinds. `selection` is the checksum of the watch's filter. Without it, the reset starts again.
 
 use std::sync::Arc;
 
@@ -120,6 +120,7 @@ pub(super) fn id_at_cursor(
     write_cursor(&mut writer, cursor);
     writer.fixed(kind_of(bookmark), 6);
     write_positions(&mut writer, bookmark, positions);
+    writer.fixed(u64::from(cursor.selection), 32);
     finish(writer)
 }
 
@@ -154,7 +155,7 @@ fn write_positions(writer: &mut BitWriter, bookmark: Option<&Bookmark>, position
     write_partial(writer, positions);
 }
 
-fn write_cursor(writer: &mut BitWriter, Cursor { recovery, partition, after, is_torn }: &Cursor) {
+fn write_cursor(writer: &mut BitWriter, Cursor { recovery, partition, after, is_torn, .. }: &Cursor) {
     writer.small(u64::from(*recovery));
     writer.small(u64::from(partition.0));
     writer.fixed(u64::from(*is_torn), 1);
@@ -166,10 +167,11 @@ fn write_cursor(writer: &mut BitWriter, Cursor { recovery, partition, after, is_
     }
 }
 
+/// Reads a cursor without its selection, which is at the end of the id.
 fn read_cursor(reader: &mut BitReader<'_>) -> Option<Cursor> {
     let recovery = u32::try_from(reader.small()?).ok()?;
     let partition = PartitionId(u32::try_from(reader.small()?).ok()?);
-    let mut cursor = Cursor { recovery, partition, after: None, is_torn: reader.fixed(1)? == 1 };
+    let mut cursor = Cursor { recovery, selection: 0, partition, after: None, is_torn: reader.fixed(1)? == 1 };
     if reader.fixed(1)? == 1 {
         let space = if reader.fixed(1)? == 1 { Space::Locks } else { Space::Keys };
         let length = reader.small().filter(|length| (1..=MAX_KEY_BYTES as u64).contains(length))?;
@@ -237,6 +239,10 @@ impl Id {
         }
         for _ in 0..few(reader)? {
             id.partial.push((few(reader)?, u32::try_from(reader.small()?).ok()?));
+        }
+        if let Some(cursor) = &mut id.cursor {
+            let Some(selection) = reader.fixed(32) else { return Some(id.without_cursor()) };
+            cursor.selection = u32::try_from(selection).ok()?;
         }
         Some(id)
     }
@@ -318,17 +324,23 @@ mod tests {
 
     fn cursor(name: Vec<u8>) -> Cursor {
         let after = Some(Name { space: Space::Keys, bytes: name.into() });
-        Cursor { recovery: 1, partition: PartitionId(2), after, is_torn: false }
+        Cursor { recovery: 1, selection: 7, partition: PartitionId(2), after, is_torn: false }
     }
 
     #[test]
     fn the_id_of_a_cursor_keeps_its_meaning() {
         let (cursor, positions) = (cursor(b"a/1".to_vec()), [10, 15, 8, 10].map(Position::after));
         let text = id_at_cursor(CLUSTER, &cursor, None, &positions);
-        assert_eq!(text, "EYBlseU0RhLzEIoUFDyQUqwn");
+        assert_eq!(text, "EYBlseU0RhLzEIoUFDyQAAAAczWHx");
         let id = Id::parse(&text).unwrap();
         assert_eq!((id.cursor(), id.positions(None).unwrap()), (Some(&cursor), positions.to_vec()));
         let id = id.without_cursor();
+        assert!(id.is_in_reset() && id.cursor().is_none());
+    }
+
+    #[test]
+    fn an_id_without_a_selection_starts_its_reset_again() {
+        let id = Id::parse(b"EYBlseU0RhLzEIoUFDyQUqwn").unwrap();
         assert!(id.is_in_reset() && id.cursor().is_none());
     }
 

@@ -5,12 +5,13 @@
 //! follows.
 //!
 //! The id of each event has the cursor. A reset that continues from an id is the same as one whose page has ended there.
+//! The cursor has a checksum of the filter, because a reset with other names would skip those before the cursor.
 
 use std::sync::Arc;
 
 use annulus_types::id::PartitionId;
 
-use crate::changes::{CurrentQuery, Filter, Name, Position, Request, Rest};
+use crate::changes::{CurrentQuery, Filter, Name, Position, Request, Rest, Selector, Space};
 use crate::watch::sources::Call;
 
 /// Maximum number of responses in a row that have only changes of earlier names.
@@ -21,6 +22,8 @@ const MAX_RESPONSES_WITHOUT_NAMES: u32 = 16;
 pub(super) struct Cursor {
     /// Number of the last recovery before the reset began. A later one can remove data that was already sent.
     pub(super) recovery: u32,
+    /// Checksum of the filter.
+    pub(super) selection: u32,
     pub(super) partition: PartitionId,
     /// The highest name that was sent of this partition.
     pub(super) after: Option<Name>,
@@ -40,14 +43,17 @@ pub(super) struct Reset {
 
 impl Reset {
     /// Starts with the last of `partitions`, which are sorted and not empty.
-    pub(super) fn new(mut partitions: Vec<PartitionId>, recovery: u32) -> Self {
+    pub(super) fn new(mut partitions: Vec<PartitionId>, filter: &Filter, recovery: u32) -> Self {
         let partition = partitions.pop().expect("a watch has a name or a prefix");
-        let cursor = Cursor { recovery, partition, after: None, is_torn: false };
+        let cursor = Cursor { recovery, selection: selection_of(filter), partition, after: None, is_torn: false };
         Self { cursor, remaining: partitions, responses_without_names: 0, is_finished: false }
     }
 
-    /// Continues at a cursor. Returns `None` if its partition is not among `partitions`.
-    pub(super) fn at(mut partitions: Vec<PartitionId>, cursor: Cursor) -> Option<Self> {
+    /// Continues at a cursor. Returns `None` if it is from another filter, or if its partition is not among `partitions`.
+    pub(super) fn at(mut partitions: Vec<PartitionId>, filter: &Filter, cursor: Cursor) -> Option<Self> {
+        if cursor.selection != selection_of(filter) {
+            return None;
+        }
         partitions.truncate(partitions.binary_search(&cursor.partition).ok()?);
         Some(Self { cursor, remaining: partitions, responses_without_names: 0, is_finished: false })
     }
@@ -82,4 +88,16 @@ impl Reset {
             }
         }
     }
+}
+
+/// Returns the checksum of a filter. It is part of ids, so it must stay the same in later releases.
+fn selection_of(filter: &Filter) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&[u8::from(filter.values)]);
+    for Selector { name, is_exact } in filter.selectors() {
+        hasher.update(&[u8::from(name.space == Space::Locks), u8::from(*is_exact)]);
+        hasher.update(&(name.bytes.len() as u64).to_le_bytes());
+        hasher.update(&name.bytes);
+    }
+    hasher.finalize()
 }

@@ -188,7 +188,8 @@ impl Watch {
                 self.emit(id_in_reset(feed.cluster), EventKind::Reset(*reason), events);
                 *feed.subscribers.attachment(self.subscriber) = Attachment::Detached;
                 (self.positions, self.bookmark, self.is_resumed) = (feed.positions.clone(), None, false);
-                self.phase = Phase::Reset(Box::new(Reset::new(self.needed(feed).collect(), number_of(map.epoch))));
+                let reset = Reset::new(self.needed(feed).collect(), &self.filter, number_of(map.epoch));
+                self.phase = Phase::Reset(Box::new(reset));
             }
             Phase::Reset(reset) if reset.cursor.recovery != number_of(map.epoch) => {
                 self.phase = Phase::BeginReset(ResetReason::ChangesUnavailable);
@@ -238,7 +239,8 @@ impl Watch {
                 Phase::BeginReset(ResetReason::OtherStore)
             }
             positions if id.is_in_reset() => {
-                let reset = id.cursor().and_then(|cursor| Reset::at(self.needed(feed).collect(), cursor.clone()));
+                let reset =
+                    id.cursor().cloned().and_then(|at| Reset::at(self.needed(feed).collect(), &self.filter, at));
                 match reset.zip(positions) {
                     Some((reset, positions)) => {
                         (self.positions, self.is_resumed) = (positions, true);
