@@ -218,20 +218,25 @@ async fn sigterm_releases_all_locks_immediately() {
 async fn a_waiter_that_disconnects_leaves_the_queue() {
     let dev = Dev::ready().await;
     let sidecar = Sidecar::of(dev.addresses(), "pod-1").await;
-    of(&sidecar).lock("queue", 60_000).await;
-    let body = json!({"owner": "worker", "ttl_ms": 60_000, "wait_ms": 60_000}).to_string();
-    let (http, address) = (Http::default(), sidecar.address());
-    let waiting = tokio::spawn(async move { http.send(Method::POST, &address, "/v1/locks/queue", &[], body).await });
-    let count = async |expected: u64| {
-        let has_length = async || {
-            let view = Http::default().get(&dev.address(0), "/v1/locks/queue").await.ok()?;
-            (view.json()["waiting_count"] == expected).then_some(())
+    for renewal in ["pod", "connection", "client"] {
+        let (path, token) = (format!("/v1/locks/{renewal}"), of(&sidecar).lock(renewal, 60_000).await);
+        let body = json!({"owner": "worker", "ttl_ms": 60_000, "wait_ms": 60_000, "renewal": renewal}).to_string();
+        let (http, address, to) = (Http::default(), sidecar.address(), path.clone());
+        let waiting = tokio::spawn(async move { http.send(Method::POST, &address, &to, &[], body).await });
+        let count = async |expected: u64, limit: Duration| {
+            let has_length = async || {
+                let view = Http::default().get(&dev.address(0), &path).await.ok()?;
+                (view.json()["waiting_count"] == expected).then_some(())
+            };
+            until(&format!("{expected} clients wait for `{renewal}`"), limit, has_length).await;
         };
-        until("the queue has the expected length", WAIT_LIMIT, has_length).await;
-    };
-    count(1).await;
-    waiting.abort();
-    count(0).await;
+        count(1, WAIT_LIMIT).await;
+        waiting.abort();
+        // The store keeps the place for 10 s, unless the sidecar gives it up.
+        count(0, Duration::from_secs(8)).await;
+        let released = of(&sidecar).request(Method::DELETE, &format!("{path}?token={token}"), &[], String::new()).await;
+        assert!(released.status == 204 && holder(&dev, renewal).await.is_none(), "{renewal}");
+    }
 }
 
 #[tokio::test]

@@ -159,9 +159,18 @@ impl Request {
 
     /// Like [`Request::acquire`], for a caller that renews the lock itself.
     pub(crate) async fn granted(self) -> std::result::Result<Granted, Refused> {
-        let acquisition = Acquisition::new(self).map_err(CallError::from)?;
-        acquisition.client.directory().table(Instant::now() + acquisition.deadline).await.map_err(CallError::from)?;
-        acquisition.granted().await
+        self.acquisition().await.map(|(_, granted)| granted)
+    }
+
+    /// Acquires the lock for a client of the sidecar. If the future is dropped, it leaves the queue.
+    async fn acquisition(self) -> std::result::Result<(Acquisition, Granted), Refused> {
+        let until = Instant::now() + self.deadline.unwrap_or(self.client.deadline());
+        self.client.directory().table(until).await.map_err(CallError::from)?;
+        let (leaving, request) = LeaveOnDrop::new(self);
+        let acquisition = Acquisition::new(request).map_err(CallError::from)?;
+        let granted = acquisition.granted().await;
+        leaving.disarm();
+        Ok((acquisition, granted?))
     }
 
     /// Acquires the lock. Retries after member and connection failures until the wait time has elapsed.
@@ -196,11 +205,8 @@ impl Request {
 
     /// As [`Request::acquire`], with the response of the store.
     pub(crate) async fn acquire_with_answer(self) -> std::result::Result<(Lock, Reply), Refused> {
-        let (leaving, request) = LeaveOnDrop::new(self);
-        let acquisition = Acquisition::new(request).map_err(CallError::from)?;
-        let granted = acquisition.granted().await;
-        leaving.disarm();
-        granted.map(|granted| (acquisition.into_lock(&granted), granted.reply))
+        let (acquisition, granted) = self.acquisition().await?;
+        Ok((acquisition.into_lock(&granted), granted.reply))
     }
 
     /// Leaves the queue that an earlier call with the same [idempotency key](Request::idempotency_key) waits in, or releases the lock if
