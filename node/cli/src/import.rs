@@ -19,7 +19,7 @@ use annulus_command::connect::Connect;
 use annulus_command::eprintln;
 use annulus_command::exit::Failure;
 use annulus_command::output::keys;
-use annulus_files::{Mistake, json};
+use annulus_files::{Mistake, json, other_encoding};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc::{Receiver, channel};
@@ -124,6 +124,9 @@ impl Import {
                 line = lines.recv(), if !is_read && self.writing.len() < CONCURRENCY => match line {
                     Some(Ok(text)) => {
                         number += 1;
+                        if let (1, Some(reason)) = (number, other_encoding(&text)) {
+                            return Err(Stopped::Line(Failure::Usage(format!("{reason}. Nothing was imported."))));
+                        }
                         if number >= self.from {
                             self.begin(number, &text).await?;
                         }

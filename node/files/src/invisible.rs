@@ -20,6 +20,11 @@ pub(crate) fn at(text: &str, offset: usize) -> Option<Mistake> {
     Some(Mistake::at(text, offset, format!("this is {name} (U+{:04X}); {remedy}", u32::from(character))))
 }
 
+/// Returns the first of them in a value that starts at this byte offset.
+pub(crate) fn within(text: &str, start: usize, value: &str) -> Option<Mistake> {
+    at(text, start + value.find(|one| describe(one).is_some())?)
+}
+
 /// Returns the first of them in a line, outside its comment. Lines are counted from 1.
 pub(crate) fn in_line(text: &str, line: usize) -> Option<Mistake> {
     let mut lines = text.split_inclusive('\n');

@@ -20,4 +20,5 @@ pub mod yaml;
 
 pub use mistake::Mistake;
 pub use source::{Error, load};
+pub use text::other_encoding;
 pub use wording::plain;

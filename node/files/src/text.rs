@@ -30,15 +30,22 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
     Ok(Cow::Owned(text))
 }
 
+/// Returns the cause and the remedy if the start of a text shows that it is not UTF-8.
+pub fn other_encoding(start: &[u8]) -> Option<&'static str> {
+    match start {
+        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Some("the text is UTF-32; save it as UTF-8"),
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [1..=0x7F, 0, 1..=0x7F, 0, ..] | [0, 1..=0x7F, 0, 1..=0x7F, ..] => {
+            Some(IS_UTF16)
+        }
+        [0x1F, 0x8B, ..] => Some("the text is compressed with gzip; decompress it"),
+        _ => None,
+    }
+}
+
 /// Decodes UTF-8, with or without its byte order mark.
 pub(crate) fn decode_utf8(bytes: &[u8]) -> Result<&str, Mistake> {
-    match bytes {
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => {
-            return Err(Mistake::first("the text is UTF-32; save it as UTF-8"));
-        }
-        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => return Err(Mistake::first(IS_UTF16)),
-        [0x1F, 0x8B, ..] => return Err(Mistake::first("the text is compressed with gzip; decompress it")),
-        _ => {}
+    if let Some(reason) = other_encoding(bytes) {
+        return Err(Mistake::first(reason));
     }
     let bytes = bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes);
     let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());

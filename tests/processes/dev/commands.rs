@@ -17,6 +17,11 @@ async fn export_and_import_preserve_keys_and_ttls() {
         (0..2500).map(|number| format!("{{\"key\":\"p/{number:04}\",\"value\":\"{number}\"}}\n")).collect();
     fs::write(folder.path().join("keys"), format!("\u{feff}{lines}")).expect("a file");
     assert!(shell.run("import keys", 0).1.contains("Imported 2500 keys"));
+    let utf16: Vec<u8> = format!("\u{feff}{lines}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (content, arguments) in [(&utf16[..], "import wide"), (&utf16[2..], "import wide --from 2")] {
+        fs::write(folder.path().join("wide"), content).expect("a file");
+        assert!(shell.run(arguments, 2).1.contains("the text is UTF-16; save it as UTF-8. Nothing was imported."));
+    }
     shell.run("touch p/0007 --ttl 1h", 0);
     shell.run("export p/ --file copy", 0);
     let copy = fs::read_to_string(folder.path().join("copy")).expect("an export");
@@ -91,6 +96,8 @@ async fn exit_codes_distinguish_failures() {
     shell.run("txn --id pay --put d=1", 1);
     shell.run("txn --id other -E 75 --if-absent a --put c=1", 75);
     shell.run("txn --status unknown", 3);
+    assert!(shell.run("txn --put a=1 --put b=2 --delete b", 2).1.contains("the key `b` is in two operations"));
+    assert!(shell.run("txn --if-exists a --if-value a=1 --get b", 2).1.contains("the key `a` is in two conditions"));
     shell.run("put a 1 --fence job=1 --lost-exit-code 76", 76);
     let here = shell.endpoint.clone();
     shell.run(&format!("--endpoint 127.0.0.1:9 get a --endpoint {here}"), 0);

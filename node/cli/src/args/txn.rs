@@ -18,6 +18,8 @@ run if a condition fails, TTLs, and binary data (key_base64, value_base64, lock_
 \"then\": [{\"put\":{\"key\":\"alice\",\"value\":\"70\",\"ttl_ms\":30000}},\n            \
 {\"increment\":{\"key\":\"transfers\",\"by\":1}}, {\"delete\":{\"key\":\"c\"}}],\n   \
 \"else\": [{\"get\":{\"key\":\"alice\"}}]}\n\n\
+Results and `failed_conditions` list flags in the order of this help, not in the order of your command \
+line.\n\n\
 Retries with the same id are applied only once. The store remembers an id for up to ten minutes. Without --id, the \
 command generates an id, and retries with it if a response is lost.\n\n\
 Exit codes, also of --status:\n  \

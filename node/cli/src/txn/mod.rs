@@ -2,6 +2,7 @@
 
 mod correction;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::path::Path;
@@ -45,6 +46,10 @@ pub(crate) async fn run(arguments: args::Txn) -> Result<(), Failure> {
     let Report { done, failed_conditions, .. } = match sent.await {
         Ok(Ok(report)) => report,
         Ok(Err(Error::OutcomeUnknown { reason })) => return Err(unknown(&reason, &id)),
+        Ok(Err(Error::Refused(problem))) if kind_of(&problem) == Some(Kind::TxnKeyTwice) && json.is_none() => {
+            let reason = repeated(&arguments.steps, &branches[1]).unwrap_or(problem.detail);
+            return Err(Failure::Usage(format!("{reason}. Nothing was changed.")));
+        }
         Ok(Err(Error::Refused(problem))) if is_mistake(&problem) => {
             return Err(mistake(&client, &problem, arguments.file.as_deref().zip(json.as_deref())));
         }
@@ -145,6 +150,25 @@ fn mistake(client: &Client, problem: &Problem, source: Option<(&Path, &str)>) ->
     let mistake = annulus_files::Error::mistake(file, Mistake::at(json, at, problem.detail.as_str()));
     let correction = correction::correction(json, |corrected| client.txn_from_json(corrected.as_bytes()).is_ok());
     Failure::Usage(format!("{mistake}. Nothing was changed.{correction}"))
+}
+
+/// Describes a key or a lock that is in two conditions or in two operations.
+fn repeated(steps: &args::Steps, operations: &[Operation]) -> Option<String> {
+    fn twice(mut names: impl Iterator<Item = Vec<u8>>) -> Option<String> {
+        let mut seen = BTreeSet::new();
+        names.find_map(|name| seen.replace(name)).map(|name| output::name(&name))
+    }
+    let versions = steps.if_version.iter().map(|(key, _)| key.clone());
+    let values = steps.if_value.iter().map(|one| one.key.clone());
+    let others = steps.if_exists.iter().chain(&steps.if_absent).map(|key| input::name(key));
+    let lists = [
+        ("key", "condition", twice(versions.chain(values).chain(others))),
+        ("lock", "condition", twice(steps.if_held.iter().map(|fence| fence.name().to_vec()))),
+        ("key", "operation", twice(operations.iter().map(|operation| operation.key.to_vec()))),
+    ];
+    lists
+        .into_iter()
+        .find_map(|(what, step, name)| Some(format!("the {what} `{}` is in two {step}s; remove one", name?)))
 }
 
 fn from_flags(mut request: Request, steps: &args::Steps) -> Request {

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::invisible;
 use crate::mistake::Mistake;
+use scalar::Scalar;
 use tree::{Content, Node};
 
 /// The documents of a YAML text.
@@ -73,6 +74,18 @@ impl<'t> Value<'t> {
     /// The value does not match `T`.
     pub fn read<T: DeserializeOwned>(self) -> Result<T, Mistake> {
         decode::read(self.node).map_err(|fault| self.mistake_at(fault.at.unwrap_or(self.node.at), fault.to_string()))
+    }
+
+    /// Checks the text of a name, in which a character that looks like a space or like nothing is usually a mistake.
+    ///
+    /// # Errors
+    ///
+    /// The text has such a character, and has no quotes.
+    pub fn check_visible(self) -> Result<(), Mistake> {
+        let Content::Scalar(Scalar { text, is_plain: true }) = &self.node.content else { return Ok(()) };
+        let Some(mut mistake) = invisible::within(self.text, self.node.at, text) else { return Ok(()) };
+        mistake.reason.push_str(", or put the value in quotes to keep it");
+        Err(mistake)
     }
 
     /// Creates an error at the position of this value.

@@ -83,6 +83,15 @@ fn is_for(object: Value<'_>, cluster: &str) -> bool {
     cluster_of(object).is_none_or(|named| named == cluster)
 }
 
+/// Returns the name of a rule, its users and its prefixes.
+fn names(object: Value<'_>) -> impl Iterator<Item = Value<'_>> {
+    let lists = [("subjects", "user"), ("allow", "keys"), ("allow", "locks")].into_iter();
+    let items = move |list| object.field("spec")?.field(list)?.items();
+    let fields = lists
+        .flat_map(move |(list, field)| items(list).into_iter().flatten().filter_map(move |item| item.field(field)));
+    fields.chain(object.field("metadata").and_then(|metadata| metadata.field("name")))
+}
+
 fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, Mistake> {
     let mut rules = Rules::new();
     for object in objects {
@@ -90,6 +99,7 @@ fn rules(objects: Vec<Value<'_>>, default_name: Option<&str>) -> Result<Rules, M
         if let Some(other) = api_version.filter(|version| !version.starts_with("annulus.dev/")) {
             return Err(object.mistake(format!("apiVersion: `{other}` is not annulus.dev/v1alpha1")));
         }
+        names(object).try_for_each(Value::check_visible)?;
         let name = metadata.name.as_deref().or(default_name);
         let name = name.ok_or_else(|| object.mistake("the rule has no name; add metadata.name, or use --name"))?;
         let namespace = metadata.namespace.as_deref();
@@ -133,6 +143,9 @@ mod tests {
             (SPEC.replace("write", "hold"), 5, "allow[0]"),
             // A forgotten prefix must not mean all keys.
             (SPEC.replace("orders/", ""), 5, "allow[0]"),
+            (SPEC.replace("alice", "alice\u{a0}"), 3, "this is a no-break space"),
+            (SPEC.replace("orders/", "\u{200b}orders/"), 5, "this is an invisible character"),
+            (format!("{SPEC}metadata:\n  name: \u{a0}a"), 7, "put the value in quotes"),
             (format!("{SPEC}---\n{SPEC}"), 7, "two rules have the name `file`"),
             (format!("{SPEC}---\n{}", SPEC.replace("demo", "other")), 7, "--cluster"),
             (format!("{SPEC}---\napiVersion: annulus.dev/v1alpha1\nkind: StorageAcess"), 8, "has only StorageAccess"),
@@ -146,5 +159,6 @@ mod tests {
             assert!(mistake.line == line && mistake.reason.contains(expected), "{text}\n{mistake}");
         }
         assert!(read(SPEC, None, None).unwrap_err().reason.contains("--name"));
+        assert!(read(&SPEC.replace("alice", "'alice\u{a0}'"), Some("file"), None).is_ok());
     }
 }

@@ -55,8 +55,8 @@ async fn list(arguments: &Show) -> Result<(), Failure> {
     let policy = Editor::connect(&arguments.connect).await?.read().await?.policy;
     warn_if_open(&policy);
     let row = |(name, rule): (&String, &Rule)| {
-        let subjects: Vec<String> = rule.subjects.iter().map(ToString::to_string).collect();
-        vec![name.clone(), subjects.join(", "), rule.allow.iter().map(grant_text).collect::<Vec<_>>().join("; ")]
+        let subjects: Vec<String> = rule.subjects.iter().map(|subject| visible(&subject.to_string())).collect();
+        vec![visible(name), subjects.join(", "), rule.allow.iter().map(grant_text).collect::<Vec<_>>().join("; ")]
     };
     let text = match arguments.output {
         Format::Json => json!(policy.rules).to_string(),
@@ -66,6 +66,12 @@ async fn list(arguments: &Show) -> Result<(), Failure> {
         }
     };
     Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+/// Puts a name in quotes if a part of it can't be seen.
+fn visible(name: &str) -> String {
+    let quoted = format!("{name:?}");
+    if name.trim() == name && quoted.len() == name.len() + 2 { name.to_owned() } else { quoted }
 }
 
 fn grant_text(grant: &Grant) -> String {
@@ -119,5 +125,16 @@ fn warn_if_open(policy: &Policy) {
         eprintln!(
             "annulus: the store is open, so rules on keys and locks are not enforced; see `annulus security set --help`"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_an_invisible_part_is_quoted() {
+        let names = ["Jörg M", "alice ", "alice\u{a0}", "a\u{200b}b"].map(visible);
+        assert_eq!(names, ["Jörg M", r#""alice ""#, r#""alice\u{a0}""#, r#""a\u{200b}b""#]);
     }
 }
