@@ -117,8 +117,8 @@ async fn acquire<R: Router>(
         }
         Reply::Lock(Outcome::Held { by, waiting }) if sees_holder && by.owner[..] == *owner.as_bytes() => {
             let detail = format!(
-                "a client with the same `owner`, {owner}, holds the lock under another `Idempotency-Key`, or without one; nothing was \
-                 changed; to find a lock again, repeat its request with the same `Idempotency-Key`"
+                "a client with the same `owner`, {owner}, holds the lock, such as another thread of this process; nothing was \
+                 changed; if you have lost the response to an HTTP request, repeat it with the same `Idempotency-Key`"
             );
             Err(held(detail, &by, waiting))
         }
