@@ -25,6 +25,8 @@ export class Lease {
   #requests;
   #grant;
   #lost = new AbortController();
+  /** The cause of the loss. */
+  #loss = '';
   #stopped = new AbortController();
   #lastError = '';
   /** @type {NodeJS.Timeout | undefined} */
@@ -69,7 +71,7 @@ export class Lease {
     const { lost } = this;
     this.isReleased = true;
     this.stop();
-    if (lost.aborted) throw new LockLost(`the lock was lost before its release: ${lost.reason.message}`, { cause: lost.reason });
+    if (lost.aborted) throw new LockLost(`the lock was lost before its release: ${this.#loss}`, { cause: lost.reason });
     await this.#requests.release(this.#grant);
   }
 
@@ -77,6 +79,7 @@ export class Lease {
   lose(reason) {
     if (this.#stopped.signal.aborted) return;
     this.stop();
+    this.#loss = reason;
     this.#lost.abort(new LockLost(`the lock is lost: ${reason}`));
   }
 

@@ -54,6 +54,14 @@ export class Outcome {
     if (this.#results) return this.#results;
     throw new OutcomeUnknown('the transaction is done, but its response was lost and the store has not kept the results');
   }
+
+  /**
+   * Shows the private fields in `console.log`.
+   * @internal
+   */
+  [Symbol.for('nodejs.util.inspect.custom')]() {
+    return { committed: this.committed, results: this.#results, failedConditions: this.#failedConditions };
+  }
 }
 
 /**

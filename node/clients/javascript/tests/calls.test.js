@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { performance } from 'node:perf_hooks';
 import test from 'node:test';
+import { inspect } from 'node:util';
 
 import { Client, ConditionFailed, InvalidRequest, Item, LockLost, Outcome, OutcomeUnknown, Unavailable } from 'annulus-client';
 
@@ -286,6 +287,7 @@ test('an outcome names the failed conditions', async (t) => {
   const outcome = await store.transaction().ifExists('a').run();
   assert.deepEqual(outcome.failedConditions, [{ index: 0, key: 'a' }, { index: 1, key: '\udcff' }, { index: 3, lock: 'job' }]);
   assert.deepEqual(outcome, new Outcome(false, []));
+  assert.match(inspect(outcome), /results: \[\],\s+failedConditions: \[\s+\{ index: 0/);
   assert.deepEqual((await store.transaction().ifExists('a').run()).failedConditions, []);
 });
 

@@ -72,10 +72,18 @@ def integer(name: str, value: object) -> int:
     return operator.index(value)
 
 
+def summand(name: str, value: object) -> int:
+    """Returns a number that the store can add to a value."""
+    number = integer(name, value)
+    if not -(2**63) <= number < 2**63:
+        raise invalid(name, "it must fit into 64 bits with a sign")
+    return number
+
+
 def version(name: str, value: object) -> int:
     """Returns the version of a key. Its decimal text is accepted too."""
     number = int(value) if isinstance(value, str) and value.isascii() and value.isdigit() else integer(name, value)
-    if number < 0:
+    if not 0 <= number < 2**64:
         raise invalid(name, "it must be the version of an item, or 0 for a key that does not exist")
     return number
 

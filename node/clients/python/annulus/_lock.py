@@ -105,7 +105,7 @@ class LockState(Generic[E]):
         """Returns the current acquisition."""
         grant = self._grant
         if grant is None:
-            raise RuntimeError("the lock is not acquired")
+            raise RuntimeError("the lock is not acquired, or is already released")
         return grant
 
     def bound_grant(self) -> Callable[[], Grant[E]]:

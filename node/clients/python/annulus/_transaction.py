@@ -115,7 +115,7 @@ class TransactionBuilder:
 
     def increment(self: Self, key: Data, by: int = 1) -> Self:
         """Adds to a number, as `Client.increment`."""
-        return self._do("increment", key, {"by": _arguments.integer("by", by)})
+        return self._do("increment", key, {"by": _arguments.summand("by", by)})
 
     def or_else(self: Self) -> Self:
         """Starts the operations that run if a condition does not hold."""

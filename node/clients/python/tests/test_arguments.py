@@ -42,6 +42,8 @@ WRONG_TYPES: Cases = [
 WRONG_VALUES: Cases = [
     ("if_version", lambda store: store.put("a", "x", if_version=5, if_absent=True)),
     ("if_version", lambda store: store.delete("a", if_version=-1)),
+    ("if_version", lambda store: store.put("a", "1", if_version=2**64)),
+    ("by", lambda store: store.increment("a", 2**63)),
     ("ttl", lambda store: store.put("a", "x", ttl=-1)),
     ("ttl", lambda store: store.transaction().put("a", "x", ttl=math.inf)),
     ("key", lambda store: store.get("\ud800")),
