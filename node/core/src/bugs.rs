@@ -124,10 +124,12 @@ pub enum Bug {
     DifferenceIgnored,
     /// A leader sends the entries that it has kept on its disk without their content.
     StoredEntriesEmpty,
+    /// A request ends with the rejection of its last attempt, although an earlier attempt had an unknown outcome.
+    UnknownOutcomeForgotten,
 }
 
 /// All bugs, with the names that enable them.
-pub const ALL: [(&str, Bug); 47] = [
+pub const ALL: [(&str, Bug); 48] = [
     ("acknowledge-before-sync", Bug::AcknowledgeBeforeSync),
     ("reply-before-quorum", Bug::ReplyBeforeQuorum),
     ("vote-not-persisted", Bug::VoteNotPersisted),
@@ -175,6 +177,7 @@ pub const ALL: [(&str, Bug); 47] = [
     ("snapshot-not-verified", Bug::SnapshotNotVerified),
     ("difference-ignored", Bug::DifferenceIgnored),
     ("stored-entries-empty", Bug::StoredEntriesEmpty),
+    ("unknown-outcome-forgotten", Bug::UnknownOutcomeForgotten),
 ];
 
 /// Returns `false`, because the feature `known-bugs` is off.

@@ -179,6 +179,16 @@ impl FrameWriter {
         self.writer.len()
     }
 
+    /// Adds an [`Item::Forward`]. The caller keeps the operation for a retry.
+    pub fn push_forward(&mut self, ticket: Ticket, group: GroupId, timeout_ms: u32, operation: &Operation) {
+        let writer = &mut self.writer;
+        writer.u8(FORWARD);
+        write_ticket(writer, ticket);
+        writer.u32(group.0);
+        writer.u32(timeout_ms);
+        write_operation(writer, operation);
+    }
+
     /// Adds an item.
     pub fn push(&mut self, item: &Item) {
         let writer = &mut self.writer;
@@ -194,12 +204,8 @@ impl FrameWriter {
                 writer.u8(GROUP);
                 write_message(writer, message);
             }
-            Item::Forward(forward) => {
-                writer.u8(FORWARD);
-                write_ticket(writer, forward.ticket);
-                writer.u32(forward.group.0);
-                writer.u32(forward.timeout_ms);
-                write_operation(writer, &forward.operation);
+            Item::Forward(Forward { ticket, group, timeout_ms, operation }) => {
+                self.push_forward(*ticket, *group, *timeout_ms, operation);
             }
             Item::Forwarded { ticket, reply } => {
                 writer.u8(FORWARDED);

@@ -4,7 +4,8 @@
 //!  codec ◀─ group ◀─┬─ map ───────┬◀─ request, message, recovery ◀─ replica ◀─ lane        a ◀─ b: b imports a
 //!                   └─ partition ─┘
 //!  below partition: changes (for watches)
-//!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment
+//!  above them: frame (sent between members), wal (written to disk), txn (transactions over several partitions), watch, moment,
+//!  routing (the target and the retries of a request)
 //! ```
 //!
 //! Everything here is synchronous and pure: time and bytes are arguments, and results are values. Nothing here opens a file or a socket,
@@ -34,6 +35,7 @@ pub mod recovery;
 pub mod replica;
 pub mod request;
 pub mod ring;
+pub mod routing;
 pub mod state;
 pub mod time;
 pub mod txn;

@@ -31,7 +31,9 @@ impl Member {
             }
             AdminCommand::Ring => {
                 let process = self.process.as_ref().expect("the member is running");
-                send_admin_response(number, AdminResponse::Ring(process.map.clone(), process.leaders.clone()), env);
+                let groups = process.map.iter().flat_map(|map| map.groups());
+                let leaders = groups.map(|group| process.calls.leaders.get(group)).collect();
+                send_admin_response(number, AdminResponse::Ring(process.map.clone(), leaders), env);
             }
             AdminCommand::Bootstrap(map) => self.bootstrap(number, &map, env),
             AdminCommand::Evict => {

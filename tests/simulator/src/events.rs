@@ -6,11 +6,13 @@ use std::sync::Arc;
 use annulus_core::changes::Filter;
 use annulus_core::id::{GroupId, PartitionId};
 use annulus_core::lane::{Operation, Reply};
+use annulus_core::time::Instant;
 use annulus_core::txn::{Answer, Transaction};
 use annulus_core::watch::{self, Start};
 use bytes::Bytes;
 
 use crate::admin::{AdminRequest, AdminResponse};
+use crate::calls::Caller;
 use crate::faults::FaultEvent;
 
 /// An event in the simulation.
@@ -77,6 +79,7 @@ pub enum NodeEvent {
     TxnRequest(TxnRequest),
     /// An event for the transactions that the member coordinates.
     TxnRunner(RunnerEvent),
+    Router(RouterEvent),
     /// A client closed the connection of a pending request.
     Disconnect {
         client: usize,
@@ -112,24 +115,21 @@ pub struct TxnRequest {
 /// A timer event of the transaction runner.
 #[derive(Debug, Clone, Copy)]
 pub enum RunnerEvent {
-    /// An agent's timer has fired.
-    Wake {
-        agent: u64,
-        /// Identifies the timer, so that superseded ones are ignored.
-        timer: u64,
-    },
-    Deadline {
-        agent: u64,
-    },
-    /// A call's backoff has elapsed.
-    Retry {
-        call_id: u64,
-    },
-    /// An attempt of a call has timed out.
-    Timeout {
-        call_id: u64,
-        attempt: usize,
-    },
+    /// An agent's timer has fired. It is ignored if the agent has since set another time.
+    Timer { agent: u64, due: Instant },
+    /// The deferred `Close` steps are due.
+    Flush,
+}
+
+/// A timer event of the router.
+#[derive(Debug)]
+pub enum RouterEvent {
+    /// A backoff has elapsed.
+    Retry { after_attempt: u64 },
+    /// A link has not accepted an attempt.
+    NotSent { attempt: u64 },
+    /// A call has ended without a further attempt.
+    Ended { caller: Caller, reply: Reply },
 }
 
 /// An event for the watches of a member.
@@ -149,9 +149,6 @@ pub enum ServingEvent {
         connection: u64,
     },
     Poll(PartitionId),
-    Lost {
-        call: u64,
-    },
     Tick,
 }
 

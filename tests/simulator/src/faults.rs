@@ -114,7 +114,7 @@ pub enum Fault {
     RecoveryCommitted,
     /// Recovery aborted an abandoned transaction.
     RecoveryAborted,
-    /// The finish steps of several transactions were batched.
+    /// A request had the finish steps of several transactions.
     FinishBatched,
     /// A read was blocked by a transaction.
     ReadWaited,

@@ -17,13 +17,15 @@
 //! `operated` provides the same store to tests that control the machines and run the real operator. Those tests start
 //! and stop members, and send requests to their admin ports (`admin`).
 //!
-//! The core and the storage, including redb, are production code. Only threads, sockets and timers are modelled, as
+//! The core and the storage, including redb, are production code. So are the decisions of routers and
+//! coordinators. Only threads, sockets and timers are modelled, as
 //! steps in the event queue. The simulator never reads a real clock, and its only source of randomness is
 //! [`rng::Rng`].
 
 pub mod admin;
 mod admin_port;
 pub mod bad_blocks;
+pub mod calls;
 pub mod checks;
 pub mod client;
 mod crashes;
@@ -52,6 +54,7 @@ mod releases;
 pub mod requester;
 pub mod ring_checks;
 pub mod rng;
+mod router;
 pub mod scenario;
 pub mod seeds;
 pub mod suite;

@@ -100,7 +100,7 @@ impl Member {
     fn broadcast_map(&mut self, map: &Arc<Map>, env: &mut Environment) {
         let own = self.id();
         let process = self.process.as_ref().expect("the member is running");
-        if process.leaders[GroupId::MAP.0 as usize] != Some(own) {
+        if process.calls.leaders.get(GroupId::MAP) != Some(own) {
             return;
         }
         let before = process.map.iter().flat_map(|map| map.members.iter());

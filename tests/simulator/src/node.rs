@@ -8,8 +8,8 @@
 //!  a newer map (membership) ─▶ queued ─▶ writing ─▶ MapStored: on the disk, lanes adopt it  (a crash before leaves the old or the new)
 //! ```
 //!
-//! Like the real server, the process forwards requests to the last known leader, and sends all messages of a round to a
-//! peer in one frame. A crash discards all of its in-memory state.
+//! Like the real server, the process sends all messages of a round to a peer in one frame. `router` forwards its requests.
+//! A crash discards all of its in-memory state.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -31,9 +31,10 @@ use annulus_storage::{self as storage, Identity, IdentityFile, LaneState, Option
 use bytes::Bytes;
 
 use crate::admin::{AdminRequest, Eviction};
+use crate::calls::Calls;
 use crate::disk::SimulatedDisk;
 use crate::environment::{Contents, Environment, Probed};
-use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
+use crate::events::{Event, NodeEvent};
 use crate::faults::Fault;
 use crate::lane::{Error, LaneThreads, WalDone};
 use crate::locks::all_locks;
@@ -99,8 +100,6 @@ pub struct Member {
     /// Multiplier for disk latency.
     pub disk_factor: u64,
     pub(super) release: Release,
-    /// Probability that a finish step is sent without batching, per mille.
-    pub unbatched: u32,
     pub(super) clock: Clock,
 }
 
@@ -131,13 +130,9 @@ pub struct Process {
     pub(super) life: u64,
     requests: u64,
     waiting: BTreeMap<RequestId, Waiting>,
-    pub(super) forwards: u64,
-    /// Requests forwarded to other members.
-    pub(super) forwarded: BTreeMap<u64, Forwarded>,
+    pub(super) calls: Calls,
     /// Format levels that other members support.
     pub(super) levels: MemberLevels,
-    /// By group.
-    pub(super) leaders: Vec<Option<MemberId>>,
     /// By group.
     seen: Vec<Seen>,
     ticks: u64,
@@ -157,16 +152,6 @@ struct Waiting {
     is_cancellable: bool,
 }
 
-/// A request that was forwarded to another member.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Forwarded {
-    pub(super) reply_to: ReplyTo,
-    pub(super) group: GroupId,
-    pub(super) to: MemberId,
-    /// See [`Waiting`].
-    pub(super) is_cancellable: bool,
-}
-
 /// The state of a replica at its last check.
 #[derive(Debug, Clone, Copy, Default)]
 struct Seen {
@@ -180,11 +165,9 @@ struct Seen {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplyTo {
-    Client { client: usize, attempt: u64 },
-    TxnRunner { call_id: u64, attempt: usize },
+    Call { attempt: u64 },
     Member { peer: usize, ticket: Ticket },
     Probe { group: GroupId },
-    Watch { call: u64 },
 }
 
 /// The content of a frame, which determines whether it may be duplicated.
@@ -219,7 +202,6 @@ impl Member {
             source_lag_us: vec![0; scenario.slots() + 1],
             disk_factor: 1,
             release: Release::default(),
-            unbatched: scenario.txns.unbatched,
             clock: Clock { base_us: 0, since: 0, rate_per_mille: 1000 },
         }
     }
@@ -289,7 +271,7 @@ impl Member {
             lanes.iter_mut().for_each(LaneThreads::collect_applied_entries);
         }
         let groups = first.partitions() as usize + 1;
-        self.process = Some(Process::new(lanes, self.map.clone(), self.life, groups));
+        self.process = Some(Process::new(self.id(), lanes, self.map.clone(), self.life, groups));
         let (member, life) = (self.index, self.life);
         env.trace.record(env.events.now(), format_args!("member {member} starts process {life}"));
         for number in 0..self.lanes().len() {
@@ -333,6 +315,11 @@ impl Member {
         Event::Node { member: self.index, life: Some(self.life), what }
     }
 
+    /// Schedules an event for the running process, after a delay on the member's clock.
+    pub(super) fn after(&self, delay: Duration, what: NodeEvent, env: &mut Environment) {
+        env.events.after(self.clock.real_us(delay), self.event(what));
+    }
+
     /// Handles an event in the running process.
     pub fn handle(&mut self, what: NodeEvent, scenario: &Scenario, env: &mut Environment) -> Result<(), Error> {
         let now = self.clock.at(env.events.now());
@@ -348,6 +335,7 @@ impl Member {
                     self.send_hellos(env);
                 }
                 self.poll_eviction(env);
+                self.tick_router(env);
             }
             NodeEvent::MapStored => self.follow_map(env),
             NodeEvent::Round { lane } => {
@@ -371,9 +359,10 @@ impl Member {
                 self.link_lost(peer, env);
             }
             NodeEvent::Frame { from, bytes } => self.frame(now, from, bytes, env),
-            NodeEvent::Request(request) => self.request(now, request, env),
+            NodeEvent::Request(request) => self.on_request(request, env),
+            NodeEvent::Router(what) => self.router_event(what, env),
             NodeEvent::Serving(what) => self.serve_watches(what, &scenario.watches, env),
-            NodeEvent::TxnRequest(request) => self.start_txn(request, env),
+            NodeEvent::TxnRequest(request) => self.start_txn(request, &scenario.txns, env),
             NodeEvent::TxnRunner(what) => self.runner_event(what, env),
             NodeEvent::Disconnect { client, attempt } => self.on_disconnect(client, attempt, env),
             NodeEvent::Admin(AdminRequest { number, command }) => self.admin(number, command, env),
@@ -484,7 +473,7 @@ impl Member {
             let keys = Operation::Scan { scan: scan_all(), consistency };
             let locks = Operation::ListLocks { scan: all_locks(), consistency };
             for operation in [keys, locks] {
-                process.submit_to_lane(now, group, 1000, operation, ReplyTo::Probe { group });
+                process.submit_to_lane(now, group, Duration::from_secs(1), operation, ReplyTo::Probe { group });
             }
         }
         for number in 0..self.lanes().len() {
@@ -507,22 +496,11 @@ impl Member {
                 Item::Forward(Forward { ticket, group, timeout_ms, operation }) => {
                     let reply_to = ReplyTo::Member { peer: from, ticket };
                     process.count_waits(group, &operation, env);
-                    process.submit_to_lane(now, group, timeout_ms, operation, reply_to);
+                    process.submit_to_lane(now, group, Duration::from_millis(timeout_ms.into()), operation, reply_to);
                 }
                 Item::Forwarded { ticket, reply } => {
-                    let number = ticket.number_in(process.life);
-                    if let Some(forwarded) = number.and_then(|number| process.forwarded.remove(&number)) {
-                        match forwarded.reply_to {
-                            ReplyTo::TxnRunner { call_id, attempt } => self.on_call_reply(call_id, attempt, reply, env),
-                            ReplyTo::Client { client, attempt } => {
-                                process.update_leader(forwarded, &reply);
-                                respond(client, attempt, reply, env);
-                            }
-                            ReplyTo::Watch { call } => self.on_watch_reply(call, reply, env),
-                            ReplyTo::Member { .. } | ReplyTo::Probe { .. } => {
-                                unreachable!("only local requests are forwarded")
-                            }
-                        }
+                    if let Some(attempt) = ticket.number_in(process.life) {
+                        self.on_attempt_reply(attempt, reply, env);
                     }
                 }
                 Item::Cancel { ticket, .. } => process.cancel(ReplyTo::Member { peer: from, ticket }, env),
@@ -535,53 +513,6 @@ impl Member {
                 }
             }
         }
-    }
-
-    /// Routes a client request, like the server's router.
-    fn request(&mut self, now: Instant, request: ClientRequest, env: &mut Environment) {
-        let own = self.id();
-        let process = self.process.as_mut().expect("the member is running");
-        let ClientRequest { client, attempt, group, timeout_ms, forward, operation } = request;
-        let Some((replicas, preferred)) = process.map.as_ref().and_then(|map| map.group(group)) else {
-            return respond(client, attempt, Reply::Refused(Refusal::NoReplica), env);
-        };
-        let here = replicas.contains(&own);
-        let is_stale = operation.consistency() == Some(Consistency::Stale);
-        let leader = process.leaders[group.0 as usize];
-        let to = match leader {
-            _ if here && (is_stale || !forward) => None,
-            Some(leader) => Some(leader),
-            None if here => None,
-            None if env.rng.chance(500) => Some(preferred),
-            None => Some(*env.rng.pick(replicas)),
-        };
-        let Some(to) = to.filter(|to| *to != own) else {
-            process.count_waits(group, &operation, env);
-            process.submit_to_lane(now, group, timeout_ms, operation, ReplyTo::Client { client, attempt });
-            return;
-        };
-        process.forwards += 1;
-        let number = process.forwards;
-        let is_cancellable = operation.waits_for_lock();
-        let reply_to = ReplyTo::Client { client, attempt };
-        process.forwarded.insert(number, Forwarded { reply_to, group, to, is_cancellable });
-        let mut writer = FrameWriter::default();
-        let ticket = Ticket { life: process.life, number };
-        writer.push(&Item::Forward(Forward { ticket, group, timeout_ms, operation }));
-        self.send(members_index(to), writer, FrameKind::Forward, env);
-    }
-
-    /// Cancels the lock wait of a disconnected client, locally or at the member to which it was forwarded.
-    fn on_disconnect(&mut self, client: usize, attempt: u64, env: &mut Environment) {
-        let process = self.process.as_mut().expect("the member is running");
-        process.cancel(ReplyTo::Client { client, attempt }, env);
-        let by = ReplyTo::Client { client, attempt };
-        let is_match = |sent: &Forwarded| sent.reply_to == by && sent.is_cancellable;
-        let number = process.forwarded.iter().find(|(_, sent)| is_match(sent)).map(|(number, _)| *number);
-        let Some((number, sent)) = number.and_then(|number| process.forwarded.remove_entry(&number)) else { return };
-        let mut writer = FrameWriter::default();
-        writer.push(&Item::Cancel { ticket: Ticket { life: process.life, number }, group: sent.group });
-        self.send(members_index(sent.to), writer, FrameKind::Forward, env);
     }
 
     fn dispatch(&mut self, number: usize, output: Output, env: &mut Environment) {
@@ -616,7 +547,7 @@ impl Member {
         }
         let process = self.process.as_mut().expect("the member is running");
         for change in output.leaders {
-            process.leaders[change.group.0 as usize] = change.leader;
+            process.calls.leaders.set(change.group, change.leader);
             let LeaderChange { group, leader, term } = change;
             if leader == Some(member_id(self.index)) {
                 env.elected.push((group, term, self.index));
@@ -634,9 +565,7 @@ impl Member {
         let process = self.process.as_mut().expect("the member is running");
         let waiting = process.waiting.remove(&id).expect("a lane replies to each request once");
         match waiting.reply_to {
-            ReplyTo::Client { client, attempt } => respond(client, attempt, reply, env),
-            ReplyTo::TxnRunner { call_id, attempt } => self.on_call_reply(call_id, attempt, reply, env),
-            ReplyTo::Watch { call } => self.on_watch_reply(call, reply, env),
+            ReplyTo::Call { attempt } => self.on_attempt_reply(attempt, reply, env),
             ReplyTo::Member { peer, ticket } => {
                 let mut writer = FrameWriter::default();
                 let reply = reply.for_level(|| self.map.as_ref().map_or(0, |map| map.level));
@@ -687,7 +616,7 @@ impl Member {
 }
 
 impl Process {
-    fn new(lanes: Vec<LaneThreads>, map: Option<Arc<Map>>, life: u64, groups: usize) -> Self {
+    fn new(member: MemberId, lanes: Vec<LaneThreads>, map: Option<Arc<Map>>, life: u64, groups: usize) -> Self {
         Self {
             lanes,
             map,
@@ -698,27 +627,12 @@ impl Process {
             life,
             requests: 0,
             waiting: BTreeMap::new(),
-            forwards: 0,
-            forwarded: BTreeMap::new(),
+            calls: Calls::new(member, groups),
             levels: MemberLevels::new(),
-            leaders: vec![None; groups],
             seen: vec![Seen::default(); groups],
             ticks: 0,
             runner: TxnRunner::default(),
             serving: Serving::default(),
-        }
-    }
-
-    /// Updates the cached leader from a rejection.
-    fn update_leader(&mut self, forwarded: Forwarded, reply: &Reply) {
-        let hint = match reply {
-            Reply::Refused(Refusal::NotLeader { leader }) => *leader,
-            Reply::Refused(Refusal::NoReplica) => None,
-            _ => return,
-        };
-        let known = &mut self.leaders[forwarded.group.0 as usize];
-        if known.is_none() || *known == Some(forwarded.to) {
-            *known = hint.filter(|leader| *leader != forwarded.to);
         }
     }
 
@@ -731,32 +645,26 @@ impl Process {
         &mut self,
         now: Instant,
         group: GroupId,
-        timeout_ms: u32,
+        timeout: Duration,
         operation: Operation,
         reply_to: ReplyTo,
     ) {
         self.requests += 1;
         let id = RequestId(self.requests);
-        let deadline = now + Duration::from_millis(u64::from(timeout_ms));
+        let deadline = now + timeout;
         let is_cancellable = operation.waits_for_lock();
         self.waiting.insert(id, Waiting { reply_to, group, received: now, deadline, is_cancellable });
         self.lane_of(group).push(Input::Request(Request { id, group, deadline, operation }));
     }
 
     /// Cancels a lock wait, unless the lane has already replied.
-    fn cancel(&mut self, reply_to: ReplyTo, env: &mut Environment) {
+    pub(super) fn cancel(&mut self, reply_to: ReplyTo, env: &mut Environment) {
         let is_match = |waiting: &Waiting| waiting.reply_to == reply_to && waiting.is_cancellable;
         let found = self.waiting.iter().find(|(_, waiting)| is_match(waiting));
         if let Some((request, group)) = found.map(|(request, waiting)| (*request, waiting.group)) {
             env.counters.add(Fault::WaitCancelled, 1);
             self.lane_of(group).push(Input::Cancel { group, request });
         }
-    }
-}
-
-fn respond(client: usize, attempt: u64, reply: Reply, env: &mut Environment) {
-    if let Delivery::Arrives(delays) = env.network.send_client(&mut env.rng, &mut env.counters) {
-        env.events.after(delays[0], Event::Client { client, what: ClientEvent::Response { attempt, reply } });
     }
 }
 

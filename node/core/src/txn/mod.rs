@@ -13,6 +13,8 @@
 //! The commit rule is from CockroachDB's "Parallel Commits" (2019). Deadlocks are avoided with wait-die (Rosenkrantz,
 //! Stearns and Lewis, "System level concurrency control for distributed database systems", 1978).
 //!
+//! A [`driver`] runs each of these machines against its deadline.
+//!
 //! # Invariants
 //!
 //! - An attempt is committed once all its partitions have prepared it. It never commits after a partition has
@@ -23,13 +25,20 @@
 //! - A transaction that holds keys or locks never waits for an older one. It releases everything, waits, and retries
 //!   with its original priority, so it cannot starve.
 
+mod closes;
+mod contention;
 mod coordinator;
+pub mod driver;
 mod finishing;
+mod recoveries;
 mod recovery;
 mod snapshot;
 mod transaction;
 
+pub use closes::DeferredCloses;
+pub use contention::Contention;
 pub use coordinator::{Answer, Coordinator, Failure};
+pub use recoveries::Recoveries;
 pub use recovery::Recovery;
 pub use snapshot::{Seen, Snapshot};
 #[doc(hidden)]

@@ -8,7 +8,7 @@ use annulus_types::key::{Consistency, Key};
 use crate::partition::txn::Outcome;
 use crate::partition::{Item, Many};
 use crate::request::{Operation, Refusal, Reply};
-use crate::txn::transaction::{InFlight, Machine, Turn};
+use crate::txn::transaction::{InFlight, Machine, Transaction, Turn};
 
 /// Reads keys until two consecutive rounds return the same versions. A partition delays its reply while an open
 /// transaction writes one of the keys.
@@ -47,6 +47,12 @@ pub enum Seen {
 const MAX_ROUNDS: u32 = 8;
 
 impl Snapshot {
+    /// Returns the keys of a transaction that can run as a snapshot. The outcome of a transaction with a client's id must be recorded, and
+    /// a snapshot records nothing.
+    pub fn keys_of(transaction: &Transaction) -> Option<Vec<Key>> {
+        transaction.name.is_made_up().then(|| transaction.only_reads())?
+    }
+
     /// Creates a consistent read of `keys`.
     pub fn new(keys: Vec<Key>, partition_of: impl Fn(&[u8]) -> PartitionId) -> Self {
         let mut places = BTreeMap::<_, Vec<usize>>::new();

@@ -20,7 +20,7 @@ use annulus_core::lane::{Reply, UnknownCause};
 use annulus_core::map::Map;
 use annulus_core::partition::txn::{Action, Done, MAX_BODY_BYTES, MAX_BYTES, MAX_OPEN, MAX_READ_BYTES, Name};
 use annulus_core::partition::{Fence, Item, Key};
-use annulus_core::txn::{Answer, Failure, Seen, Transaction};
+use annulus_core::txn::{Answer, Failure, Seen, Snapshot, Transaction};
 use annulus_http::response::content;
 use annulus_http::{Kind, Problem, Response};
 use bytes::Bytes;
@@ -66,9 +66,7 @@ pub(super) async fn post<R: Router + 'static>(
         edge.check_level(3, "`increment`").await?;
     }
     transaction.fence = fence_of(edge, &transaction, claim, deadline).await?;
-    // The outcome of a transaction with a client's id must be recorded, and a snapshot records nothing.
-    let only_reads = transaction.only_reads().filter(|_| transaction.name.is_made_up());
-    if let Some(keys) = only_reads
+    if let Some(keys) = Snapshot::keys_of(&transaction)
         && let Some(response) = snapshot(edge, &map, &transaction, keys, deadline).await?
     {
         return Ok(response);

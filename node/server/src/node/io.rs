@@ -10,7 +10,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::http::{self, Port, Resources};
 use crate::router::local::{NodeParts, NodeRouter};
-use crate::runtime::{IoLanes, ReplyQueue, Waiters};
+use crate::runtime::{Clock, IoLanes, ReplyQueue, Waiters};
 
 /// The listener and shared state that a thread receives once the node has started.
 pub(super) struct Work {
@@ -28,7 +28,7 @@ pub(super) struct IoThread {
 
 impl IoThread {
     /// Starts a thread, and returns it with its reply queue.
-    pub(super) async fn spawn(number: u16) -> std::io::Result<(Self, ReplyQueue)> {
+    pub(super) async fn spawn(number: u16, clock: Clock) -> std::io::Result<(Self, ReplyQueue)> {
         let (work, receiver) = oneshot::channel();
         let (queue_sender, queue) = oneshot::channel();
         let handle = thread::Builder::new().name(format!("io-{number}")).spawn(move || {
@@ -38,7 +38,7 @@ impl IoThread {
                 Err(error) => return drop(queue_sender.send(Err(error))),
             };
             runtime.block_on(async move {
-                let (waiters, queue) = Waiters::start(number);
+                let (waiters, queue) = Waiters::start(number, clock);
                 let _ = queue_sender.send(Ok(queue));
                 if let Ok(work) = receiver.await {
                     serve(work, waiters).await;

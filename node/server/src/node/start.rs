@@ -256,8 +256,8 @@ async fn serve(
     let shared = new_shared(&identity, volume.map.as_ref());
     shared.set_phase(map_file::read_phase(&*volume.disk)?);
     let (stopping, stop_seen) = watch::channel(false);
-    let (waiters, replies, io) = start_io().await?;
     let (links, clock) = (Links::new(Budgets::of_process().links), Clock::default());
+    let (waiters, replies, io) = start_io(clock).await?;
     let (map_sender, maps) = mpsc::channel(MAP_QUEUE);
     let (abandoned_sender, abandoned) = mpsc::channel(ABANDONED_QUEUE);
     let queues = (&replies[..], &map_sender, &abandoned_sender);
@@ -354,11 +354,11 @@ fn serve_io(
 }
 
 /// Starts the other I/O threads. Also returns the waiters of this thread, and the reply queues of all.
-async fn start_io() -> Result<(Waiters, Vec<ReplyQueue>, Vec<IoThread>), Error> {
-    let (waiters, first_queue) = Waiters::start(0);
+async fn start_io(clock: Clock) -> Result<(Waiters, Vec<ReplyQueue>, Vec<IoThread>), Error> {
+    let (waiters, first_queue) = Waiters::start(0, clock);
     let (mut replies, mut io) = (vec![first_queue], Vec::new());
     for number in 1..io_threads() {
-        let (thread, queue) = IoThread::spawn(number).await.map_err(Error::Thread)?;
+        let (thread, queue) = IoThread::spawn(number, clock).await.map_err(Error::Thread)?;
         replies.push(queue);
         io.push(thread);
     }

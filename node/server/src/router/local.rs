@@ -1,31 +1,33 @@
 //! The router of a member. Sends each request to a local lane, or forwards it over a link to the leader.
+//!
+//! [`annulus_core::routing`] chooses the targets, and decides about retries.
 
+use std::borrow::Cow;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use annulus_api::check::Integrity;
-use annulus_core::frame::Ticket;
-use annulus_core::frame::{Forward, FrameWriter, Item};
+use annulus_core::frame::{FrameWriter, Item, Ticket};
 use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::{Operation, Refusal, Reply};
 use annulus_core::map::Map;
-use annulus_core::partition::{Consistency, Outcome, lock};
+use annulus_core::partition::Consistency;
 use annulus_core::recovery::{self, Phase, Survey};
-use tokio::time::{Instant, sleep};
+use annulus_core::routing::{LeaderCache, NOT_SENT, Next, REPLY_GRACE, Route, View};
+use annulus_core::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use super::{BootstrapError, Identified, Leadership, NodeStatus, Router, bootstrap_check, identify, recovery_call};
 use crate::node::integrity::IntegrityReader;
 use crate::node::membership::Membership;
-use crate::runtime::{Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, WaitsFor, payload};
+use crate::runtime::{
+    Clock, IoLanes, LaneHandle, LaneInput, Links, ReplyTo, Shared, Waiters, Waiting, WaitsFor, payload,
+};
 use crate::security::Security;
-
-/// Extra wait for a reply after the deadline. Lanes enforce the deadline, so this only ends requests whose reply was
-/// lost.
-const GRACE: Duration = Duration::from_millis(250);
-/// Initial and maximum backoff for a group without a leader.
-const MIN_BACKOFF: Duration = Duration::from_millis(5);
-const MAX_BACKOFF: Duration = Duration::from_millis(80);
 
 /// State that the routers of all I/O threads share.
 #[derive(Clone)]
@@ -42,7 +44,6 @@ pub struct NodeParts {
 }
 
 /// The router of one I/O thread.
-#[derive(Clone)]
 pub struct NodeRouter {
     pub parts: NodeParts,
     /// The requests that this thread waits for.
@@ -57,164 +58,102 @@ enum Target {
     Member(MemberId),
 }
 
-impl NodeRouter {
-    /// Chooses the group's leader, or else a member that may know it. `attempt` rotates through the replicas.
-    fn target(&self, map: &Map, group: GroupId, is_stale: bool, attempt: usize) -> Option<Target> {
-        let (replicas, preferred) = map.group(group)?;
-        let here = replicas.contains(&self.parts.shared.member);
-        if here && is_stale {
-            // The local replica rejects the read if it is damaged.
-            let member = if attempt == 0 { self.parts.shared.member } else { replicas[attempt % replicas.len()] };
-            return Some(if member == self.parts.shared.member { Target::Here } else { Target::Member(member) });
-        }
-        let target = match self.parts.shared.leader(group) {
-            Some(leader) if leader == self.parts.shared.member => Target::Here,
-            Some(leader) if self.parts.links.is_up(leader) => Target::Member(leader),
-            // The local replica is the first to learn of a new leader.
-            _ if here => Target::Here,
-            None if attempt == 0 => Target::Member(preferred),
-            _ => Target::Member(replicas[attempt % replicas.len()]),
-        };
-        Some(target)
+impl View for NodeParts {
+    fn member(&self) -> MemberId {
+        self.shared.member
     }
 
-    /// Sends a request once, and waits for its reply.
-    async fn attempt(&self, target: Target, group: GroupId, operation: Operation, deadline: Instant) -> Reply {
+    fn leaders(&self) -> &LeaderCache {
+        &self.shared.leaders
+    }
+
+    fn is_up(&self, member: MemberId) -> bool {
+        self.links.is_up(member)
+    }
+
+    fn is_given_up(&self) -> bool {
+        self.shared.phase() == Phase::GivenUp
+    }
+}
+
+impl NodeRouter {
+    /// Sends a request once. Only a local lane needs its own copy of the operation.
+    fn attempt(
+        &self,
+        member: MemberId,
+        group: GroupId,
+        operation: Cow<'_, Operation>,
+        now: Instant,
+        deadline: Instant,
+    ) -> Attempt<'_> {
+        let target = if member == self.parts.shared.member { Target::Here } else { Target::Member(member) };
         let is_write = operation.is_write();
         let waits_for_lock = operation.waits_for_lock();
-        let until = deadline + GRACE;
-        let left = deadline.saturating_duration_since(Instant::now());
+        let until = deadline + REPLY_GRACE;
         let (waiting, receiver) = match target {
             Target::Here => {
                 let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, forwarded_to: None, until });
-                let deadline = self.parts.clock.now() + left;
                 let reply_to = ReplyTo::Local(waiting.number());
-                let input = LaneInput::Request { group, operation, deadline, reply_to };
+                let input = LaneInput::Request { group, operation: operation.into_owned(), deadline, reply_to };
                 if self.lanes.send(self.parts.shared.lane_of(group), input).is_err() {
-                    return Reply::Refused(Refusal::Busy);
+                    return Attempt::Busy;
                 }
                 (waiting, receiver)
             }
             Target::Member(member) => {
                 let bytes = payload::of_write(&operation).filter(|bytes| *bytes >= payload::LARGE_BYTES);
                 if bytes.is_some_and(|bytes| !self.parts.links.has_room_to_forward(member, bytes)) {
-                    return Reply::Refused(Refusal::Busy);
+                    return Attempt::Busy;
                 }
                 let (waiting, receiver) = self.waiters.wait(WaitsFor { is_write, forwarded_to: Some(member), until });
-                let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+                let timeout_ms = u32::try_from(deadline.since(now).as_millis()).unwrap_or(u32::MAX);
                 let ticket = Ticket { life: self.parts.shared.life, number: waiting.number() };
-                let forward = Forward { ticket, group, timeout_ms, operation };
                 let mut frame = FrameWriter::default();
-                frame.push(&Item::Forward(forward));
+                frame.push_forward(ticket, group, timeout_ms, &operation);
                 if !self.parts.links.is_up(member) || !self.parts.links.send(member, frame.finish()) {
-                    // The request was not sent, so it is safe to retry.
-                    return Reply::Refused(Refusal::NotLeader { leader: None });
+                    return Attempt::NotSent;
                 }
                 (waiting, receiver)
             }
         };
-        let number = waiting.number();
-        let mut cancel = CancelOnDrop { router: self, target, group, number, is_armed: waits_for_lock };
-        let reply = receiver.await;
-        cancel.is_armed = false;
-        drop(waiting);
-        reply.expect("every waiter gets a reply")
-    }
-
-    /// Updates the cached leader from a rejection. Returns whether the hint names a reachable leader.
-    fn learn(&self, group: GroupId, target: Target, hint: Option<MemberId>) -> bool {
-        let responder = match target {
-            Target::Here => self.parts.shared.member,
-            Target::Member(member) => member,
-        };
-        let new = hint.filter(|leader| *leader != responder);
-        // The local lane announces a leader only once. If a reply from another member has since cleared the cache, only
-        // a hint from the local lane restores it.
-        if target != Target::Here || new.is_some() {
-            self.parts.shared.hint_leader(group, responder, new);
-        }
-        new.is_some_and(|leader| leader == self.parts.shared.member || self.parts.links.is_up(leader))
-    }
-
-    async fn route(self, group: GroupId, operation: Operation, timeout: Duration) -> Reply {
-        let deadline = Instant::now() + timeout;
-        let mut backoff = MIN_BACKOFF;
-        let mut attempt = 0;
-        // Set if an earlier attempt had an unknown outcome.
-        let mut unknown = None;
-        // A removed member can't reach the others, so fail without retrying.
-        let is_removed = |map: Arc<Map>| map.member(self.parts.shared.member).is_none();
-        if self.map().is_none_or(is_removed) {
-            return Reply::Refused(Refusal::NoReplica);
-        }
-        loop {
-            let target = self.map().and_then(|map| self.target(&map, group, is_stale_read(&operation), attempt));
-            let Some(target) = target else { return Reply::Refused(Refusal::NoReplica) };
-            let reply = self.attempt(target, group, operation.clone(), deadline).await;
-            let known = match reply {
-                Reply::Refused(_) if self.parts.shared.phase() == Phase::GivenUp => {
-                    return unknown.map_or(Reply::Refused(Refusal::NoReplica), Reply::OutcomeUnknown);
-                }
-                Reply::Refused(Refusal::NotLeader { leader }) => self.learn(group, target, leader),
-                Reply::Refused(Refusal::NoReplica) => self.learn(group, target, None),
-                Reply::OutcomeUnknown(cause) if operation.is_repeatable() => {
-                    unknown = Some(cause);
-                    self.learn(group, target, None)
-                }
-                // An earlier attempt may have changed something, although this one did not.
-                Reply::Refused(_) | Reply::OutcomeUnknown(_) => return unknown.map_or(reply, Reply::OutcomeUnknown),
-                // A transaction blocks the request. It will finish soon.
-                Reply::Write(Outcome::Blocked) | Reply::Lock(lock::Outcome::Pinned) => {
-                    if Instant::now() + backoff >= deadline {
-                        return Reply::Refused(Refusal::TimedOut);
-                    }
-                    true
-                }
-                reply => {
-                    if let Target::Member(leader) = target
-                        && !is_stale_read(&operation)
-                    {
-                        self.parts.shared.hint_leader(group, leader, Some(leader));
-                    }
-                    return reply;
-                }
-            };
-            attempt += 1;
-            // Follow the first hint immediately. Back off if members keep pointing at each other.
-            if known && attempt == 1 {
-                continue;
-            }
-            if Instant::now() + backoff >= deadline {
-                let not_led = Reply::Refused(Refusal::NotLeader { leader: None });
-                return unknown.map_or(not_led, Reply::OutcomeUnknown);
-            }
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
-        }
+        let cancel = CancelOnDrop { router: self, target, group, number: waiting.number(), is_armed: waits_for_lock };
+        Attempt::Sent { receiver, cancel, _waiting: waiting }
     }
 }
 
 impl Router for NodeRouter {
+    #[expect(clippy::manual_async_fn, reason = "the future of an `async fn` would store the operation twice")]
     fn submit(&self, group: GroupId, operation: Operation, timeout: Duration) -> impl Future<Output = Reply> {
-        self.clone().route(group, operation, timeout)
+        async move {
+            let mut now = self.parts.clock.now();
+            let deadline = now + timeout;
+            let mut route = Route::new(group, &operation, deadline);
+            loop {
+                let member = match route.target(self.map().as_deref(), &self.parts) {
+                    Ok(member) => member,
+                    Err(reply) => return reply,
+                };
+                let reply = self.attempt(member, group, Cow::Borrowed(&operation), now, deadline).await;
+                let delay = match route.on_reply(member, reply, &self.parts, || self.parts.clock.now()) {
+                    Next::Reply(reply) => return reply,
+                    Next::Retry(delay) => delay,
+                };
+                if !delay.is_zero() {
+                    // Few requests back off, so the timer is not part of every future.
+                    Box::pin(sleep(delay)).await;
+                }
+                now = self.parts.clock.now();
+            }
+        }
     }
 
-    fn submit_to(
-        &self,
-        member: MemberId,
-        group: GroupId,
-        operation: Operation,
-        timeout: Duration,
-    ) -> impl Future<Output = Reply> {
-        let target = if member == self.parts.shared.member { Target::Here } else { Target::Member(member) };
-        self.attempt(target, group, operation, Instant::now() + timeout)
+    async fn submit_to(&self, member: MemberId, group: GroupId, operation: Operation, timeout: Duration) -> Reply {
+        let now = self.parts.clock.now();
+        self.attempt(member, group, Cow::Owned(operation), now, now + timeout).await
     }
 
     fn lane_of_read(&self, map: &Map, group: GroupId, consistency: Consistency) -> Option<(MemberId, usize)> {
-        let member = match self.target(map, group, consistency == Consistency::Stale, 0)? {
-            Target::Here => self.parts.shared.member,
-            Target::Member(member) => member,
-        };
+        let member = self.parts.choose_target(map, group, consistency == Consistency::Stale, 0)?;
         // The members of a store usually have the same number of lanes.
         Some((member, self.parts.shared.lane_of(group)))
     }
@@ -243,7 +182,7 @@ impl Router for NodeRouter {
     }
 
     fn is_given_up(&self) -> bool {
-        self.parts.shared.phase() == Phase::GivenUp
+        self.parts.is_given_up()
     }
 
     fn integrity(&self) -> Option<Integrity> {
@@ -295,6 +234,35 @@ impl Router for NodeRouter {
     }
 }
 
+/// The future reply to one attempt.
+enum Attempt<'a> {
+    Sent {
+        receiver: oneshot::Receiver<Reply>,
+        cancel: CancelOnDrop<'a>,
+        _waiting: Waiting,
+    },
+    /// The queue of the lane or the link has no room.
+    Busy,
+    /// The link has not accepted the frame.
+    NotSent,
+}
+
+impl Future for Attempt<'_> {
+    type Output = Reply;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
+        Poll::Ready(match self.get_mut() {
+            Self::Sent { receiver, cancel, .. } => {
+                let reply = ready!(Pin::new(receiver).poll(context));
+                cancel.is_armed = false;
+                reply.expect("every waiter gets a reply")
+            }
+            Self::Busy => Reply::Refused(Refusal::Busy),
+            Self::NotSent => NOT_SENT,
+        })
+    }
+}
+
 /// Cancels a lock wait at the leader if the client disconnects before the reply.
 struct CancelOnDrop<'a> {
     router: &'a NodeRouter,
@@ -324,8 +292,4 @@ impl Drop for CancelOnDrop<'_> {
             }
         }
     }
-}
-
-fn is_stale_read(operation: &Operation) -> bool {
-    operation.consistency() == Some(Consistency::Stale)
 }

@@ -46,5 +46,5 @@ pub use io_lanes::IoLanes;
 pub use lane::{LaneSetup, spawn};
 pub use links::{LinkQueue, LinkState, Links, QueuedFrame};
 pub use messages::{Found, LaneFailure, LaneInput, RecoveryStep, ReplyTo};
-pub use replies::{ReplyBatch, ReplyQueue, Waiters, WaitsFor, thread_of};
+pub use replies::{ReplyBatch, ReplyQueue, Waiters, Waiting, WaitsFor, thread_of};
 pub use shared::{LaneGauges, Shared};

@@ -13,10 +13,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus_core::id::MemberId;
-use annulus_core::lane::{Refusal, Reply, UnknownCause};
+use annulus_core::lane::Reply;
+use annulus_core::routing::{reply_for_lost_link, reply_for_timeout};
+use annulus_core::time::Instant;
 use slab::Slab;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
+
+use super::clock::Clock;
 
 /// Maximum number of queued batches per I/O thread.
 const QUEUE: usize = 16 * 1024;
@@ -72,22 +76,6 @@ pub struct WaitsFor {
     pub until: Instant,
 }
 
-impl WaitsFor {
-    /// Returns the reply for a lost link. A write may have been applied, and a read can be retried.
-    fn lost(self) -> Reply {
-        if self.is_write {
-            Reply::OutcomeUnknown(UnknownCause::ConnectionLost)
-        } else {
-            Reply::Refused(Refusal::NotLeader { leader: None })
-        }
-    }
-
-    /// Returns the reply for an expired deadline.
-    fn timed_out(self) -> Reply {
-        if self.is_write { Reply::OutcomeUnknown(UnknownCause::NoReply) } else { Reply::Refused(Refusal::TimedOut) }
-    }
-}
-
 /// The requests that one I/O thread waits for.
 #[derive(Clone)]
 pub struct Waiters {
@@ -105,11 +93,11 @@ struct Slots {
 
 impl Waiters {
     /// Creates the waiters and the reply queue of an I/O thread. Must be called inside that thread's runtime.
-    pub fn start(thread: u16) -> (Self, ReplyQueue) {
+    pub fn start(thread: u16, clock: Clock) -> (Self, ReplyQueue) {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let waiters = Self { thread, slots: Rc::default(), waiting: Rc::default() };
         tokio::task::spawn_local(deliver(waiters.clone(), receiver));
-        tokio::task::spawn_local(expire_waiters(waiters.clone()));
+        tokio::task::spawn_local(expire_waiters(waiters.clone(), clock));
         (waiters, ReplyQueue(sender))
     }
 
@@ -142,16 +130,16 @@ impl Waiters {
     }
 
     fn link_lost(&self, member: MemberId) {
-        self.end(|waits_for| waits_for.forwarded_to == Some(member), WaitsFor::lost);
+        self.end(|waits_for| waits_for.forwarded_to == Some(member), reply_for_lost_link);
     }
 
     /// Fails all requests that match `is_over`.
-    fn end(&self, is_over: impl Fn(&WaitsFor) -> bool, reply: fn(WaitsFor) -> Reply) {
+    fn end(&self, is_over: impl Fn(&WaitsFor) -> bool, reply: fn(bool) -> Reply) {
         let mut slots = self.slots.borrow_mut();
         let over = slots.waiters.iter().filter(|(_, waiter)| is_over(&waiter.waits_for));
         for at in over.map(|(at, _)| at).collect::<Vec<_>>() {
             let waiter = slots.waiters.remove(at);
-            let _ = waiter.sender.send(reply(waiter.waits_for));
+            let _ = waiter.sender.send(reply(waiter.waits_for.is_write));
         }
     }
 }
@@ -203,36 +191,40 @@ async fn deliver(waiters: Waiters, mut receiver: mpsc::Receiver<Delivery>) {
 }
 
 /// Periodically fails the requests whose deadline has passed.
-async fn expire_waiters(waiters: Waiters) {
+async fn expire_waiters(waiters: Waiters, clock: Clock) {
     loop {
         waiters.waiting.notified().await;
         while !waiters.slots.borrow().waiters.is_empty() {
             sleep(EXPIRY_INTERVAL).await;
-            let now = Instant::now();
-            waiters.end(|waits_for| waits_for.until <= now, WaitsFor::timed_out);
+            let now = clock.now();
+            waiters.end(|waits_for| waits_for.until <= now, reply_for_timeout);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use annulus_core::id::MemberId;
+    use std::sync::LazyLock;
+
+    use annulus_core::lane::{Refusal, UnknownCause};
     use tokio::task::LocalSet;
 
     use super::*;
+
+    static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::default);
 
     /// Runs a test as an I/O thread would, within ten seconds.
     fn on_thread<F: Future<Output = ()>>(test: impl FnOnce(Waiters, ReplyQueue) -> F) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         LocalSet::new().block_on(&runtime, async {
-            let (waiters, queue) = Waiters::start(3);
+            let (waiters, queue) = Waiters::start(3, *CLOCK);
             let test = test(waiters, queue);
             tokio::time::timeout(Duration::from_secs(10), test).await.expect("the test ends in time");
         });
     }
 
     fn waits_for(is_write: bool, forwarded_to: Option<u64>, time: Duration) -> WaitsFor {
-        WaitsFor { is_write, forwarded_to: forwarded_to.and_then(MemberId::new), until: Instant::now() + time }
+        WaitsFor { is_write, forwarded_to: forwarded_to.and_then(MemberId::new), until: CLOCK.now() + time }
     }
 
     #[test]
@@ -258,13 +250,13 @@ mod tests {
         on_thread(async |waiters, _queue| {
             // Let the expiry task become idle first.
             sleep(EXPIRY_INTERVAL).await;
-            let begin = Instant::now();
+            let begin = CLOCK.now();
             let (_read, read) = waiters.wait(waits_for(false, None, Duration::from_millis(50)));
             let (_write, write) = waiters.wait(waits_for(true, Some(7), Duration::from_millis(350)));
             assert_eq!(read.await, Ok(Reply::Refused(Refusal::TimedOut)));
-            assert!(begin.elapsed() >= Duration::from_millis(50));
+            assert!(CLOCK.now().since(begin) >= Duration::from_millis(50));
             assert_eq!(write.await, Ok(Reply::OutcomeUnknown(UnknownCause::NoReply)));
-            assert!(begin.elapsed() >= Duration::from_millis(350));
+            assert!(CLOCK.now().since(begin) >= Duration::from_millis(350));
         });
     }
 

@@ -1,6 +1,6 @@
 //! State that all threads of a member share.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use annulus_core::id::{GroupId, MemberId};
 use annulus_core::lane::LeaderChange;
 use annulus_core::map::{MAX_PARTITIONS, Map};
 use annulus_core::recovery::Phase;
+use annulus_core::routing::LeaderCache;
 use tokio::sync::watch;
 
 use super::health::LaneHealth;
@@ -23,9 +24,7 @@ pub struct Shared {
     pub lanes: usize,
     map: watch::Sender<Option<Arc<Map>>>,
     phase: Mutex<Phase>,
-    /// The leader's id for each group, or 0 if it is unknown. Lanes set it for local replicas. For other groups, it is
-    /// learned from the replies to forwarded requests.
-    leaders: Box<[AtomicU64]>,
+    pub leaders: LeaderCache,
     reported_leaders: Mutex<ReportedLeaders>,
     /// By lane.
     pub gauges: Box<[LaneGauges]>,
@@ -103,7 +102,7 @@ impl Shared {
             lanes,
             map: watch::Sender::new(None),
             phase: Mutex::default(),
-            leaders: (0..=MAX_PARTITIONS).map(|_| AtomicU64::new(0)).collect(),
+            leaders: LeaderCache::new(MAX_PARTITIONS as usize + 1),
             reported_leaders: Mutex::new(ReportedLeaders::new(Duration::ZERO)),
             gauges: (0..lanes).map(|_| LaneGauges::default()).collect(),
         }
@@ -152,7 +151,7 @@ impl Shared {
 
     /// Returns the last known leader of a group.
     pub fn leader(&self, group: GroupId) -> Option<MemberId> {
-        MemberId::new(self.leaders.get(group.0 as usize)?.load(Ordering::Relaxed))
+        self.leaders.get(group)
     }
 
     /// Leaders of groups that this member has no replica of.
@@ -162,20 +161,6 @@ impl Shared {
 
     /// Records a leader change that a local lane has observed.
     pub fn note_leader(&self, change: LeaderChange) {
-        if let Some(leader) = self.leaders.get(change.group.0 as usize) {
-            leader.store(change.leader.map_or(0, MemberId::get), Ordering::Relaxed);
-        }
-    }
-
-    /// Records the leader hint in a reply from the member `responder`. Keeps the cached leader if that is a third member,
-    /// because a lane may have set it since.
-    pub fn hint_leader(&self, group: GroupId, responder: MemberId, hint: Option<MemberId>) {
-        let Some(leader) = self.leaders.get(group.0 as usize) else { return };
-        let hint = hint.map_or(0, MemberId::get);
-        let known = leader.load(Ordering::Relaxed);
-        if known == responder.get() || known == 0 {
-            // A concurrent update is newer, so it wins.
-            let _ = leader.compare_exchange(known, hint, Ordering::Relaxed, Ordering::Relaxed);
-        }
+        self.leaders.set(change.group, change.leader);
     }
 }

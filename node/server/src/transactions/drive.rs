@@ -1,148 +1,133 @@
-//! Runs one state machine of `annulus_core::txn` to completion.
+//! Connects a [`Driver`] to the router, the clock and a timer.
 
-use std::future::{Future, ready};
-use std::pin::Pin;
+use std::cell::RefCell;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::txn::{Command, FinishResult, FinishStep, Outcome};
-use annulus_core::txn::{Coordinator, GroupRequest, Machine, Recovery, Snapshot, Turn};
-use futures_util::StreamExt;
+use annulus_core::time::Instant;
+use annulus_core::txn::driver::{Driver, Input, Output, Timed};
+use annulus_core::txn::{DeferredCloses, GroupRequest};
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep_until};
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::{Sleep, sleep};
 
-use super::finisher::Finisher;
 use crate::router::Router;
+use crate::runtime::Clock;
 
-/// Timeout of the requests that finish a transaction after its deadline, or after its outcome was returned.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A state machine with a deadline.
-pub(super) trait Timed: Machine {
-    /// Called when the deadline has passed.
-    fn give_up(&mut self) -> Turn<Self::Answer>;
-    /// Returns the number of attempts so far.
-    fn attempts(&self) -> u32;
-}
-
-impl Timed for Coordinator {
-    fn give_up(&mut self) -> Turn<Self::Answer> {
-        Self::give_up(self)
-    }
-
-    fn attempts(&self) -> u32 {
-        Self::attempts(self)
-    }
-}
-
-impl Timed for Recovery {
-    fn give_up(&mut self) -> Turn<Self::Answer> {
-        Turn { is_over: true, ..Turn::default() }
-    }
-
-    fn attempts(&self) -> u32 {
-        1
-    }
-}
-
-impl Timed for Snapshot {
-    fn give_up(&mut self) -> Turn<Self::Answer> {
-        Turn { is_over: true, ..Turn::default() }
-    }
-
-    fn attempts(&self) -> u32 {
-        1
-    }
-}
-
-type PendingReply = Pin<Box<dyn Future<Output = (u32, Reply)>>>;
-
-/// Runs a machine to completion, and sends its outcome as soon as it is known. At the deadline, the machine gives up
-/// and has [`FINISH_TIMEOUT`] to determine the outcome.
-pub(super) async fn drive<R: Router + 'static, M: Timed>(
+/// Runs the drivers of one I/O thread.
+pub(super) struct Runner<R> {
     router: Rc<R>,
-    finisher: Rc<Finisher<R>>,
-    mut machine: M,
-    deadline: Instant,
-    answer: oneshot::Sender<(M::Answer, u32)>,
-) {
-    let mut answer = Some(answer);
-    let mut in_flight = FuturesUnordered::<PendingReply>::new();
-    let mut gave_up = false;
-    let mut wakes_at = None;
-    let mut turn = machine.begin();
-    loop {
-        if let Some((answer, outcome)) = turn.answer.and_then(|outcome| answer.take().zip(Some(outcome))) {
-            // The receiver may have been dropped.
-            let _ = answer.send((outcome, machine.attempts()));
-        }
-        let until = if gave_up || answer.is_none() { Instant::now() + FINISH_TIMEOUT } else { deadline };
-        let is_last = turn.is_over && !turn.asks.is_empty();
-        in_flight.extend(turn.asks.into_iter().map(|request| send_request(&router, &finisher, request, until)));
-        wakes_at = turn.wake_in.map(|wait| Instant::now() + wait).or(wakes_at);
-        if is_last {
-            // The replies are not needed, but the requests must be sent.
-            while in_flight.next().await.is_some() {}
-        }
-        if turn.is_over {
-            return;
-        }
-        if in_flight.is_empty() && wakes_at.is_none() {
-            // The machine can't make progress. That is a bug in the core, but it must not hang this task.
-            tracing::error!("a transaction is stuck without a pending request or timer");
-            return;
-        }
-        let times_out = !gave_up && answer.is_some();
-        turn = tokio::select! {
-            Some((number, reply)) = in_flight.next() => {
-                if times_out && Instant::now() >= deadline {
-                    // This process may have been paused until the partitions have forgotten the attempt. Do not commit
-                    // on late replies.
-                    gave_up = true;
-                    let mut last = machine.give_up();
-                    let next = machine.hear(number, reply);
-                    last.asks.extend(next.asks);
-                    Turn { answer: last.answer.or(next.answer), is_over: last.is_over || next.is_over, ..last }
-                } else {
-                    machine.hear(number, reply)
+    /// Unlike tokio's clock, it includes suspension. A driver needs that to recognise late replies.
+    pub(super) clock: Clock,
+    closes: Rc<RefCell<DeferredCloses>>,
+}
+
+impl<R: Router> Runner<R> {
+    pub(super) fn new(router: Rc<R>) -> Self {
+        Self { router, clock: Clock::default(), closes: Rc::default() }
+    }
+
+    /// Runs a driver until it is over. Calls `on_answer` once, as soon as the answer is known.
+    pub(super) async fn drive<M: Timed>(&self, driver: &mut Driver<M>, on_answer: impl FnOnce(&M, M::Answer, Instant)) {
+        let mut on_answer = Some(on_answer);
+        let (first, second) = (pin!(None), pin!(None));
+        let mut requests = Requests { inline: [first, second], more: None };
+        let mut timer = Timer { sleep: pin!(None), due: None };
+        let mut input = Input::Begin;
+        loop {
+            // The block keeps its variables out of the future.
+            {
+                let now = self.clock.now();
+                let Output { requests: new, timeout, answer } = driver.step(now, input, &mut self.closes.borrow_mut());
+                if let Some((answer, on_answer)) = answer.and_then(|answer| Some((answer, on_answer.take()?))) {
+                    on_answer(driver.machine(), answer, now);
                 }
+                for GroupRequest { number, group, operation } in new {
+                    requests.push(
+                        self.router.submit(group, operation, timeout).map(move |reply| Input::Reply(number, reply)),
+                    );
+                }
+                if let Some(delay) = self.closes.borrow_mut().schedule_flush() {
+                    tokio::task::spawn_local(flush_closes(Rc::clone(&self.router), Rc::clone(&self.closes), delay));
+                }
+                timer.set(now, driver.wake_at());
             }
-            () = sleep_until(wakes_at.unwrap_or(deadline)), if wakes_at.is_some() => {
-                wakes_at = None;
-                machine.wake()
+            if driver.is_over() {
+                break;
             }
-            () = sleep_until(deadline), if times_out => {
-                gave_up = true;
-                machine.give_up()
-            }
-        };
+            input = poll_fn(|context| match requests.poll_next(context) {
+                Poll::Pending => timer.poll(context).map(|()| Input::Timer),
+                reply => reply,
+            })
+            .await;
+        }
+        if driver.is_stuck() {
+            tracing::error!("a transaction is stuck without a pending request or timer");
+        }
     }
 }
 
-/// Sends a request of the machine. Finish steps go through the [`Finisher`], which defers and batches `Close` steps.
-fn send_request<R: Router + 'static>(
-    router: &Rc<R>,
-    finisher: &Rc<Finisher<R>>,
-    request: GroupRequest,
-    until: Instant,
-) -> PendingReply {
-    let GroupRequest { number, group, operation } = request;
-    let timeout = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-    match operation {
-        Operation::Txn(Command::Finish(mut steps)) if steps.len() == 1 => {
-            let step: FinishStep = steps.remove(0);
-            if let FinishStep::Close { id } = step {
-                Finisher::close_later(finisher, group, id);
-                return Box::pin(ready((number, Reply::Txn(Outcome::Finish(vec![FinishResult::Done])))));
+/// Waits, and then sends the `Close` steps that are still deferred.
+async fn flush_closes<R: Router>(router: Rc<R>, closes: Rc<RefCell<DeferredCloses>>, delay: Duration) {
+    sleep(delay).await;
+    let requests = closes.borrow_mut().flush();
+    join_all(requests.into_iter().map(|(group, operation)| router.submit(group, operation, DeferredCloses::TIMEOUT)))
+        .await;
+}
+
+/// The requests in flight. Most transactions have at most two, which need no allocation.
+struct Requests<'a, F> {
+    inline: [Pin<&'a mut Option<F>>; 2],
+    more: Option<FuturesUnordered<F>>,
+}
+
+impl<F: Future> Requests<'_, F> {
+    fn push(&mut self, request: F) {
+        match self.inline.iter_mut().find(|slot| slot.is_none()) {
+            Some(slot) => slot.set(Some(request)),
+            None => self.more.get_or_insert_default().push(request),
+        }
+    }
+
+    /// Returns the next reply. Stays pending if no request is in flight.
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<F::Output> {
+        for slot in &mut self.inline {
+            if let Some(Poll::Ready(reply)) = slot.as_mut().as_pin_mut().map(|request| request.poll(context)) {
+                slot.set(None);
+                return Poll::Ready(reply);
             }
-            let settled = Finisher::finish(finisher, group, step, timeout);
-            Box::pin(async move { (number, settled.await) })
         }
-        operation => {
-            let router = Rc::clone(router);
-            Box::pin(async move { (number, router.submit(group, operation, timeout).await) })
+        match self.more.as_mut().map(|more| more.poll_next_unpin(context)) {
+            Some(Poll::Ready(Some(reply))) => Poll::Ready(reply),
+            _ => Poll::Pending,
         }
+    }
+}
+
+/// A timer that is registered again only if its time changes. A transaction without conflicts registers it once.
+struct Timer<'a> {
+    sleep: Pin<&'a mut Option<Sleep>>,
+    due: Option<Instant>,
+}
+
+impl Timer<'_> {
+    fn set(&mut self, now: Instant, due: Option<Instant>) {
+        if due != self.due {
+            self.due = due;
+            self.sleep.set(due.map(|due| sleep(due.since(now))));
+        }
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let poll = self.sleep.as_mut().as_pin_mut().map_or(Poll::Pending, |sleep| sleep.poll(context));
+        if poll.is_ready() {
+            self.due = None;
+            self.sleep.set(None);
+        }
+        poll
     }
 }

@@ -2,74 +2,69 @@
 //! docs/transactions.md#commit-protocol.
 //!
 //! ```text
-//!  http/txn ─▶ run ─▶ Coordinator ──requests──▶ drive ──Router──▶ leaders
-//!               ▲         │   outcome as soon as it is known; the rest runs in the background
-//!               └─────────┘
-//!  lanes ─ abandoned ─▶ Recoveries ─▶ Recovery ──requests──▶ drive
-//!                                        finish steps ─▶ Finisher: adds the group's `Close` steps
+//!  http/txn ─▶ run ─▶ Coordinator ─┬─▶ Driver ──requests──▶ drive ──Router──▶ leaders
+//!               ▲                  │     │
+//!               └──────────────────┼─────┘ outcome as soon as it is known; the rest runs in the background
+//!  lanes ─ abandoned ─▶ Recovery ──┘
 //! ```
 //!
-//! This module makes one decision, based on recent contention: whether a transaction checks its conditions before it
-//! takes holds. A transaction runs to completion even if its client disconnects.
+//! The core makes the decisions. This module has the tasks, their limit and the metrics. A transaction runs to completion even if its
+//! client disconnects.
 
 mod drive;
-mod finisher;
 pub mod recoveries;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use annulus_core::id::PartitionId;
-use annulus_core::lane::{Refusal, UnknownCause};
+use annulus_core::lane::Refusal;
 use annulus_core::map::Map;
 use annulus_core::partition::Key;
 use annulus_core::partition::txn::{Decision, Name, Pointer};
-use annulus_core::txn::{Answer, Coordinator, Failure, Recovery, Seen, Snapshot, Transaction};
+use annulus_core::txn::driver::{Driver, Timed};
+use annulus_core::txn::{Answer, Contention, Coordinator, Failure, Recovery, Seen, Snapshot, Transaction};
 use rand::Rng;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::metrics::{Metrics, TxnKind, TxnOutcome};
 use crate::router::Router;
-use drive::drive;
-use finisher::Finisher;
+use drive::Runner;
 
 /// Maximum number of running transactions per I/O thread, including those that finish in the background.
 const MAX_RUNNING: usize = 8192;
-/// From this contention (out of 1024), transactions check their conditions before they take holds.
-const CONTENDED: u32 = 300;
 /// Slower transactions are logged.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// The transactions of one I/O thread.
 pub struct Transactions<R> {
-    router: Rc<R>,
-    finisher: Rc<Finisher<R>>,
-    running: Rc<Cell<usize>>,
-    /// Share (out of 1024) of recent conditional multi-partition transactions that needed a retry or failed a
-    /// condition. It is a moving average in which the newest transaction weighs an eighth.
-    contention: Rc<Cell<u32>>,
+    state: Rc<State<R>>,
+}
+
+struct State<R> {
+    runner: Runner<R>,
+    running: Cell<usize>,
+    contention: RefCell<Contention>,
     metrics: Arc<Metrics>,
 }
 
 impl<R> Clone for Transactions<R> {
     fn clone(&self) -> Self {
-        let (router, finisher) = (Rc::clone(&self.router), Rc::clone(&self.finisher));
-        let (running, contention) = (Rc::clone(&self.running), Rc::clone(&self.contention));
-        Self { router, finisher, running, contention, metrics: Arc::clone(&self.metrics) }
+        Self { state: Rc::clone(&self.state) }
     }
 }
 
 /// Counts a running transaction until it is dropped.
-struct Running(Rc<Cell<usize>>);
+struct Running<R>(Rc<State<R>>);
 
-impl Drop for Running {
+impl<R> Drop for Running<R> {
     fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
+        self.0.running.set(self.0.running.get() - 1);
     }
 }
 
@@ -84,102 +79,102 @@ pub struct Outcome {
 impl<R: Router + 'static> Transactions<R> {
     /// Creates the instance for the current I/O thread.
     pub fn new(router: Rc<R>, metrics: Arc<Metrics>) -> Self {
-        let finisher = Rc::new(Finisher::new(Rc::clone(&router)));
-        Self { router, finisher, running: Rc::default(), contention: Rc::default(), metrics }
+        let (running, contention) = Default::default();
+        Self { state: Rc::new(State { runner: Runner::new(router), running, contention, metrics }) }
     }
 
-    fn begin(&self) -> Option<Running> {
-        if self.running.get() >= MAX_RUNNING {
-            return None;
-        }
-        self.running.set(self.running.get() + 1);
-        Some(Running(Rc::clone(&self.running)))
+    fn begin(&self) -> Option<Running<R>> {
+        let running = &self.state.running;
+        (running.get() < MAX_RUNNING).then(|| {
+            running.set(running.get() + 1);
+            Running(Rc::clone(&self.state))
+        })
     }
 
-    /// Runs a transaction. `priority` is roughly the Unix time in microseconds. After `timeout`, it takes up to two
-    /// more seconds to confirm that nothing was changed.
-    pub async fn run(&self, map: &Map, transaction: Transaction, priority: u64, timeout: Duration) -> Outcome {
-        let (started, number) = (Instant::now(), rand::rng().next_u64());
+    /// Starts a transaction, and returns its future outcome. `priority` is roughly the Unix time in microseconds. After
+    /// `timeout`, it takes up to two more seconds to confirm that nothing was changed.
+    pub fn run(
+        &self,
+        map: &Map,
+        transaction: Transaction,
+        priority: u64,
+        timeout: Duration,
+    ) -> impl Future<Output = Outcome> + use<R> {
+        let (started, number) = (self.state.runner.clock.now(), rand::rng().next_u64());
         let name = transaction.name.clone();
         let has_conditions = !transaction.conditions.is_empty();
         let coordinator = Coordinator::new(transaction, partition_of(map), number, priority);
-        let checks_first = self.contention.get() >= CONTENDED;
-        let coordinator = if checks_first { coordinator.look_first() } else { coordinator };
+        let coordinator = if self.state.contention.borrow().is_high() { coordinator.look_first() } else { coordinator };
         let partitions = coordinator.participants();
-        let Some(running) = self.begin() else {
-            let answer = Answer::Failed(Failure::Refused(Refusal::Busy));
-            let outcome = Outcome { answer, attempts: 0, partitions };
-            observe(&self.metrics, &name, &outcome, started);
-            return outcome;
-        };
         let (sender, receiver) = oneshot::channel();
-        let driving = drive(Rc::clone(&self.router), Rc::clone(&self.finisher), coordinator, started + timeout, sender);
-        let (outcome_sender, outcome_receiver) = oneshot::channel();
-        let (metrics, contention) = (Arc::clone(&self.metrics), Rc::clone(&self.contention));
-        let reporting = async move {
-            let (answer, attempts) = receiver.await.unwrap_or((Answer::Unknown(UnknownCause::NoReply), 0));
-            let outcome = Outcome { answer, attempts, partitions };
-            if has_conditions && partitions > 1 {
-                let is_contended = attempts > 1 || matches!(outcome.answer, Answer::Committed { then: false, .. });
-                contention.set(contention.get() * 7 / 8 + if is_contended { 128 } else { 0 });
-            }
-            observe(&metrics, &name, &outcome, started);
+        let report = move |metrics: &Metrics, outcome: Outcome, took: Duration| {
+            observe(metrics, &name, &outcome, took);
             // The caller may have been dropped.
-            let _ = outcome_sender.send(outcome);
+            let _ = sender.send(outcome);
         };
-        // The task continues after the client has disconnected or has received the outcome.
-        tokio::task::spawn_local(async move {
-            tokio::join!(driving, reporting);
-            drop(running);
-        });
-        let unknown = Answer::Unknown(UnknownCause::NoReply);
-        outcome_receiver.await.unwrap_or(Outcome { answer: unknown, attempts: 0, partitions })
+        if let Some(running) = self.begin() {
+            let mut driver = Driver::new(coordinator, started + timeout);
+            // The task continues after the client has disconnected or has received the outcome.
+            tokio::task::spawn_local(async move {
+                let State { runner, contention, metrics, .. } = &*running.0;
+                let driving = runner.drive(&mut driver, |coordinator, answer, now| {
+                    let attempts = coordinator.attempts();
+                    contention.borrow_mut().record(has_conditions, partitions, attempts, &answer);
+                    report(metrics, Outcome { answer, attempts, partitions }, now.since(started));
+                });
+                driving.await;
+                drop(running);
+            });
+        } else {
+            let answer = Answer::Failed(Failure::Refused(Refusal::Busy));
+            report(&self.state.metrics, Outcome { answer, attempts: 0, partitions }, Duration::ZERO);
+        }
+        async move { receiver.await.unwrap_or(Outcome { answer: Coordinator::no_answer(), attempts: 0, partitions }) }
+    }
+
+    /// Runs a machine in the caller's task. Returns its answer, and the time until then.
+    async fn run_here<M: Timed>(&self, machine: M, timeout: Duration) -> (M::Answer, Duration) {
+        let (runner, mut result) = (&self.state.runner, None);
+        let started = runner.clock.now();
+        let mut driver = Driver::new(machine, started + timeout);
+        // The box keeps the futures of the HTTP handlers small.
+        Box::pin(runner.drive(&mut driver, |_, answer, now| result = Some((answer, now.since(started))))).await;
+        result.expect("a driver answers before it is over")
     }
 
     /// Reads keys at one point in time, without holds.
     pub async fn snapshot(&self, map: &Map, keys: Vec<Key>, timeout: Duration) -> Seen {
-        let started = Instant::now();
-        let seen = match self.begin() {
-            None => Seen::Refused(Refusal::Busy),
-            Some(_running) => {
-                let (sender, receiver) = oneshot::channel();
-                let snapshot = Snapshot::new(keys, partition_of(map));
-                let deadline = started + timeout;
-                drive(Rc::clone(&self.router), Rc::clone(&self.finisher), snapshot, deadline, sender).await;
-                receiver.await.map_or(Seen::Refused(Refusal::TimedOut), |(seen, _)| seen)
-            }
+        let (seen, took) = match self.begin() {
+            None => (Seen::Refused(Refusal::Busy), Duration::ZERO),
+            Some(_running) => self.run_here(Snapshot::new(keys, partition_of(map)), timeout).await,
         };
         let outcome = match &seen {
             Seen::Items(_) => TxnOutcome::Committed,
             Seen::Changing => TxnOutcome::Conflict,
             Seen::ReadsTooMuch | Seen::Refused(_) => TxnOutcome::Failed,
         };
-        self.metrics.txns.observe(TxnKind::Snapshot, outcome, 0, started.elapsed());
+        self.state.metrics.txns.observe(TxnKind::Snapshot, outcome, 0, took);
         seen
     }
 
     /// Finishes an abandoned attempt, and returns its decision. Returns `None` if a partition did not reply in time.
     pub async fn recover(&self, pointer: Pointer, found_in: PartitionId, timeout: Duration) -> Option<Decision> {
-        let (sender, receiver) = oneshot::channel();
         let (name, anchor) = (pointer.id.name.clone(), pointer.anchor);
-        let recovery = Recovery::new(pointer, found_in);
-        let deadline = Instant::now() + timeout;
-        drive(Rc::clone(&self.router), Rc::clone(&self.finisher), recovery, deadline, sender).await;
-        let decision = receiver.await.ok().and_then(|(decision, _)| decision);
+        let (decision, _) = self.run_here(Recovery::new(pointer, found_in), timeout).await;
         let decided = match decision {
             Some(Decision::Then) => "then",
             Some(Decision::Otherwise) => "else",
             Some(Decision::Abort) => "abort",
             None => "unknown",
         };
-        self.metrics.txns.observe_recovery(decided);
+        self.state.metrics.txns.observe_recovery(decided);
         tracing::info!(transaction = %display_name(&name), %found_in, %anchor, decided, "ended an abandoned transaction");
         decision
     }
 }
 
 /// Records the metrics of a transaction, and logs it if it was slow.
-fn observe(metrics: &Metrics, name: &Name, outcome: &Outcome, started: Instant) {
+fn observe(metrics: &Metrics, name: &Name, outcome: &Outcome, took: Duration) {
     let Outcome { answer, attempts, partitions } = outcome;
     let label = match answer {
         Answer::Committed { then: true, .. } => TxnOutcome::Committed,
@@ -189,7 +184,6 @@ fn observe(metrics: &Metrics, name: &Name, outcome: &Outcome, started: Instant) 
         Answer::Unknown(_) => TxnOutcome::Unknown,
     };
     let kind = if *partitions == 1 { TxnKind::One } else { TxnKind::Several };
-    let took = started.elapsed();
     metrics.txns.observe(kind, label, *attempts, took);
     if took > SLOW {
         let (outcome, took_ms) = (label.name(), took.as_millis() as u64);

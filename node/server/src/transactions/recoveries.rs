@@ -1,39 +1,29 @@
 //! Recovers the abandoned transactions that this member's lanes report.
 
 use std::cell::RefCell;
-use std::collections::HashSet;
 use std::rc::Rc;
-use std::time::Duration;
 
+use annulus_core::txn::Recoveries;
 use tokio::sync::mpsc;
 
 use super::Transactions;
 use crate::router::Router;
 use crate::runtime::Found;
 
-/// Timeout of one recovery. After it, the next report starts a new one.
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of concurrent recoveries.
-const MAX_RECOVERIES: usize = 256;
-
-/// Recovers each reported transaction, unless its recovery is already running. Lanes repeat their reports while a
-/// transaction is open, so reports beyond the limit can be dropped.
+/// Starts a task for each reported transaction that [`Recoveries`] admits.
 pub async fn recover_abandoned<R: Router + 'static>(
     transactions: Transactions<R>,
     mut found: mpsc::Receiver<Vec<Found>>,
 ) {
-    let running = Rc::new(RefCell::new(HashSet::new()));
+    let recoveries = Rc::new(RefCell::new(Recoveries::default()));
     while let Some(batch) = found.recv().await {
         for (group, pointer) in batch {
-            let Some(partition) = group.partition() else { continue };
-            let key = (group, pointer.id.clone());
-            if running.borrow().len() >= MAX_RECOVERIES || !running.borrow_mut().insert(key.clone()) {
-                continue;
-            }
-            let (transactions, running) = (transactions.clone(), Rc::clone(&running));
+            let Some(partition) = recoveries.borrow_mut().begin(group, &pointer.id) else { continue };
+            let (transactions, recoveries) = (transactions.clone(), Rc::clone(&recoveries));
             tokio::task::spawn_local(async move {
-                transactions.recover(pointer, partition, TIMEOUT).await;
-                running.borrow_mut().remove(&key);
+                let id = pointer.id.clone();
+                transactions.recover(pointer, partition, Recoveries::TIMEOUT).await;
+                recoveries.borrow_mut().end(partition, id);
             });
         }
     }

@@ -21,7 +21,6 @@ use super::*;
 use crate::router::{BootstrapError, Identified, Leadership, NodeStatus};
 
 const LONG: Duration = Duration::from_secs(20);
-const ABORTED: FinishResult = FinishResult::Decided(Decision::Abort);
 
 /// The kind of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -213,7 +212,7 @@ fn transactions(fake: &Rc<Fake>) -> Transactions<Fake> {
 /// Waits until no transaction is running.
 async fn wait_until_idle(transactions: &Transactions<Fake>) {
     let mut tick = tokio::time::interval(Duration::from_millis(1));
-    while transactions.running.get() > 0 {
+    while transactions.state.running.get() > 0 {
         tick.tick().await;
     }
 }
@@ -226,7 +225,7 @@ fn the_outcome_is_returned_before_the_finish_steps_complete() {
         let outcome = transactions.run(&map(), transaction(), 1, LONG).await;
         let results = Some(vec![Done::Put(7); 2]);
         assert_eq!(outcome.answer, Answer::Committed { then: true, results, failed: Default::default() });
-        assert_eq!((outcome.attempts, outcome.partitions, transactions.running.get()), (1, 2, 1));
+        assert_eq!((outcome.attempts, outcome.partitions, transactions.state.running.get()), (1, 2, 1));
         fake.release();
         wait_until_idle(&transactions).await;
         let sent: Vec<_> = fake.entries().into_iter().map(|(group, steps)| (group, steps.len())).collect();
@@ -255,7 +254,7 @@ fn a_transaction_continues_after_its_caller_is_dropped() {
         wait_until_idle(&transactions).await;
         let then = |steps: &[FinishStep]| matches!(steps, [FinishStep::Decide { decision: Decision::Then, .. }]);
         assert!(fake.entries().iter().all(|(_, steps)| then(steps)));
-        let text = transactions.metrics.encode().unwrap();
+        let text = transactions.state.metrics.encode().unwrap();
         assert!(text.contains(r#"annulus_txns_total{outcome="committed",kind="several"} 1"#), "{text}");
     });
 }
@@ -289,7 +288,7 @@ fn a_snapshot_without_replies_times_out() {
         fake.release();
         let seen = transactions.snapshot(&map(), keys().to_vec(), LONG).await;
         assert!(matches!(seen, Seen::Items(items) if items.len() == 2));
-        assert_eq!(transactions.running.get(), 0);
+        assert_eq!(transactions.state.running.get(), 0);
     });
 }
 
@@ -298,7 +297,7 @@ fn running_transactions_are_limited() {
     local(async || {
         let fake = Fake::new(&[]);
         let transactions = transactions(&fake);
-        transactions.running.set(MAX_RUNNING);
+        transactions.state.running.set(MAX_RUNNING);
         let outcome = transactions.run(&map(), transaction(), 1, LONG).await;
         assert_eq!(outcome.answer, Answer::Failed(Failure::Refused(Refusal::Busy)));
         let seen = transactions.snapshot(&map(), keys().to_vec(), LONG).await;
@@ -306,43 +305,37 @@ fn running_transactions_are_limited() {
     });
 }
 
-fn step(attempt: u32) -> FinishStep {
-    let id = Id { name: Name::made_up(7), coordinator: 1, attempt };
-    FinishStep::Decide { id, decision: Decision::Abort, results: None }
-}
-
 #[test]
-fn close_steps_are_sent_with_the_next_step_or_after_a_delay() {
+fn the_close_steps_of_consecutive_transactions_are_all_sent_once() {
     local(async || {
         let fake = Fake::new(&[]);
-        let finisher = Rc::new(Finisher::new(Rc::clone(&fake)));
-        let [one, other] = GROUPS.map(PartitionId::group);
-        for attempt in 0..300 {
-            let id = Id { name: Name::made_up(9), coordinator: 1, attempt };
-            Finisher::close_later(&finisher, one, id.clone());
-            Finisher::close_later(&finisher, other, id);
+        let transactions = transactions(&fake);
+        for _ in 0..2 {
+            transactions.run(&map(), transaction(), 1, LONG).await;
+            wait_until_idle(&transactions).await;
         }
-        let settle = |group| Finisher::finish(&finisher, group, step(0), LONG);
-        let aborted = Reply::Txn(TxnReply::Finish(vec![ABORTED]));
-        assert_eq!(
-            (settle(one).await, settle(one).await, settle(one).await),
-            (aborted.clone(), aborted.clone(), aborted)
-        );
         fake.until(Kind::Finish, 5).await;
-        let mut sizes: Vec<_> = fake.entries().into_iter().map(|(group, steps)| (group, steps.len())).collect();
-        sizes[3..].sort_unstable_by_key(|(_, steps)| std::cmp::Reverse(*steps));
-        assert_eq!(sizes, [(one, 256), (one, 46), (one, 1), (other, 256), (other, 44)]);
+        let closes =
+            |steps: &[FinishStep]| steps.iter().filter(|step| matches!(step, FinishStep::Close { .. })).count();
+        while fake.entries().iter().map(|(_, steps)| closes(steps)).sum::<usize>() < 4 {
+            fake.until(Kind::Finish, fake.count(Kind::Finish) + 1).await;
+        }
+        assert_eq!(fake.entries().iter().map(|(_, steps)| steps.len()).sum::<usize>(), 8);
     });
 }
 
 #[test]
-fn the_unknown_outcome_of_a_step_is_returned() {
+fn a_transaction_can_have_requests_to_many_partitions_in_flight() {
     local(async || {
-        let fake = Fake::new(&[]);
-        fake.loses_steps.set(true);
-        let finisher = Rc::new(Finisher::new(Rc::clone(&fake)));
-        let reply = Finisher::finish(&finisher, GROUPS[0].group(), step(0), LONG).await;
-        assert_eq!(reply, Reply::OutcomeUnknown(UnknownCause::NoReply));
+        let fake = Fake::new(&[Kind::Prepare]);
+        let transactions = transactions(&fake);
+        let key = |number| Key::new(Bytes::from(format!("k{number}"))).unwrap();
+        let then = (0..60).map(|number| Action::Put { key: key(number), value: Bytes::new(), ttl_ms: None }).collect();
+        let outcome = transactions.run(&map(), Transaction { then, ..transaction() }, 1, LONG);
+        fake.until(Kind::Prepare, 8).await;
+        fake.release();
+        assert!(matches!(outcome.await.answer, Answer::Committed { then: true, .. }));
+        wait_until_idle(&transactions).await;
     });
 }
 

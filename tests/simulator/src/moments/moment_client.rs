@@ -112,7 +112,7 @@ impl MomentClient {
             // Like the server, the client sends nothing that a member of an older release can't decode.
             self.task = (shared.map.level >= MOMENT_LEVEL).then(|| self.choose(shared));
         } else {
-            let Some(replies) = self.calls.handle(what, shared.map, shared.env) else { return Ok(()) };
+            let Some(replies) = self.calls.handle(what) else { return Ok(()) };
             let task = self.task.take().expect("a task has sent the requests");
             self.task = self.advance(task, replies, shared)?;
         }

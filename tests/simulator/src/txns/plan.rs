@@ -29,8 +29,8 @@ pub struct Plan {
     pub mixed: u32,
     /// Probability that a lock holder writes with a transaction.
     pub locked: u32,
-    /// Probability that a finish step is sent without batching.
-    pub unbatched: u32,
+    /// Probability that a coordinator checks its conditions first although contention is low.
+    pub prechecks: u32,
 }
 
 impl Plan {
@@ -47,7 +47,7 @@ impl Plan {
         otherwise: 0,
         mixed: 0,
         locked: 0,
-        unbatched: 0,
+        prechecks: 0,
     };
 
     /// Draws a workload. Profiles that target other bugs get few transactions, so that these do not hide them.
@@ -74,7 +74,7 @@ impl Plan {
             otherwise: *rng.pick(&[0, 300]),
             mixed: *rng.pick(&[0, 150, 400]),
             locked: *rng.pick(&[0, 300, 700]),
-            unbatched: *rng.pick(&[0, 300, 1000]),
+            prechecks: *rng.pick(&[0, 300, 1000]),
         }
     }
 }

@@ -1,23 +1,22 @@
 //! A member's side of watches. Runs the core's feed and watches as the server does, with events instead of tasks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use annulus_core::changes::WATCH_LEVEL;
-use annulus_core::frame::{Forward, FrameWriter, Item, Ticket};
 use annulus_core::id::{GroupId, PartitionId};
-use annulus_core::lane::{Operation, Refusal, Reply};
+use annulus_core::lane::{Operation, Reply};
 use annulus_core::watch::{self, Bookmark, Call, Feed, Next, Watch};
 
 use super::Plan;
 use super::sessions::{Purpose, Serving, Session};
+use crate::calls::Caller;
 use crate::environment::Environment;
 use crate::events::{Event, NodeEvent, ServingEvent, WatcherEvent};
-use crate::names::members_index;
-use crate::node::{Forwarded, FrameKind, Member, ReplyTo};
+use crate::node::Member;
+use crate::router::Submission;
 
-const CALL_TIMEOUT_MS: u32 = 1000;
-/// Time after which a request without a reply fails.
-const CALL_LOST_US: u64 = 1_250_000;
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_US: u64 = 50_000;
 /// Interval of the checks for a due bookmark, and of the chances for a progress event.
 const TICK_US: u64 = 100_000;
@@ -53,7 +52,6 @@ impl Member {
             ServingEvent::Close { connection } => drop(sessions.remove(&connection).map(|ended| ended.watch.end(feed))),
             ServingEvent::Continue { connection } => self.step_watch(connection, false, env),
             ServingEvent::Poll(partition) => self.poll(partition, env),
-            ServingEvent::Lost { call } => self.on_watch_reply(call, Reply::Refused(Refusal::TimedOut), env),
             ServingEvent::Tick => self.tick_watches(env),
         }
         self.save_new_bookmarks(env);
@@ -126,28 +124,12 @@ impl Member {
     }
 
     fn call(&mut self, call: Call, purpose: Purpose, env: &mut Environment) {
-        let (own, now) = (self.id(), self.clock_at(env.events.now()));
-        let process = self.process.as_mut().expect("the member is running");
-        let (group, operation) = (call.group, Operation::Watch(call.request.clone()));
-        let replicas = process.map.as_ref().and_then(|map| map.group(group)).expect("a feed has a map").0;
-        // A wrong guess of the leader fails, and the watch tries again.
-        let leader = process.leaders[group.0 as usize].filter(|_| replicas.contains(&own));
-        let to = call.to.or(leader).unwrap_or_else(|| *env.rng.pick(replicas));
-        process.serving.last_call += 1;
-        let number = process.serving.last_call;
-        process.serving.calls.insert(number, (call, purpose));
-        let reply_to = ReplyTo::Watch { call: number };
-        if to == own {
-            process.submit_to_lane(now, group, CALL_TIMEOUT_MS, operation, reply_to);
-        } else {
-            process.forwards += 1;
-            process.forwarded.insert(process.forwards, Forwarded { reply_to, group, to, is_cancellable: false });
-            let (ticket, mut writer) =
-                (Ticket { life: process.life, number: process.forwards }, FrameWriter::default());
-            writer.push(&Item::Forward(Forward { ticket, group, timeout_ms: CALL_TIMEOUT_MS, operation }));
-            self.send(members_index(to), writer, FrameKind::Forward, env);
-        }
-        self.serve_later(CALL_LOST_US, ServingEvent::Lost { call: number }, env);
+        let (group, to, operation) = (call.group, call.to, Operation::Watch(call.request.clone()));
+        let serving = self.serving();
+        serving.last_call += 1;
+        serving.calls.insert(serving.last_call, (call, purpose));
+        let caller = Caller::Watch { call: serving.last_call };
+        self.submit(Submission { caller, group, operation, timeout: CALL_TIMEOUT, to }, env);
     }
 
     /// Handles the reply to a request of the feed or of a watch.

@@ -222,6 +222,11 @@ fn a_finish_applied_twice_is_caught() {
 }
 
 #[test]
+fn a_rejection_after_an_unknown_outcome_is_caught() {
+    is_caught(Bug::UnknownOutcomeForgotten, Profile::Transactions);
+}
+
+#[test]
 fn a_format_level_that_rises_too_early_is_caught() {
     is_caught(Bug::LevelRisesTooEarly, Profile::Releases);
 }

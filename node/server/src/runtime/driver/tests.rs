@@ -54,14 +54,13 @@ struct Store {
 
 impl Store {
     /// Starts the lane with the reply queues of the I/O threads. Small overlays cause many checkpoints.
-    fn start(replies: Vec<ReplyQueue>) -> Self {
+    fn start(replies: Vec<ReplyQueue>, clock: Clock) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let disk: Arc<dyn Disk> = Arc::new(Directory::open(directory.path()).unwrap());
         let identity = Identity::new(member(), "node-1".to_owned(), 1);
         let identity = Arc::new(IdentityFile::create(Arc::clone(&disk), identity).unwrap());
         let opened = open_lane(&disk, 0, None, &Options::default()).unwrap();
         identity.set_mark(0, opened.mark).unwrap();
-        let clock = Clock::default();
         let setup = LaneSetup {
             lane: 0,
             settings: Settings {
@@ -120,7 +119,7 @@ struct Io {
 
 impl Io {
     async fn submit(&self, group: GroupId, operation: Operation) -> Reply {
-        let until = tokio::time::Instant::now() + 2 * LONG;
+        let until = self.clock.now() + 2 * LONG;
         let waits_for = WaitsFor { is_write: operation.is_write(), forwarded_to: None, until };
         let (waiting, receiver) = self.waiters.wait(waits_for);
         let reply_to = ReplyTo::Local(waiting.number());
@@ -170,13 +169,13 @@ async fn burst(thread: u16, number: usize, io: &Io) {
 #[test]
 fn no_input_from_concurrent_threads_is_missed() {
     let (queue, queues) = std::sync::mpsc::sync_channel(usize::from(THREADS));
-    let mut threads = Vec::new();
+    let (mut threads, clock) = (Vec::new(), Clock::default());
     for number in 0..THREADS {
         let queue = queue.clone();
         let (sender, store) = oneshot::channel::<(Arc<Store>, bool)>();
         let body = move || {
             LocalSet::new().block_on(&runtime(), async {
-                let (waiters, replies) = Waiters::start(number);
+                let (waiters, replies) = Waiters::start(number, clock);
                 queue.send((number, replies, sender)).unwrap();
                 let (store, settles) = store.await.unwrap();
                 let lanes = IoLanes::start(Arc::from([store.lane.clone()]));
@@ -195,7 +194,7 @@ fn no_input_from_concurrent_threads_is_missed() {
     let mut known: Vec<_> = queues.iter().take(usize::from(THREADS)).collect();
     known.sort_by_key(|(number, ..)| *number);
     let (replies, senders): (Vec<_>, Vec<_>) = known.into_iter().map(|(_, replies, sender)| (replies, sender)).unzip();
-    let store = Arc::new(Store::start(replies));
+    let store = Arc::new(Store::start(replies, clock));
     for (at, sender) in senders.into_iter().enumerate() {
         sender.send((Arc::clone(&store), at == 0)).ok().unwrap();
         if at == 0 {

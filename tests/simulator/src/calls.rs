@@ -1,0 +1,78 @@
+//! The state of the requests that a process routes.
+
+use std::collections::BTreeMap;
+
+use annulus_core::id::{GroupId, MemberId};
+use annulus_core::lane::Operation;
+use annulus_core::routing::{LeaderCache, Route, View};
+use annulus_core::time::Instant;
+
+/// The open requests of a process, and its knowledge of leaders and links.
+#[derive(Debug)]
+pub(crate) struct Calls {
+    pub(crate) member: MemberId,
+    pub(crate) leaders: LeaderCache,
+    /// The peers whose links are down, each with the time of its next connection.
+    pub(crate) down_until: BTreeMap<MemberId, Instant>,
+    /// Number of attempts so far.
+    pub(crate) attempts: u64,
+    /// By the number of their latest attempt.
+    pub(crate) open: BTreeMap<u64, Call>,
+}
+
+/// A request to a group, across all its attempts.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) caller: Caller,
+    pub(crate) group: GroupId,
+    pub(crate) operation: Operation,
+    pub(crate) deadline: Instant,
+    /// `None` for a request to one given member, which is not retried.
+    pub(crate) route: Option<Route>,
+    /// The recipient of the current attempt. `None` during a backoff.
+    pub(crate) target: Option<MemberId>,
+}
+
+/// The recipient of a call's final reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Caller {
+    Client {
+        client: usize,
+        attempt: u64,
+    },
+    Agent {
+        agent: u64,
+        request: u32,
+    },
+    Watch {
+        call: u64,
+    },
+    /// A flush of `Close` steps, which ignores the reply.
+    Flush,
+}
+
+impl Calls {
+    pub(crate) fn new(member: MemberId, groups: usize) -> Self {
+        let leaders = LeaderCache::new(groups);
+        Self { member, leaders, down_until: BTreeMap::new(), attempts: 0, open: BTreeMap::new() }
+    }
+}
+
+impl View for Calls {
+    fn member(&self) -> MemberId {
+        self.member
+    }
+
+    fn leaders(&self) -> &LeaderCache {
+        &self.leaders
+    }
+
+    fn is_up(&self, member: MemberId) -> bool {
+        !self.down_until.contains_key(&member)
+    }
+
+    /// The simulator does not recover stores.
+    fn is_given_up(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,181 @@
+//! Sends the attempts of a member's requests, and delivers their replies. [`annulus_core::routing`] makes the decisions, as in the server.
+
+use std::time::Duration;
+
+use annulus_core::frame::{FrameWriter, Item, Ticket};
+use annulus_core::id::{GroupId, MemberId};
+use annulus_core::lane::{Operation, Reply};
+use annulus_core::routing::{NOT_SENT, Next, REPLY_GRACE, Route, View, reply_for_lost_link, reply_for_timeout};
+
+use crate::calls::{Call, Caller, Calls};
+use crate::environment::Environment;
+use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent, RouterEvent};
+use crate::names::members_index;
+use crate::network::Delivery;
+use crate::node::{FrameKind, Member, ReplyTo};
+
+/// Time for which a link is down after the member has noticed a failure.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// Delay of a reply that the router creates while it sends. The sender's step must end first.
+const OWN_REPLY_DELAY: Duration = Duration::from_micros(10);
+
+/// A request to a group.
+#[derive(Debug)]
+pub(crate) struct Submission {
+    pub(crate) caller: Caller,
+    pub(crate) group: GroupId,
+    pub(crate) operation: Operation,
+    pub(crate) timeout: Duration,
+    /// If set, only this member gets the request, and only once.
+    pub(crate) to: Option<MemberId>,
+}
+
+impl Member {
+    pub(crate) fn calls(&mut self) -> &mut Calls {
+        &mut self.process.as_mut().expect("the member is running").calls
+    }
+
+    /// Routes a client's request, or passes it to the local replica if it must not be forwarded.
+    pub(crate) fn on_request(&mut self, request: ClientRequest, env: &mut Environment) {
+        let ClientRequest { client, attempt, group, timeout_ms, forward, operation } = request;
+        let map = self.process.as_ref().expect("the member is running").map.as_ref();
+        let replicas = map.and_then(|map| map.group(group)).map_or(&[][..], |(replicas, _)| replicas);
+        let to = Some(self.id()).filter(|own| !forward && replicas.contains(own));
+        let (caller, timeout) = (Caller::Client { client, attempt }, Duration::from_millis(timeout_ms.into()));
+        self.submit(Submission { caller, group, operation, timeout, to }, env);
+    }
+
+    /// Starts a call. Its caller gets the reply in a later event.
+    pub(crate) fn submit(&mut self, submission: Submission, env: &mut Environment) {
+        let Submission { caller, group, operation, timeout, to } = submission;
+        let deadline = self.clock_at(env.events.now()) + timeout;
+        let route = to.is_none().then(|| Route::new(group, &operation, deadline));
+        self.send_attempt(Call { caller, group, operation, deadline, route, target: to }, env);
+    }
+
+    fn send_attempt(&mut self, mut call: Call, env: &mut Environment) {
+        let (own, now) = (self.id(), self.clock_at(env.events.now()));
+        let process = self.process.as_mut().expect("the member is running");
+        match call.route.as_ref().map(|route| route.target(process.map.as_deref(), &process.calls)) {
+            Some(Ok(target)) => call.target = Some(target),
+            Some(Err(reply)) => {
+                let ended = RouterEvent::Ended { caller: call.caller, reply };
+                return self.after(OWN_REPLY_DELAY, NodeEvent::Router(ended), env);
+            }
+            None => {}
+        }
+        process.calls.attempts += 1;
+        let (attempt, timeout) = (process.calls.attempts, call.deadline.since(now));
+        let target = call.target.expect("a call has a route or a target");
+        if target == own {
+            process.count_waits(call.group, &call.operation, env);
+            process.submit_to_lane(now, call.group, timeout, call.operation.clone(), ReplyTo::Call { attempt });
+        } else if !self.forward(target, attempt, &call, timeout, env) {
+            self.after(OWN_REPLY_DELAY, NodeEvent::Router(RouterEvent::NotSent { attempt }), env);
+        }
+        self.calls().open.insert(attempt, call);
+    }
+
+    /// Sends an attempt to another member. Returns `false` if this member knows that it was not sent.
+    fn forward(&mut self, to: MemberId, attempt: u64, call: &Call, timeout: Duration, env: &mut Environment) -> bool {
+        if !self.calls().is_up(to) {
+            return false;
+        }
+        let ticket = Ticket { life: self.life, number: attempt };
+        let timeout_ms = u32::try_from(timeout.as_millis()).expect("in range");
+        let mut writer = FrameWriter::default();
+        writer.push_forward(ticket, call.group, timeout_ms, &call.operation);
+        // A member does not always notice a cut.
+        self.send(members_index(to), writer, FrameKind::Forward, env) != Delivery::Unreachable || env.rng.chance(500)
+    }
+
+    /// Handles a timer of the router.
+    pub(crate) fn router_event(&mut self, what: RouterEvent, env: &mut Environment) {
+        match what {
+            RouterEvent::Retry { after_attempt } => {
+                if let Some(call) = self.calls().open.remove(&after_attempt) {
+                    self.send_attempt(call, env);
+                }
+            }
+            RouterEvent::NotSent { attempt } => self.on_attempt_reply(attempt, NOT_SENT, env),
+            RouterEvent::Ended { caller, reply } => self.deliver(caller, reply, env),
+        }
+    }
+
+    /// Handles the reply to an attempt, unless that has already ended.
+    pub(crate) fn on_attempt_reply(&mut self, attempt: u64, reply: Reply, env: &mut Environment) {
+        let now = self.clock_at(env.events.now());
+        let calls = self.calls();
+        let Some(target) = calls.open.get_mut(&attempt).and_then(|call| call.target.take()) else { return };
+        let mut call = calls.open.remove(&attempt).expect("the call is open");
+        let Some(route) = &mut call.route else { return self.deliver(call.caller, reply, env) };
+        let next = route.on_reply(target, reply, calls, || now);
+        route.check();
+        match next {
+            Next::Reply(reply) => self.deliver(call.caller, reply, env),
+            Next::Retry(Duration::ZERO) => self.send_attempt(call, env),
+            Next::Retry(delay) => {
+                calls.open.insert(attempt, call);
+                self.after(delay, NodeEvent::Router(RouterEvent::Retry { after_attempt: attempt }), env);
+            }
+        }
+    }
+
+    fn deliver(&mut self, caller: Caller, reply: Reply, env: &mut Environment) {
+        match caller {
+            Caller::Client { client, attempt } => {
+                if let Delivery::Arrives(delays) = env.network.send_client(&mut env.rng, &mut env.counters) {
+                    env.events
+                        .after(delays[0], Event::Client { client, what: ClientEvent::Response { attempt, reply } });
+                }
+            }
+            Caller::Agent { agent, request } => self.on_agent_reply(agent, request, reply, env),
+            Caller::Watch { call } => self.on_watch_reply(call, reply, env),
+            Caller::Flush => {}
+        }
+    }
+
+    /// Marks the link to a peer as down, and ends the attempts that were sent over it.
+    pub(crate) fn link_lost(&mut self, peer: MemberId, env: &mut Environment) {
+        let until = self.clock_at(env.events.now()) + RECONNECT_DELAY;
+        self.calls().down_until.insert(peer, until);
+        self.end_attempts(|call| call.target == Some(peer), reply_for_lost_link, env);
+    }
+
+    /// Restores links, and ends the attempts whose replies are overdue. Like the server, a member checks that periodically.
+    pub(crate) fn tick_router(&mut self, env: &mut Environment) {
+        let (own, now) = (self.id(), self.clock_at(env.events.now()));
+        let is_overdue = |call: &Call| call.deadline + REPLY_GRACE <= now;
+        let Calls { down_until, open, .. } = self.calls();
+        down_until.retain(|_, until| now < *until);
+        // The network does not report crashed peers. A real connection to a silent peer would break.
+        let silent = open.values().filter(|call| is_overdue(call)).filter_map(|call| call.target);
+        down_until.extend(silent.filter(|peer| *peer != own).map(|peer| (peer, now + RECONNECT_DELAY)));
+        self.end_attempts(is_overdue, reply_for_timeout, env);
+    }
+
+    fn end_attempts(&mut self, is_over: impl Fn(&Call) -> bool, reply: fn(bool) -> Reply, env: &mut Environment) {
+        let over = self.calls().open.iter().filter(|(_, call)| is_over(call));
+        for (attempt, is_write) in over.map(|(at, call)| (*at, call.operation.is_write())).collect::<Vec<_>>() {
+            self.on_attempt_reply(attempt, reply(is_write), env);
+        }
+    }
+
+    /// Cancels the lock wait of a disconnected client, locally or at the member to which it was forwarded.
+    pub(crate) fn on_disconnect(&mut self, client: usize, attempt: u64, env: &mut Environment) {
+        let is_match =
+            |call: &Call| call.caller == Caller::Client { client, attempt } && call.operation.waits_for_lock();
+        let Some((attempt, call)) = self.calls().open.extract_if(.., |_, call| is_match(call)).next() else { return };
+        match call.target {
+            Some(target) if target == self.id() => {
+                self.process.as_mut().expect("the member is running").cancel(ReplyTo::Call { attempt }, env);
+            }
+            Some(target) => {
+                let mut writer = FrameWriter::default();
+                writer.push(&Item::Cancel { ticket: Ticket { life: self.life, number: attempt }, group: call.group });
+                self.send(members_index(target), writer, FrameKind::Forward, env);
+            }
+            None => {}
+        }
+    }
+}
