@@ -15,7 +15,7 @@ use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::watches::truth::Truth;
-use crate::work::Work;
+use crate::work::{Meter, Work};
 
 /// State shared by all components of a run.
 pub struct Environment {
@@ -33,6 +33,7 @@ pub struct Environment {
     /// Admin responses that the operator has not collected yet.
     pub responses: Vec<(u64, AdminResponse)>,
     pub work: Work,
+    pub meter: Meter,
     /// The applied entries, in runs with watches.
     pub truth: Truth,
 }
@@ -51,6 +52,7 @@ impl Environment {
             maps: Vec::new(),
             responses: Vec::new(),
             work: Work::default(),
+            meter: Meter::NONE,
             truth: Truth::default(),
         }
     }

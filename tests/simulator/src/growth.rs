@@ -1,6 +1,6 @@
 //! Measures the cost of an operation in stores of different sizes, without faults.
 //!
-//! The number of clients is proportional to the number of members. Each client has one request in flight, which it
+//! In [`measure`], the number of clients is proportional to the number of members. Each client has one request in flight, which it
 //! sends directly to the leader.
 //!
 //! ```text
@@ -10,38 +10,36 @@
 use std::time::Duration;
 
 use annulus_core::id::GroupId;
-use annulus_core::lane::{Operation, Reply};
-use annulus_core::partition::{Change, Condition, Consistency, Key, Write};
+use annulus_core::lane::Reply;
+use annulus_core::map::level;
+use annulus_core::partition::{Outcome, lock};
 use annulus_core::replica::Replica;
-use bytes::Bytes;
+use annulus_core::txn::Answer;
 
 use crate::environment::Environment;
-use crate::events::{ClientEvent, ClientRequest, Event, NodeEvent};
+use crate::events::{ClientEvent, Event, NodeEvent};
 use crate::lane;
+use crate::load::{KEYS, Load, LoadClient};
 use crate::node::Member;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
-use crate::work::Work;
+use crate::work::{Meter, Work};
 use crate::world;
 
 /// Clients for each member.
 const CLIENTS: usize = 43;
-/// Keys for each member.
-const KEYS: u64 = 2000;
-const VALUE_BYTES: usize = 256;
-/// Time limit for the initial elections.
+/// Size of the store in [`count`].
+const COUNTED_MEMBERS: usize = 3;
+const COUNTED_CLIENTS: usize = 64;
+/// Durations of the warm-up and the measurement in [`count`]. Both fit between two ticks, whose work would add noise.
+const WARM_UP_US: u64 = 5_000;
+const COUNTED_US: u64 = 25_000;
+/// Time limit for the initial elections, and for raising the format level.
 const ELECTED_WITHIN_US: u64 = 20_000_000;
+/// Time limit for each later phase.
+const PHASE_WITHIN_US: u64 = 600_000_000;
 /// Backoff after a rejected request.
 const BACKOFF_US: u64 = 1_000;
-
-/// The workload of a measurement.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Load {
-    /// Linearizable reads.
-    Get,
-    /// Unconditional puts.
-    Put,
-}
 
 /// The result of a measurement.
 #[derive(Debug, Clone, Copy)]
@@ -68,19 +66,26 @@ pub fn measure(
     operations: u64,
     clock: &dyn Fn() -> Duration,
 ) -> Result<Growth, lane::Error> {
-    let mut store = Store::new(members, load, clock);
+    let mut store = Store::new((members, CLIENTS * members), load, clock);
     store.start()?;
-    store.serve(operations / 4)?;
-    let (before, since) = (store.so_far(), store.env.events.now());
-    store.serve(operations)?;
-    let after = store.so_far();
-    Ok(Growth {
-        operations: after.operations - before.operations,
-        turned_away: after.turned_away - before.turned_away,
-        work: after.work - before.work,
-        busy: after.busy - before.busy,
-        took: Duration::from_micros(store.env.events.now() - since),
-    })
+    store.run_until(|store| store.done >= operations / 4)?;
+    let until = store.done + operations;
+    store.measure_until(|store| store.done >= until)
+}
+
+/// Measures the work of three members for 64 clients, whose keys exist. `meter` runs the code of the members during the measurement.
+///
+/// # Errors
+/// Fails if a member stops with an error.
+pub fn count(load: Load, meter: Meter) -> Result<Growth, lane::Error> {
+    let mut store = Store::new((COUNTED_MEMBERS, COUNTED_CLIENTS), Load::Put, &|| Duration::ZERO);
+    store.start()?;
+    store.run_until(|store| store.clients.iter().all(|client| client.used_keys > KEYS))?;
+    store.load = load;
+    let warm_at = store.env.events.now() + WARM_UP_US;
+    store.run_until(|store| store.env.events.now() >= warm_at)?;
+    store.env.meter = meter;
+    store.measure_until(|store| store.env.events.now() >= warm_at + COUNTED_US)
 }
 
 struct Store<'a> {
@@ -89,6 +94,7 @@ struct Store<'a> {
     env: Environment,
     rng: Rng,
     members: Vec<Member>,
+    clients: Vec<LoadClient>,
     /// The leader of each group. Empty until all groups have one.
     leaders: Vec<usize>,
     clock: &'a dyn Fn() -> Duration,
@@ -98,12 +104,13 @@ struct Store<'a> {
 }
 
 impl<'a> Store<'a> {
-    fn new(members: usize, load: Load, clock: &'a dyn Fn() -> Duration) -> Self {
+    fn new((members, clients): (usize, usize), load: Load, clock: &'a dyn Fn() -> Duration) -> Self {
         let scenario = Scenario::quiet(members);
         let mut rng = Rng::new(members as u64);
         Self {
             env: Environment::new(&scenario, rng.fork()),
             members: (0..members).map(|index| Member::new(index, &scenario)).collect(),
+            clients: (0..clients).map(LoadClient::new).collect(),
             scenario,
             load,
             rng,
@@ -126,34 +133,53 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Starts all members, waits for the elections, and sends each client's first request.
+    /// Starts all members, waits for the elections and the newest format level, and sends each client's first request.
     fn start(&mut self) -> Result<(), lane::Error> {
         let map = world::first_map(&self.scenario, &self.members);
         for member in &mut self.members {
             member.start(&self.scenario, &map, &mut self.env)?;
         }
         while self.leaders.is_empty() {
-            assert!(self.env.events.now() < ELECTED_WITHIN_US, "some group has no leader");
+            assert!(self.env.events.now() < ELECTED_WITHIN_US, "some group has no leader, or the format level is old");
             self.one_event()?;
             let leads = |group: GroupId| {
                 let leads = |member: &Member| member.replica(group).is_some_and(Replica::leads);
                 self.members.iter().position(leads)
             };
-            if self.env.elected.len() > self.scenario.partitions as usize {
+            let is_current = |member: &Member| member.map.as_ref().is_some_and(|map| map.level == level::SUPPORTED);
+            if self.env.elected.len() > self.scenario.partitions as usize && self.members.iter().all(is_current) {
                 self.leaders = map.groups().map(leads).collect::<Option<_>>().unwrap_or_default();
             }
         }
-        (0..CLIENTS * self.members.len()).for_each(|client| self.send_request(client));
+        // The clients start at a tick.
+        let tick_us = u64::try_from((self.scenario.election_timeout / 10).as_micros()).expect("in range");
+        let next_tick = self.env.events.now().next_multiple_of(tick_us);
+        self.run_until(|store| store.env.events.now() >= next_tick)?;
+        (0..self.clients.len()).for_each(|client| self.send_request(client));
         Ok(())
     }
 
-    /// Runs until `operations` further operations have succeeded.
-    fn serve(&mut self, operations: u64) -> Result<(), lane::Error> {
-        let until = self.done + operations;
-        while self.done < until {
+    fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), lane::Error> {
+        let limit = self.env.events.now() + PHASE_WITHIN_US;
+        while !is_done(self) {
+            assert!(self.env.events.now() < limit, "the store makes no progress");
             self.one_event()?;
         }
         Ok(())
+    }
+
+    /// Returns the work from now until `is_done`.
+    fn measure_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<Growth, lane::Error> {
+        let (before, since) = (self.so_far(), self.env.events.now());
+        self.run_until(is_done)?;
+        let after = self.so_far();
+        Ok(Growth {
+            operations: after.operations - before.operations,
+            turned_away: after.turned_away - before.turned_away,
+            work: after.work - before.work,
+            busy: after.busy - before.busy,
+            took: Duration::from_micros(self.env.events.now() - since),
+        })
     }
 
     fn one_event(&mut self) -> Result<(), lane::Error> {
@@ -168,51 +194,43 @@ impl<'a> Store<'a> {
                 }
                 self.env.maps.clear();
             }
-            Event::Client { client, what: ClientEvent::Response { reply, .. } } => match reply {
-                Reply::Write(_) | Reply::Get(_) => {
-                    self.done += 1;
-                    self.send_request(client);
-                }
-                _ => {
-                    self.turned_away += 1;
-                    self.env.events.after(BACKOFF_US, Event::Client { client, what: ClientEvent::Next });
-                }
-            },
-            Event::Client { client, what: ClientEvent::Next } => self.send_request(client),
-            Event::Client { .. }
-            | Event::Admin { .. }
-            | Event::Watcher { .. }
-            | Event::Fault(_)
-            | Event::Probe
-            | Event::Phase => {}
+            Event::Client { client, what } => self.client_event(client, what),
+            Event::Admin { .. } | Event::Watcher { .. } | Event::Fault(_) | Event::Probe | Event::Phase => {}
         }
         Ok(())
     }
 
-    fn send_request(&mut self, client: usize) {
-        let number = self.rng.below(KEYS * self.members.len() as u64);
-        let key = Key::new(Bytes::from(format!("bench-{number:08}"))).expect("a short key");
-        let map = self.members[0].map.as_ref().expect("the member is bootstrapped");
-        let group = map.partition_of(key.bytes()).group();
-        let operation = match self.load {
-            Load::Get => Operation::Get { key, consistency: Consistency::Linearizable },
-            Load::Put => {
-                let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
-                let change = Change::Put { value, ttl_ms: None };
-                Operation::Write(Write {
-                    key,
-                    condition: Condition::Always,
-                    change,
-                    idempotency_key: None,
-                    age_ms: 0,
-                    fence: None,
-                })
+    fn client_event(&mut self, client: usize, what: ClientEvent) {
+        match what {
+            ClientEvent::Next => self.send_request(client),
+            ClientEvent::Response { reply: Reply::Lock(lock::Outcome::Granted { token, .. }), .. } => {
+                let map = self.members[0].map.as_ref().expect("the member is bootstrapped");
+                self.send(self.clients[client].release(token, map));
             }
-        };
-        let request = ClientRequest { client, attempt: 0, group, timeout_ms: 10_000, forward: true, operation };
-        let member = self.leaders[group.0 as usize];
+            ClientEvent::Response {
+                reply: Reply::Get(_) | Reply::Write(Outcome::Written { .. }) | Reply::Lock(lock::Outcome::Released),
+                ..
+            }
+            | ClientEvent::TxnResponse { answer: Answer::Committed { then: true, .. }, .. } => {
+                self.done += 1;
+                self.send_request(client);
+            }
+            _ => {
+                self.turned_away += 1;
+                self.env.events.after(BACKOFF_US, Event::Client { client, what: ClientEvent::Next });
+            }
+        }
+    }
+
+    fn send_request(&mut self, client: usize) {
+        let map = self.members[0].map.as_ref().expect("the member is bootstrapped");
+        let request = self.clients[client].next_request(self.load, map);
+        self.send(request);
+    }
+
+    fn send(&mut self, (group, what): (GroupId, NodeEvent)) {
         let (low, high) = self.scenario.latency_us;
-        let delay = self.rng.within(low..=high);
-        self.env.events.after(delay, Event::Node { member, life: None, what: NodeEvent::Request(request) });
+        let (member, delay) = (self.leaders[group.0 as usize], self.rng.within(low..=high));
+        self.env.events.after(delay, Event::Node { member, life: None, what });
     }
 }

@@ -40,6 +40,7 @@ pub mod growth;
 pub mod history;
 pub mod lane;
 pub mod linearizability;
+pub mod load;
 pub mod locks;
 mod membership;
 pub mod moments;

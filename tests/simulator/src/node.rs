@@ -340,7 +340,7 @@ impl Member {
             NodeEvent::MapStored => self.follow_map(env),
             NodeEvent::Round { lane } => {
                 env.work.rounds += 1;
-                let output = self.lanes()[lane].round(now)?;
+                let output = env.meter.run(|| self.lanes()[lane].round(now))?;
                 env.counters.add(Fault::LeasesExtended, self.lanes()[lane].take_extensions());
                 self.dispatch(lane, output, env);
                 self.check(lane, scenario)?;
@@ -403,7 +403,7 @@ impl Member {
     }
 
     fn wal_done(&mut self, number: usize, scenario: &Scenario, env: &mut Environment) -> Result<(), Error> {
-        let done = self.lanes()[number].wal_done()?;
+        let done = env.meter.run(|| self.lanes()[number].wal_done())?;
         let disk = self.disk.fingerprint();
         let member = self.index;
         env.trace.record(env.events.now(), format_args!("member {member} lane {number}: {done:?}, disk {disk:x?}"));
@@ -485,8 +485,8 @@ impl Member {
         let header = bytes[..HEADER_BYTES].try_into().expect("a frame has a header");
         let (length, checksum) = frame::read_header(header).expect("the frame is complete");
         assert_eq!(length, bytes.len() - HEADER_BYTES, "the frame is complete");
-        let items = frame::read_payload(bytes.slice(HEADER_BYTES..), checksum).expect("frames can be read");
-        for item in items {
+        let items = env.meter.run(|| frame::read_payload(bytes.slice(HEADER_BYTES..), checksum));
+        for item in items.expect("frames can be read") {
             let process = self.process.as_mut().expect("the member is running");
             match item {
                 Item::Group(message) => {
@@ -531,7 +531,8 @@ impl Member {
             let (now, from, to) = (env.events.now(), self.index, members_index(to));
             env.trace.record(now, format_args!("member {from} to {to}: {}", show(&message)));
             env.work.messages += 1;
-            frames.entry(to).or_default().push(&Item::Group(message));
+            let writer = frames.entry(to).or_insert_with(|| env.meter.run(FrameWriter::default));
+            env.meter.run(|| writer.push(&Item::Group(message)));
         }
         for (to, writer) in frames {
             self.send(to, writer, FrameKind::Messages, env);
@@ -567,9 +568,9 @@ impl Member {
         match waiting.reply_to {
             ReplyTo::Call { attempt } => self.on_attempt_reply(attempt, reply, env),
             ReplyTo::Member { peer, ticket } => {
-                let mut writer = FrameWriter::default();
+                let mut writer = env.meter.run(FrameWriter::default);
                 let reply = reply.for_level(|| self.map.as_ref().map_or(0, |map| map.level));
-                writer.push(&Item::Forwarded { ticket, reply });
+                env.meter.run(|| writer.push(&Item::Forwarded { ticket, reply }));
                 self.send(peer, writer, FrameKind::Forwarded, env);
             }
             ReplyTo::Probe { group } => {
@@ -590,7 +591,7 @@ impl Member {
 
     /// Sends a frame to another member, and returns whether it will be delivered.
     pub(super) fn send(&mut self, to: usize, writer: FrameWriter, kind: FrameKind, env: &mut Environment) -> Delivery {
-        let bytes = writer.finish();
+        let bytes = env.meter.run(|| writer.finish());
         env.work.frames += 1;
         env.work.frame_bytes += bytes.len() as u64;
         let link = (self.index, to);

@@ -69,7 +69,8 @@ impl Member {
         let target = call.target.expect("a call has a route or a target");
         if target == own {
             process.count_waits(call.group, &call.operation, env);
-            process.submit_to_lane(now, call.group, timeout, call.operation.clone(), ReplyTo::Call { attempt });
+            let operation = env.meter.run(|| call.operation.clone());
+            process.submit_to_lane(now, call.group, timeout, operation, ReplyTo::Call { attempt });
         } else if !self.forward(target, attempt, &call, timeout, env) {
             self.after(OWN_REPLY_DELAY, NodeEvent::Router(RouterEvent::NotSent { attempt }), env);
         }
@@ -83,8 +84,8 @@ impl Member {
         }
         let ticket = Ticket { life: self.life, number: attempt };
         let timeout_ms = u32::try_from(timeout.as_millis()).expect("in range");
-        let mut writer = FrameWriter::default();
-        writer.push_forward(ticket, call.group, timeout_ms, &call.operation);
+        let mut writer = env.meter.run(FrameWriter::default);
+        env.meter.run(|| writer.push_forward(ticket, call.group, timeout_ms, &call.operation));
         // A member does not always notice a cut.
         self.send(members_index(to), writer, FrameKind::Forward, env) != Delivery::Unreachable || env.rng.chance(500)
     }

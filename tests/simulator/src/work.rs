@@ -20,6 +20,22 @@ pub struct Work {
     pub disk_bytes: u64,
 }
 
+/// A function that runs the code of members, but not the simulator's own. A test uses it to count allocations.
+#[derive(Debug, Clone, Copy)]
+pub struct Meter(pub fn(&mut dyn FnMut()));
+
+impl Meter {
+    /// A meter that counts nothing.
+    pub const NONE: Self = Self(|work| work());
+
+    /// Runs code of a member. Calls must not be nested.
+    pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
+        let (mut work, mut result) = (Some(work), None);
+        self.0(&mut || result = work.take().map(|work| work()));
+        result.expect("a meter runs its work once")
+    }
+}
+
 /// Average [`Work`] per operation.
 #[derive(Debug, Clone, Copy)]
 pub struct PerOperation {

@@ -74,7 +74,8 @@ impl Member {
         let map = process.map.as_ref().expect("the member has a map");
         let (number, priority) = (env.rng.number(), env.events.now() + env.rng.below(20_000));
         let has_conditions = !transaction.conditions.is_empty();
-        let coordinator = Coordinator::new(transaction, |key| map.partition_of(key), number, priority);
+        let coordinator =
+            env.meter.run(|| Coordinator::new(transaction, |key| map.partition_of(key), number, priority));
         let checks_first = forces_precheck || process.runner.contention.is_high();
         let driver = Driver::new(if checks_first { coordinator.look_first() } else { coordinator }, deadline);
         self.begin(Kind::Coordinator { driver, client, has_conditions }, deadline, env);
@@ -142,7 +143,7 @@ impl Member {
         let TxnRunner { agents, closes, .. } = self.runner();
         let agent = agents.get_mut(&number).expect("the agent exists");
         assert!(now < agent.deadline + LONGEST_END, "a transaction is stuck: {agent:?}");
-        let Progress { output, wake_at, is_over } = agent.kind.step(now, input, closes);
+        let Progress { output, wake_at, is_over } = env.meter.run(|| agent.kind.step(now, input, closes));
         let Output { requests, timeout, answer } = output;
         agent.turns += u32::from(!requests.is_empty());
         agent.groups.extend(requests.iter().map(|request| request.group));

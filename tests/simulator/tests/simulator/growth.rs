@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use annulus_simulator::growth::{Load, measure};
+use annulus_simulator::growth::measure;
+use annulus_simulator::load::Load;
 use annulus_simulator::work::PerOperation;
 use rustix::time::{ClockId, clock_gettime};
 
