@@ -1,6 +1,7 @@
 //! A short test with real processes for each feature. `cargo test` runs them, and `tests/processes` has the long ones.
 
 mod backups;
+mod compare;
 mod keys;
 mod locks;
 mod membership;

@@ -1,0 +1,34 @@
+//! The load of `just bench`, against real stores.
+
+use std::path::Path;
+use std::time::Duration;
+
+use annulus_compare::{Error, Load, Operation, Store};
+use annulus_harness::{Turn, annulus, print_note};
+
+const LOAD: Load =
+    Load { clients: 4, keys: 32, value_bytes: 256, warm_up: Duration::ZERO, duration: Duration::from_secs(1) };
+
+async fn check_every_operation(mut store: Store) {
+    LOAD.fill(&mut store).await.unwrap();
+    for operation in Operation::ALL {
+        let sample = LOAD.measure(&mut store, operation).await.unwrap();
+        assert!(sample.operations > 0 && sample.errors == 0, "{operation:?}: {sample:?}");
+        assert!(!sample.cpu_time.is_zero() && sample.resident_bytes > 0, "{operation:?}: {sample:?}");
+    }
+}
+
+#[tokio::test]
+async fn every_compared_operation_succeeds_on_annulus() {
+    let _turn = Turn::shared().await;
+    check_every_operation(Store::start_annulus("Annulus", Path::new(annulus().get_program())).await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn every_compared_operation_succeeds_on_etcd() {
+    let _turn = Turn::shared().await;
+    match Store::start_etcd().await {
+        Err(Error::FindEtcd) => print_note("skipped: the load on etcd, because etcd is not on the PATH"),
+        started => check_every_operation(started.unwrap()).await,
+    }
+}
