@@ -45,9 +45,15 @@ kubernetes:
     cargo test --no-run --test smoke
     ANNULUS_E2E=1 cargo test --test kubernetes -- --test-threads 1 --nocapture
 
-# Benchmark a local store. Start one first with `cargo annulus dev`.
+# Compare Annulus with etcd. With arguments, such as `--op put`, benchmark the store of `cargo annulus dev` instead.
 bench *arguments:
-    cargo annulus bench {{arguments}}
+    {{ if arguments == "" { quote(just_executable()) + " compare" } else { "cargo annulus bench " + arguments } }}
+
+# Compare Annulus with the etcd on the PATH, and print a table. `just compare --help` lists the options.
+compare *options:
+    @command -v etcd >/dev/null || { echo "etcd is not on the PATH. Install it from https://etcd.io/docs/v3.5/install/ or with your package manager" >&2; exit 1; }
+    cargo build --profile image --package annulus --no-default-features
+    cargo run --release --package annulus-compare -- "${CARGO_TARGET_DIR:-target}/image/annulus" {{options}}
 
 # Open the API documentation in a browser.
 doc:
