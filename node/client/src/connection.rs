@@ -48,6 +48,7 @@ pub(crate) fn tcp_connector() -> HttpConnector<Resolver> {
     connector
 }
 
+/// Uses the pool of hyper-util. Our own pool would save little, because most of a sidecar's CPU time is spent in the kernel.
 pub(crate) fn pool<C: Connect + Clone>(connector: C) -> HyperClient<C, Upload> {
     HyperClient::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
