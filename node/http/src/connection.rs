@@ -63,6 +63,9 @@ const HTTP2_PREFACE_BYTES: usize = 24;
 /// Longest response without a body that hyper writes itself.
 const MAX_AUTOMATIC_BYTES: usize = 256;
 
+/// The head and the body of a response up to this size are copied into one buffer. Linux sends that faster than two.
+const MAX_JOINED_BYTES: usize = 1024;
+
 /// Timeouts of a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
@@ -339,6 +342,16 @@ fn is_automatic(response: &[u8]) -> bool {
         && !response.windows(CACHE_CONTROL.as_str().len()).any(|name| name == CACHE_CONTROL.as_str().as_bytes())
 }
 
+/// Copies all buffers into `joined`, if they fit.
+fn join<'a>(buffers: &[io::IoSlice<'_>], joined: &'a mut [u8]) -> Option<&'a [u8]> {
+    let mut length = 0;
+    for buffer in buffers {
+        joined.get_mut(length..length + buffer.len())?.copy_from_slice(buffer);
+        length += buffer.len();
+    }
+    Some(&joined[..length])
+}
+
 impl AsyncRead for TimedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_release(cx))?;
@@ -394,7 +407,11 @@ impl AsyncWrite for TimedStream {
             return self.poll_write(cx, buffer);
         }
         ready!(self.poll_release(cx))?;
-        let result = self.stream().poll_write_vectored(cx, buffers);
+        let mut joined = [0; MAX_JOINED_BYTES];
+        let result = match join(buffers, &mut joined) {
+            Some(joined) => self.stream().poll_write(cx, joined),
+            None => self.stream().poll_write_vectored(cx, buffers),
+        };
         self.time_write(cx, result)
     }
 

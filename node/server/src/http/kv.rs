@@ -147,7 +147,11 @@ impl<R: Router> KeyWrite<'_, R> {
     /// Writes under the lock that `claim` names, if there is one.
     async fn run(self, write: Write, claim: Option<Claim>) -> Result<Response, Problem> {
         let deadline = Instant::now() + self.timeout;
-        let fence = fence::of_write(self.edge, claim, write.idempotency_key.is_some(), deadline).await?;
+        // The rare steps are boxed, so that the future of each request is small.
+        let fence = match claim {
+            Some(_) => Box::pin(fence::of_write(self.edge, claim, write.idempotency_key.is_some(), deadline)).await?,
+            None => None,
+        };
         let write = Write { fence: fence.clone(), ..write };
         let reply = match (self.conditions.as_one(), self.conditions.versions()) {
             (Some(condition), _) => {
@@ -156,9 +160,9 @@ impl<R: Router> KeyWrite<'_, R> {
                 self.submit(Write { condition, ..write }, left).await
             }
             (None, Some(versions)) if write.idempotency_key.is_some() => {
-                self.write_idempotent(&write, versions, deadline).await?
+                Box::pin(self.write_idempotent(&write, versions, deadline)).await?
             }
-            (None, _) => self.write_current(&write, deadline).await?,
+            (None, _) => Box::pin(self.write_current(&write, deadline)).await?,
         };
         match fence::problem_of(&reply, fence.as_ref()) {
             Some(problem) => Err(problem),

@@ -167,7 +167,9 @@ impl<R: Router + 'static> Edge<R> {
         });
         let result = match self.check_request(&caller, route, parts, headers) {
             Ok(()) if route == Route::Watch => Box::pin(watch::handle(self, (gate, connection), &caller, parts)).await,
-            Ok(()) => self.handle(&caller, &event, route, parts, headers, body).await,
+            Ok(()) if route == Route::Key => kv::handle(self, &caller, parts, headers, body).await,
+            // Boxed, because hyper moves this future for each request, and it is as large as its largest handler.
+            Ok(()) => Box::pin(self.handle(&caller, &event, route, parts, headers, body)).await,
             Err(problem) => Err(problem),
         };
         let result = result.inspect_err(audit_forbidden);
@@ -233,7 +235,6 @@ impl<R: Router + 'static> Edge<R> {
         body: &mut Incoming,
     ) -> Result<Response, Problem> {
         match route {
-            Route::Key => kv::handle(self, caller, parts, headers, body).await,
             Route::List if parts.method == Method::DELETE => delete_prefix::handle(self, caller, parts, headers).await,
             Route::List => scan::handle(self, caller, parts).await,
             Route::Touch => touch::post(self, caller, parts, headers, body).await,
@@ -277,7 +278,7 @@ impl<R: Router + 'static> Edge<R> {
                     _ => Ok(probes::health()),
                 }
             }
-            Route::Watch | Route::Kept | Route::Unknown => unreachable!("the caller handles these"),
+            Route::Key | Route::Watch | Route::Kept | Route::Unknown => unreachable!("the caller handles these"),
         }
     }
 
