@@ -64,6 +64,16 @@ impl Writer {
         Self { buffer: BytesMut::with_capacity(bytes) }
     }
 
+    /// Creates a writer that appends to `buffer`.
+    pub fn after(buffer: BytesMut) -> Self {
+        Self { buffer }
+    }
+
+    /// Returns the buffer, with the encoded bytes at its end.
+    pub fn into_buffer(self) -> BytesMut {
+        self.buffer
+    }
+
     /// Returns the number of bytes written.
     pub fn len(&self) -> usize {
         self.buffer.len()

@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use annulus_core::bugs::{Bug, planted};
 use annulus_core::lane::GroupWrite;
+use bytes::BytesMut;
 
 use self::record::{BASE, Header, ROUND, encode};
 use super::checkpoint_stages::{Checkpointed, Segment};
@@ -52,7 +53,7 @@ pub struct Wal {
     /// End of the preallocated part of the file.
     allocated: u64,
     /// Records that were appended and not written yet.
-    pending: Vec<u8>,
+    pending: BytesMut,
     /// Sequence of the last record appended.
     appended: u64,
     /// Sequence of the last record that is durable.
@@ -88,17 +89,15 @@ impl Wal {
     pub fn append(&mut self, groups: &[GroupWrite]) -> Result<()> {
         self.check_poison()?;
         let sequence = self.appended + 1;
-        let record =
-            encode(Header { kind: ROUND, segment: self.current.number, sequence, synced: self.synced }, groups);
-        let written = self.end + self.pending.len() as u64;
-        let name = segment_name(&self.directory, self.current.number);
-        let needed = written + record.len() as u64;
-        self.allocated = allocate(&*self.file, self.allocated, needed, self.step())
-            .map_err(|source| Error::io("extend", self.disk.path(&name), source))?;
-        if record.len() > KEPT_BUFFER_BYTES && self.pending.is_empty() {
-            self.pending = record.into();
-        } else {
-            self.pending.extend_from_slice(&record);
+        let header = Header { kind: ROUND, segment: self.current.number, sequence, synced: self.synced };
+        let before = self.pending.len();
+        record::append(&mut self.pending, header, groups);
+        if self.segment_bytes() > self.allocated {
+            let allocated = allocate(&*self.file, self.allocated, self.segment_bytes(), self.step());
+            self.allocated = allocated.map_err(|source| {
+                self.pending.truncate(before);
+                self.error("extend", source)
+            })?;
         }
         self.appended = sequence;
         Ok(())
@@ -123,7 +122,7 @@ impl Wal {
         self.end += self.pending.len() as u64;
         self.pending.clear();
         if self.pending.capacity() > KEPT_BUFFER_BYTES {
-            self.pending = Vec::new();
+            self.pending = BytesMut::new();
         }
         self.synced = self.appended;
         Ok(())
@@ -241,8 +240,8 @@ impl Wal {
     }
 
     fn check_poison(&self) -> Result<()> {
-        let name = segment_name(&self.directory, self.current.number);
-        if self.poisoned { Err(Error::Poisoned { file: self.disk.path(&name) }) } else { Ok(()) }
+        let file = || self.disk.path(&segment_name(&self.directory, self.current.number));
+        if self.poisoned { Err(Error::Poisoned { file: file() }) } else { Ok(()) }
     }
 
     fn error(&self, operation: &'static str, source: std::io::Error) -> Error {
@@ -310,7 +309,7 @@ impl Wal {
             spare,
             end,
             allocated,
-            pending: Vec::new(),
+            pending: BytesMut::new(),
             appended,
             synced: appended,
             poisoned: false,

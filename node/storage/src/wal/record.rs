@@ -14,7 +14,7 @@ use std::ops::Range;
 use annulus_core::codec::{Result, Writer};
 use annulus_core::lane::GroupWrite;
 use annulus_core::wal::{read_groups, write_groups};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 /// Version of the record format.
 pub(super) const VERSION: u8 = annulus_core::wal::VERSION;
@@ -43,7 +43,16 @@ pub(super) struct Header {
 
 /// Encodes a record with its length and checksum.
 pub(super) fn encode(header: Header, groups: &[GroupWrite]) -> Bytes {
-    let mut writer = Writer::with_capacity(1024 + groups.iter().map(estimated_bytes).sum::<usize>());
+    let mut buffer = BytesMut::new();
+    append(&mut buffer, header, groups);
+    buffer.freeze()
+}
+
+/// Like [`encode`], at the end of `buffer`.
+pub(super) fn append(buffer: &mut BytesMut, header: Header, groups: &[GroupWrite]) {
+    let start = buffer.len();
+    buffer.reserve(1024 + groups.iter().map(estimated_bytes).sum::<usize>());
+    let mut writer = Writer::after(std::mem::take(buffer));
     writer.u64(0);
     writer.u8(VERSION);
     writer.u8(header.kind);
@@ -51,12 +60,12 @@ pub(super) fn encode(header: Header, groups: &[GroupWrite]) -> Bytes {
     writer.u64(header.sequence);
     writer.u64(header.synced);
     write_groups(&mut writer, groups);
-    let bytes = writer.written();
+    let bytes = &mut writer.written()[start..];
     let length = u32::try_from(bytes.len() - PREFIX_BYTES).expect("a round is far below 4 GiB");
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     let checksum = checksum(bytes);
     bytes[4..PREFIX_BYTES].copy_from_slice(&checksum.to_le_bytes());
-    writer.finish()
+    *buffer = writer.into_buffer();
 }
 
 /// Returns a little more than the size of a group's entries and records. A buffer that grows needs up to three times its content.
