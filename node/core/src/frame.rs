@@ -70,6 +70,9 @@ const VERSION_WITHOUT_LEVEL: u8 = 2;
 pub const HEADER_BYTES: usize = 8;
 /// Largest payload that is sent or accepted, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
+/// The average size of an append of a small value and of its acknowledgement is a little above this.
+const USUAL_ITEM_BYTES: usize = 128;
+const MAX_RESERVED_ITEMS: usize = 64;
 const HELLO: u8 = 1;
 const GROUP: u8 = 2;
 const FORWARD: u8 = 3;
@@ -266,7 +269,8 @@ pub fn read_payload(payload: Bytes, checksum: u32) -> Result<Vec<Item>> {
     if reader.version(VERSION)? < VERSION_WITHOUT_LEVEL {
         return Err(Error::OutOfRange { what: "frame version" });
     }
-    let mut items = Vec::new();
+    // Items are large, and a list that grows would copy them.
+    let mut items = Vec::with_capacity((reader.remaining() / USUAL_ITEM_BYTES).clamp(1, MAX_RESERVED_ITEMS));
     while reader.remaining() > 0 {
         items.push(read_item(&mut reader)?);
     }

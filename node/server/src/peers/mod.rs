@@ -84,6 +84,7 @@ impl Peers {
     /// Dispatches the items of a frame to lanes, waiting requests and the map queue.
     fn deliver(&self, from: MemberId, items: Vec<Item>) {
         let mut batches: Vec<Vec<_>> = vec![Vec::new(); self.lanes.count()];
+        let mut left = items.len();
         let mut reply_batches: Vec<Vec<(u64, Reply)>> = self.replies.iter().map(|_| Vec::new()).collect();
         for item in items {
             match item {
@@ -91,7 +92,10 @@ impl Peers {
                     if let Body::Report(report) = &message.body {
                         self.shared.reported_leaders().take(self.clock.now(), from, report);
                     }
-                    batches[self.shared.lane_of(message.group)].push(message);
+                    let batch = &mut batches[self.shared.lane_of(message.group)];
+                    // A frame is from one round, so its messages are usually for one lane.
+                    batch.reserve(std::mem::take(&mut left));
+                    batch.push(message);
                 }
                 Item::Forward(forward) => self.forwarded(from, forward),
                 Item::Forwarded { ticket, reply } => {

@@ -100,7 +100,7 @@ impl Inbox {
 
     /// Removes the inputs for one round.
     pub(super) fn take(&self) -> Vec<LaneInput> {
-        let (mut inputs, mut taken) = (Vec::new(), 0);
+        let (mut inputs, mut taken) = (Vec::with_capacity(self.len().min(MAX_ROUND_WEIGHT / REQUEST)), 0);
         while taken < MAX_ROUND_WEIGHT
             && let Ok(input) = self.receiver.try_recv()
         {
