@@ -8,7 +8,8 @@
 //!
 //! # Invariants
 //!
-//! - After an attempt with an unknown outcome, a request never ends with a rejection. That attempt may have been applied.
+//! - After an attempt with an unknown outcome, a request never ends with a rejection. That attempt may have been applied,
+//!   or may still be. So a failure of a transaction that its partition does not store counts as a rejection too.
 //! - An operation that is not repeatable is sent again only if all its attempts were rejected.
 //! - A write that was sent and got no reply has an unknown outcome.
 //! - No backoff ends after the deadline.

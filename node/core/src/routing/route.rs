@@ -7,7 +7,7 @@ use annulus_types::key::Consistency;
 
 use crate::bugs::{Bug, planted};
 use crate::map::Map;
-use crate::partition::{Outcome, lock};
+use crate::partition::{Outcome, lock, txn};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 use crate::routing::leaders::{View, learn, learn_from_hint};
 use crate::time::Instant;
@@ -23,6 +23,8 @@ pub struct Route {
     deadline: Instant,
     is_stale_read: bool,
     is_repeatable: bool,
+    /// Whether this is a single-partition transaction that stores nothing if a condition fails.
+    fails_fast: bool,
     /// Number of attempts that have ended.
     attempts: usize,
     backoff: Duration,
@@ -47,6 +49,7 @@ impl Route {
             deadline,
             is_stale_read: operation.consistency() == Some(Consistency::Stale),
             is_repeatable: operation.is_repeatable(),
+            fails_fast: matches!(operation, Operation::Txn(txn::Command::Alone(alone)) if alone.fails_fast()),
             attempts: 0,
             backoff: MIN_BACKOFF,
             unknown: None,
@@ -90,7 +93,10 @@ impl Route {
                 if target != view.member() && !self.is_stale_read {
                     learn(view, group, target, Some(target));
                 }
-                return Next::Reply(reply);
+                return Next::Reply(match &reply {
+                    Reply::Txn(outcome) if !self.is_final(outcome) => self.unless_unknown(reply),
+                    _ => reply,
+                });
             }
         };
         self.attempts += 1;
@@ -117,7 +123,22 @@ impl Route {
 
     /// Returns the final reply of a request that was not served. An earlier attempt may have changed something.
     fn reject(&self, refusal: Refusal) -> Reply {
+        self.unless_unknown(Reply::Refused(refusal))
+    }
+
+    fn unless_unknown(&self, reply: Reply) -> Reply {
         let unknown = self.unknown.filter(|_| !planted(Bug::UnknownOutcomeForgotten));
-        unknown.map_or(Reply::Refused(refusal), Reply::OutcomeUnknown)
+        unknown.map_or(reply, Reply::OutcomeUnknown)
+    }
+
+    /// Whether the partition gives the same outcome to a copy of the request that it applies later. It stores nothing
+    /// for the other outcomes, so a delayed copy can still succeed.
+    fn is_final(&self, outcome: &txn::Outcome) -> bool {
+        use txn::Outcome::*;
+        match outcome {
+            Done { decision, .. } => *decision == txn::Decision::Then || !self.fails_fast,
+            Prepared(_) | Finished(_) | UnderWay(_) | NameConflict | StaleFence { .. } | Finish(_) => true,
+            ConditionFailed(_) | Blocked { .. } | TooManyFences | TooManyOpen | ReadsTooMuch | NotANumber => false,
+        }
     }
 }

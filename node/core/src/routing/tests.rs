@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::map::{Map, Member, MemberState};
-use crate::partition::{Outcome, lock};
+use crate::partition::{Outcome, lock, txn};
 use crate::request::{Operation, Refusal, Reply, UnknownCause};
 use crate::time::Instant;
 
@@ -185,6 +185,31 @@ fn an_unknown_outcome_survives_every_later_rejection() {
     assert_eq!(view.attempt(&mut after_unknown(&view), renewed.clone(), START), Next::Reply(renewed));
     view.is_given_up = true;
     assert_eq!(view.attempt(&mut after_unknown(&view), NOT_SENT, START), Next::Reply(UNKNOWN));
+}
+
+#[test]
+fn an_unknown_outcome_survives_failures_of_a_transaction_that_leave_no_record() {
+    let view = Fixture::new(true);
+    let id = |name| txn::Id { name, coordinator: 1, attempt: 0 };
+    let (generated, named) = (id(txn::Name::made_up(1)), id(txn::Name::new("named".into()).unwrap()));
+    let last_reply = |id: &txn::Id, first: Reply, outcome: &txn::Outcome| {
+        let alone = txn::Alone { id: id.clone(), digest: [1; 32], part: txn::Part::default() };
+        let mut route = Route::new(GROUP, &Operation::Txn(txn::Command::Alone(alone)), DEADLINE);
+        assert!(matches!(view.attempt(&mut route, first, START), Next::Retry(_)));
+        view.attempt(&mut route, Reply::Txn(outcome.clone()), START)
+    };
+    let unchanged = |outcome: &txn::Outcome| Next::Reply(Reply::Txn(outcome.clone()));
+    let failed = txn::FailedConditions::NONE;
+    let done = |decision| txn::Outcome::Done { decision, results: Vec::new(), failed };
+    let by = txn::Pointer { id: named.clone(), anchor: GROUP.partition().unwrap() };
+    let (then, otherwise) = (done(txn::Decision::Then), done(txn::Decision::Otherwise));
+    let others = [txn::Outcome::ConditionFailed(failed), txn::Outcome::Blocked { by, waits: true }];
+    for outcome in others.iter().chain([&otherwise, &txn::Outcome::NotANumber, &txn::Outcome::TooManyOpen]) {
+        assert_eq!(last_reply(&generated, UNKNOWN, outcome), Next::Reply(UNKNOWN));
+        assert_eq!(last_reply(&generated, NOT_SENT, outcome), unchanged(outcome));
+    }
+    assert_eq!(last_reply(&generated, UNKNOWN, &then), unchanged(&then));
+    assert_eq!(last_reply(&named, UNKNOWN, &otherwise), unchanged(&otherwise));
 }
 
 #[test]
